@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use quorate_client::proto::backup::SaveRequest;
 use quorate_client::{Client, Snapshot};
 
 use crate::endpoints::{EndpointArgs, Nodes};
@@ -52,6 +53,18 @@ struct SaveArgs {
     /// Save the newest replicas that can be reached, also of shards without a majority; it says what may be missing
     #[arg(long)]
     salvage: bool,
+
+    /// The Redis user of --redis-password
+    #[arg(long, value_name = "NAME", default_value = "default")]
+    redis_user: String,
+
+    /// The password, if one guards the Redis data (`requirepass`, or an ACL)
+    #[arg(long, value_name = "PASSWORD", env = "REDISCLI_AUTH", hide_env_values = true)]
+    redis_password: Option<String>,
+
+    /// The file `backup-key` in the node's data directory; a node without a majority asks for it if logins are required
+    #[arg(long, value_name = "FILE")]
+    node_key: Option<PathBuf>,
 
     /// Print JSON
     #[arg(long)]
@@ -114,8 +127,21 @@ async fn save(client: &Client, args: &SaveArgs) -> Result<(), CliError> {
 }
 
 /// Asks for all keyspaces, or for the only one that an etcd or an earlier version gives.
-async fn begin(client: &Client, salvage: bool) -> Result<Snapshot, CliError> {
-    if let Some(snapshot) = client.backup(salvage).await? {
+async fn begin(client: &Client, args: &SaveArgs) -> Result<Snapshot, CliError> {
+    let read = |path: &PathBuf| {
+        std::fs::read_to_string(path).map_err(|error| CliError::File {
+            action: "read",
+            path: path.clone(),
+            error,
+        })
+    };
+    let request = SaveRequest {
+        salvage: args.salvage,
+        redis_user: args.redis_user.clone(),
+        redis_password: args.redis_password.clone().unwrap_or_default(),
+        node_key: args.node_key.as_ref().map(read).transpose()?.unwrap_or_default(),
+    };
+    if let Some(snapshot) = client.backup_with(request).await? {
         return Ok(snapshot);
     }
     if client.shards().await.is_ok_and(|shards| !shards.is_empty()) {
@@ -127,7 +153,7 @@ async fn begin(client: &Client, salvage: bool) -> Result<Snapshot, CliError> {
 }
 
 async fn receive(client: &Client, args: &SaveArgs, part: &Path) -> Result<(), CliError> {
-    let mut snapshot = begin(client, args.salvage).await?;
+    let mut snapshot = begin(client, args).await?;
     let failed = |action| move |error| CliError::File { action, path: part.into(), error };
     let mut file = part::create(part).map_err(failed("create"))?;
     let mut progress = Progress::new();

@@ -262,11 +262,20 @@ impl Client {
     /// As [`Client::snapshot`], with all keyspaces and settings; none if the node is an etcd, or of a version without such
     /// backups. With `salvage`, shards need no majority, and are not read at one moment.
     pub fn backup(&self, salvage: bool) -> BoxFuture<'_, Result<Option<Snapshot>, ClientError>> {
+        self.backup_with(SaveRequest { salvage, ..SaveRequest::default() })
+    }
+
+    /// As [`Client::backup`], with a Redis password or the key of a node without a majority.
+    pub fn backup_with(
+        &self,
+        request: SaveRequest,
+    ) -> BoxFuture<'_, Result<Option<Snapshot>, ClientError>> {
         Box::pin(async move {
+            let request = &request;
             let save = |channel| async move {
                 BackupClient::new(channel)
                     .max_decoding_message_size(ANSWER_BYTES_MAX)
-                    .save(SaveRequest { salvage })
+                    .save(request.clone())
                     .await
             };
             let pieces = match self.ask(save).await {

@@ -5,27 +5,38 @@
 //!
 //! The runtime's threads for blocking work are not used, because they have a low priority. On a busy machine a login would
 //! take seconds there, and etcdctl gives up after two.
+//!
+//! A password that was found right is [remembered](memory), so each user costs one hash. Checks that need a hash wait in
+//! three queues: of the client's address and the user, of the user, and of the node. A flood of wrong passwords thus takes
+//! one place in the queues of others.
+
+mod memory;
+mod queues;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use quorate_kv::auth::PasswordHash;
+use ring::digest;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::scram::{self, ITERATIONS_MIN, Keys, Mechanism, Verifier};
+use memory::Memory;
+use queues::Queues;
 
 /// bcrypt's cost unless the node is told otherwise: as in etcd.
 pub const BCRYPT_COST: u32 = 10;
 /// How many bytes of a password bcrypt looks at.
 pub const PASSWORD_BYTES_MAX: usize = 72;
+/// Precedes the hash of a longer password, which is made of the password's SHA-256.
+const LONG: &str = "$sha256";
 /// How many passwords are hashed at one time.
 const UNDER_WAY_MAX: usize = 2;
 
 /// Why a password was not hashed or checked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PasswordError {
-    /// It is longer than [`PASSWORD_BYTES_MAX`]. bcrypt would ignore the rest.
-    #[error("a password has at most {PASSWORD_BYTES_MAX} bytes")]
-    TooLong,
     /// bcrypt failed, or the system gave no thread for it.
     #[error("cannot hash: {0}")]
     Hash(String),
@@ -39,12 +50,24 @@ pub enum PasswordError {
 pub struct Passwords {
     cost: u32,
     turns: Arc<Semaphore>,
+    memory: Memory,
+    by_source: Queues<(String, String)>,
+    by_hash: Queues<String>,
+    /// How long the last check with bcrypt took; 0 before the first.
+    last_check_us: AtomicU64,
 }
 
 impl Passwords {
     /// Hashes with this cost. Each step doubles the work.
     pub fn new(cost: u32) -> Self {
-        Passwords { cost, turns: Arc::new(Semaphore::new(UNDER_WAY_MAX)) }
+        Passwords {
+            cost,
+            turns: Arc::new(Semaphore::new(UNDER_WAY_MAX)),
+            memory: Memory::new(),
+            by_source: Queues::default(),
+            by_hash: Queues::default(),
+            last_check_us: AtomicU64::new(0),
+        }
     }
 
     /// The hash of a password, as the store keeps it.
@@ -52,12 +75,12 @@ impl Passwords {
     /// # Errors
     /// See [`PasswordError`].
     pub async fn hash(&self, password: String) -> Result<PasswordHash, PasswordError> {
-        if password.len() > PASSWORD_BYTES_MAX {
-            return Err(PasswordError::TooLong);
-        }
-        let cost = self.cost;
-        let hashed = self.on_thread(move || bcrypt::hash(password, cost)).await?;
-        hashed.map(PasswordHash).map_err(|error| PasswordError::Hash(error.to_string()))
+        let (cost, prefix) =
+            (self.cost, if password.len() > PASSWORD_BYTES_MAX { LONG } else { "" });
+        let input = input(&password, prefix);
+        let hashed = self.on_thread(move || bcrypt::hash(input, cost)).await?;
+        let hash = hashed.map_err(|error| PasswordError::Hash(error.to_string()))?;
+        Ok(PasswordHash(format!("{prefix}{hash}")))
     }
 
     /// The SCRAM verifiers of a password, one for each mechanism. Clients repeat the iterations for each connection.
@@ -74,25 +97,63 @@ impl Passwords {
     }
 
     /// Whether a password is the one that the hash was made of. Without a hash, the answer is no, and takes as long: otherwise
-    /// a client could measure which users have a password.
+    /// a client could measure which users have a password. `source` is the client's host, or empty.
     ///
     /// # Errors
-    /// See [`PasswordError`]. A password that is too long is no error here.
+    /// See [`PasswordError`].
     pub async fn check(
         &self,
         password: String,
         hash: Option<PasswordHash>,
+        source: &str,
     ) -> Result<bool, PasswordError> {
-        let cost = self.cost;
-        self.on_thread(move || match hash.filter(|PasswordHash(hash)| !hash.is_empty()) {
-            // No password matches a hash that can't be read.
-            Some(PasswordHash(hash)) => bcrypt::verify(password, &hash).unwrap_or(false),
-            None => {
-                let _ = std::hint::black_box(bcrypt::hash(password, cost));
-                false
+        let hash = hash.map(|PasswordHash(hash)| hash).unwrap_or_default();
+        let input = input(&password, &hash);
+        let known = || match hash.is_empty() {
+            true => (self.last_check_us.load(Ordering::Relaxed) > 0).then_some(false),
+            false => self.memory.recall(&hash, &input),
+        };
+        let began = tokio::time::Instant::now();
+        if known().is_none() {
+            let _of_source = self.by_source.enter((source.to_owned(), hash.clone())).await;
+            let _of_hash = self.by_hash.enter(hash.clone()).await;
+            if known().is_none() {
+                return self.verify(&input, &hash).await;
             }
-        })
-        .await
+        }
+        let is_right = known() == Some(true);
+        if !is_right {
+            let usual = Duration::from_micros(self.last_check_us.load(Ordering::Relaxed));
+            tokio::time::sleep_until(began + usual).await;
+        }
+        Ok(is_right)
+    }
+
+    /// Whether an earlier check has found this password right for this hash.
+    pub fn remembers(&self, password: &str, PasswordHash(hash): &PasswordHash) -> bool {
+        self.memory.recall(hash, &input(password, hash)) == Some(true)
+    }
+
+    async fn verify(&self, input: &[u8], hash: &str) -> Result<bool, PasswordError> {
+        let (cost, copy) = (self.cost, input.to_vec());
+        let of_bcrypt = hash.strip_prefix(LONG).unwrap_or(hash).to_owned();
+        let timed = move || {
+            let began = Instant::now();
+            let is_right = if of_bcrypt.is_empty() {
+                let _ = std::hint::black_box(bcrypt::hash(copy, cost));
+                false
+            } else {
+                // No password matches a hash that can't be read.
+                bcrypt::verify(copy, &of_bcrypt).unwrap_or(false)
+            };
+            (is_right, began.elapsed())
+        };
+        let (is_right, took) = self.on_thread(timed).await?;
+        self.last_check_us.store(took.as_micros() as u64, Ordering::Relaxed);
+        if is_right {
+            self.memory.keep(hash, input);
+        }
+        Ok(is_right)
     }
 
     async fn on_thread<T: Send + 'static>(
@@ -112,6 +173,15 @@ impl Passwords {
     }
 }
 
+/// What bcrypt reads of a password, for a hash of this kind.
+fn input(password: &str, hash: &str) -> Vec<u8> {
+    if !hash.starts_with(LONG) {
+        return password.bytes().take(PASSWORD_BYTES_MAX).collect();
+    }
+    let digest = digest::digest(&digest::SHA256, password.as_bytes());
+    digest.as_ref().iter().flat_map(|byte| format!("{byte:02x}").into_bytes()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -123,9 +193,9 @@ mod tests {
     async fn a_password_is_that_of_its_own_hash_alone() {
         let passwords = Passwords::new(CHEAP);
         let hash = passwords.hash("right".into()).await.unwrap();
-        assert!(passwords.check("right".into(), Some(hash.clone())).await.unwrap());
-        assert!(!passwords.check("wrong".into(), Some(hash.clone())).await.unwrap());
-        assert!(!passwords.check("right".into(), None).await.unwrap());
+        assert!(passwords.check("right".into(), Some(hash.clone()), "").await.unwrap());
+        assert!(!passwords.check("wrong".into(), Some(hash.clone()), "").await.unwrap());
+        assert!(!passwords.check("right".into(), None, "").await.unwrap());
         let again = passwords.hash("right".into()).await.unwrap();
         assert_ne!(hash, again, "two users with one password have one hash");
     }
@@ -134,7 +204,7 @@ mod tests {
     async fn no_password_opens_a_user_without_one_even_if_bcrypt_fails() {
         let failing = Passwords::new(CHEAP - 1);
         assert!(matches!(failing.hash("any".into()).await, Err(PasswordError::Hash(_))));
-        assert_eq!(failing.check("any".into(), None).await, Ok(false));
+        assert_eq!(failing.check("any".into(), None, "").await, Ok(false));
     }
 
     #[cfg(target_os = "linux")]
@@ -160,13 +230,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_password_of_which_a_part_would_not_count_is_refused() {
+    async fn every_byte_of_a_long_password_counts() {
+        for length in [PASSWORD_BYTES_MAX, PASSWORD_BYTES_MAX + 1, 1000] {
+            let passwords = Passwords::new(CHEAP);
+            let right = "x".repeat(length);
+            let hash = passwords.hash(right.clone()).await.unwrap();
+            let wrong = format!("{}y", &right[1..]);
+            for password in [&wrong, &right, &wrong] {
+                let checked = passwords.check(password.clone(), Some(hash.clone()), "").await;
+                assert_eq!(checked, Ok(*password == right), "{length}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn after_one_login_no_check_of_that_user_or_of_a_stranger_needs_bcrypt() {
         let passwords = Passwords::new(CHEAP);
-        let longest = "x".repeat(PASSWORD_BYTES_MAX);
-        let hash = passwords.hash(longest.clone()).await.unwrap();
-        assert!(passwords.check(longest.clone(), Some(hash.clone())).await.unwrap());
-        assert!(!passwords.check(longest[1..].into(), Some(hash)).await.unwrap());
-        let refused = passwords.hash(longest + "x").await;
-        assert!(matches!(refused, Err(PasswordError::TooLong)), "{refused:?}");
+        let hash = passwords.hash("right".into()).await.unwrap();
+        let changed = passwords.hash("other".into()).await.unwrap();
+        assert!(!passwords.remembers("right", &hash));
+        assert_eq!(passwords.check("right".into(), Some(hash.clone()), "").await, Ok(true));
+        passwords.turns.close();
+        assert_eq!(passwords.check("right".into(), Some(hash.clone()), "").await, Ok(true));
+        assert_eq!(passwords.check("wrong".into(), Some(hash), "").await, Ok(false));
+        assert_eq!(passwords.check("right".into(), None, "").await, Ok(false));
+        assert!(!passwords.remembers("right", &changed));
     }
 }

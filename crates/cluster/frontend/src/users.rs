@@ -51,6 +51,25 @@ pub struct Login {
     pub user: String,
     /// The revision of the users at the check. It tells the user from a later one with the same name.
     pub revision: u64,
+    /// What was checked.
+    pub credential: Credential,
+}
+
+/// What a [`Login`] rests on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Credential {
+    /// The password of one of the cluster's users.
+    Cluster,
+    /// The password of a Redis user, as its SHA-256.
+    Redis([u8; 32]),
+    /// The client has itself revoked what it had shown. This is a hash of its Redis user's credentials after that change.
+    Author([u8; 32]),
+}
+
+impl std::fmt::Debug for Credential {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Credential")
+    }
 }
 
 /// Why a connection may not use data.
@@ -83,6 +102,18 @@ impl Admission {
         self.login.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The [version](Users::version) of the users.
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.users.as_ref().map_or(0, |users| users.version())
+    }
+
+    /// See [`Users::has_lease`].
+    #[inline]
+    pub fn has_lease(&self) -> bool {
+        self.users.as_ref().is_none_or(|users| users.has_lease())
+    }
+
     /// Replaces the login.
     pub fn set_login(&self, login: Option<Login>) {
         *self.login() = login;
@@ -108,7 +139,7 @@ impl Admission {
     #[inline]
     pub fn is_confirmed(&self) -> bool {
         // The lease comes first: a renewal between the two checks may bring other users.
-        self.users.as_ref().is_none_or(|users| users.has_lease()) && self.is_permitted()
+        self.has_lease() && self.is_permitted()
     }
 
     /// As [`Admission::is_confirmed`], but waits for the node's lease if that has expired.

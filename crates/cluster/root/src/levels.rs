@@ -77,6 +77,9 @@ pub const REDIS_LOCKS: Level = Level(9);
 /// The level from which on there may be topics, coordinators, brokers, producer ids, ACLs and SCRAM verifiers.
 pub const KAFKA: Level = quorate_kv::auth::kafka::LEVEL;
 
+/// The level from which on there may be Redis users, and passwords of more than 72 bytes.
+pub const REDIS_USERS: Level = quorate_kv::auth::redis::LEVEL;
+
 impl<E: Engine> Root<E> {
     /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.
     fn level_wanted(&self) -> Level {

@@ -15,7 +15,7 @@ use quorate_raft as raft;
 use crate::Root;
 use crate::backup::Backup;
 use crate::error::Error;
-use crate::levels::{KAFKA, KEYSPACES};
+use crate::levels::{KAFKA, KEYSPACES, REDIS_USERS};
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::members::{DATA_NODE_TOO_EARLY, MemberChange, Members};
 
@@ -178,6 +178,11 @@ impl<E: Engine> Root<E> {
             && self.store().level() < KAFKA
         {
             return Err(Error::Unsupported("ACLs and SCRAM before all members run with --kafka"));
+        }
+        if matches!(command, Command::Auth(AuthCommand::Redis(_)))
+            && self.store().level() < REDIS_USERS
+        {
+            return Err(Error::Unsupported("Redis users before the cluster has feature level 11"));
         }
         let alarms = self.membership_requests.alarms();
         match alarms.objection(command, self.replica.is_full()) {

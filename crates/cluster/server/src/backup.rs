@@ -2,6 +2,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
+//! | `access.rs` | decides who may have a backup |
 //! | `appendix.rs` | the part of the file that is not etcd's |
 //! | `freeze.rs` | locks all Redis shards while their views are taken |
 //! | `kafka.rs` | takes the views of Kafka's coordinators before those of its partitions |
@@ -9,6 +10,7 @@
 //! | `session.rs` | asks the members for views and chunks |
 //! | `views.rs` | keeps the views on a member |
 
+mod access;
 mod appendix;
 mod freeze;
 mod kafka;
@@ -17,10 +19,11 @@ mod session;
 pub(crate) mod views;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_frontend::backups::{Backups, Cut, Scope};
+use quorate_frontend::backups::{Backups, Cut, Order, Scope};
 use quorate_frontend::node_client::NodeClient;
 use quorate_node::backup::Backup;
 pub use quorate_node::directory::{COORDINATOR_KEYSPACE, TOPIC_PREFIX};
@@ -33,6 +36,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::survey::Surveyor;
+pub(crate) use access::Guard;
 pub use appendix::{Appendix, AppendixError, KeyspaceSummary, Manifest};
 use freeze::Freeze;
 use kafka::Offsets;
@@ -62,11 +66,12 @@ struct Taken {
 }
 
 /// Begins to take backups. It ends when all handles are dropped.
-pub(crate) fn start(views: Views, surveyor: Surveyor) -> Backups {
+pub(crate) fn start(views: Views, surveyor: Surveyor, guard: Guard) -> Backups {
+    let guard = Arc::new(guard);
     let (backups, mut asked) = Backups::channel();
     tokio::spawn(async move {
         while let Some(question) = asked.recv().await {
-            tokio::spawn(serve(views.clone(), surveyor.clone(), question));
+            tokio::spawn(serve(views.clone(), surveyor.clone(), guard.clone(), question));
         }
     });
     backups
@@ -75,10 +80,16 @@ pub(crate) fn start(views: Views, surveyor: Surveyor) -> Backups {
 async fn serve(
     views: Views,
     surveyor: Surveyor,
-    Question { request, mut answer, .. }: Question<Scope, Result<Cut, String>>,
+    guard: Arc<Guard>,
+    Question { request, mut answer, .. }: Question<Order, Result<Cut, String>>,
 ) {
+    let admitted = async {
+        guard.admit(&views.node, &request).await?;
+        let taken = take(&views, &surveyor, request.scope).await?;
+        guard.admit(&views.node, &request).await.map(|()| taken)
+    };
     let taken = tokio::select! {
-        taken = take(&views, &surveyor, request) => taken,
+        taken = admitted => taken,
         () = answer.closed() => return,
     };
     // A send fails if the client has left.

@@ -334,6 +334,8 @@ pub struct Config {
     pub shards: u32,
     /// With how many shards the hash keyspace begins, if this node creates it.
     pub redis_shards: u32,
+    /// The Redis users that are stored at each start.
+    pub redis_users: quorate_api_redis::acl::Configured,
     /// How much memory caches keys of the hash keyspace; none for a size that follows the machine's memory.
     pub redis_cache_bytes: Option<u64>,
     /// How many event loops it gets then.
@@ -490,6 +492,7 @@ impl Config {
             listen_peer: peer,
             listen_metrics: metrics,
             redis,
+            redis_users: Default::default(),
             kafka,
             shards: limits::count_or_none("shards", settings.shards, RANGES_MAX)?,
             redis_shards: limits::count("redis-shards", settings.redis_shards, SHARDS_MAX)?,

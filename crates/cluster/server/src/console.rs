@@ -10,7 +10,7 @@ use quorate_admin::console::{self, Answering, DataView, PAGE_ITEMS, Refusal, Vie
 use quorate_api_kafka::browse::{self as kafka, Browser, GroupSummary, PartitionSummary};
 use quorate_api_redis::browse::{self as redis, Browsed};
 use quorate_core::NodeId;
-use quorate_frontend::users::Login;
+use quorate_frontend::users::{Credential, Login};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -82,8 +82,13 @@ impl DataView for KafkaView {
         Box::pin(async move {
             let KafkaRequest { from, topics } = console::parse(&request.body)?;
             // A certificate logs no Kafka client in.
-            let login =
-                request.user.and_then(|it| Some(Login { revision: it.checked_at?, user: it.user }));
+            let login = request.user.and_then(|it| {
+                Some(Login {
+                    revision: it.checked_at?,
+                    user: it.user,
+                    credential: Credential::Cluster,
+                })
+            });
             let browser = Browser::open(self.0.clone(), request.caller, login).await;
             let browser = browser.map_err(kafka_refusal)?;
             let answer = match request.call.as_str() {

@@ -34,7 +34,7 @@ pub(crate) fn attach(
         probe_networks: config.probe_networks.clone(),
     };
     let passwords = Passwords::new(config.bcrypt_cost);
-    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: None });
+    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords });
     let service = Arc::new(Service::new(agent, users, settings, stopped.clone()));
     let face = face.with_api_metrics([service.clone() as Arc<dyn ApiMetrics>]);
     (face.with_other_api(service.clone()), Some(service))

@@ -71,7 +71,7 @@ pub(crate) fn serve(
         audit: config.audit.then_some(log),
     };
     let passwords = Passwords::new(config.bcrypt_cost);
-    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: None });
+    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords });
     let table = Arc::new(NodeUserTable { cache: auth.clone(), barrier });
     let service = Arc::new(Service::new(client.clone(), users, table, settings));
     for listener in listeners {

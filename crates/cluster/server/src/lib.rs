@@ -64,6 +64,7 @@ mod recovery;
 mod redis;
 mod redis_audit;
 mod redis_start;
+mod redis_users;
 mod removal_check;
 mod service_manager;
 mod shard_log;

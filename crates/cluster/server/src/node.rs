@@ -343,7 +343,12 @@ async fn run(
     crate::integrity::start(config.corrupt_check_time, &client, &membership, &vitals);
     let manager = ServiceManager::start(&membership, &vitals, standalone.as_ref());
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
-    let backups = crate::backup::start(membership.views.clone(), membership.surveyor.clone());
+    let users = (auth.clone(), barrier.clone());
+    let acl =
+        crate::redis_users::acl(&config, !ports.redis.is_empty(), client.clone(), users.clone());
+    let guard = crate::backup::Guard::new(acl.clone(), &config.data_dir);
+    let backups =
+        crate::backup::start(membership.views.clone(), membership.surveyor.clone(), guard);
     let maintenance =
         maintenance(&config, &node_identity, membership, metrics.clone(), whereabouts);
     let removed = maintenance.run();
@@ -351,7 +356,7 @@ async fn run(
     let (stop, stopped) = watch::channel(());
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
-    let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier.clone());
+    let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier);
     let face = face.with_kafka(config.kafka.is_some()).with_spans(spans);
     let face = face.with_vitals(vitals.clone()).with_backups(backups);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
@@ -360,10 +365,9 @@ async fn run(
     let (face, services) =
         crate::consul::attach(face, &config, (agent.clone(), cluster), &auth, &stopped);
     let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, vitals.clone()));
-    let users = (auth.clone(), barrier);
     let kafka =
         kafka::serve(ports.kafka, &config, connections_max, node, users, &stopped, &mut faces);
-    let node = (client, me, auth, vitals);
+    let node = (client, me, acl, vitals);
     let redis = redis::serve(
         (ports.redis, standalone),
         &config,

@@ -1,9 +1,9 @@
-//! The database's users, as the Redis API and the Kafka API ask for them.
+//! The database's users, as the APIs with logins for each connection ask for them.
 
 use std::sync::Arc;
 
 use quorate_frontend::password::Passwords;
-use quorate_frontend::users::{LoggingIn, Login, Users, Waiting};
+use quorate_frontend::users::{Credential, LoggingIn, Login, Users, Waiting};
 use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal};
 use quorate_node::error::Error;
 
@@ -12,41 +12,57 @@ use crate::auth_cache::AuthCache;
 pub(crate) struct NodeUsers {
     pub(crate) cache: Arc<AuthCache>,
     pub(crate) passwords: Passwords,
-    /// The roles whose users may use the API; none if all users may.
-    pub(crate) roles: Option<&'static [&'static str]>,
 }
 
 impl NodeUsers {
-    async fn check(&self, user: String, password: String) -> Result<Option<Login>, Error> {
+    /// A login, if this is the user's password. `source` is the client's host, or empty.
+    pub(crate) async fn check(
+        &self,
+        user: String,
+        password: String,
+        source: &str,
+    ) -> Result<Option<Login>, Error> {
+        // Under its lease the copy has every acknowledged change, so a remembered password needs no request to root.
+        if self.cache.has_lease()
+            && let Some(table) = self.cache.table().filter(|table| table.is_enabled())
+            && table.password(&user).is_some_and(|hash| self.passwords.remembers(&password, hash))
+        {
+            return Ok(Some(Login {
+                user,
+                revision: table.revision(),
+                credential: Credential::Cluster,
+            }));
+        }
         let read = self.cache.query(AuthQuery::Password(user.clone())).await?;
         let hash = match read.answer {
             AuthAnswer::Password(hash) => hash,
             _ => None,
         };
         // A password that could not be checked is not a wrong one: the client may try again.
-        if !self.passwords.check(password, hash).await.map_err(|_| Error::TooManyRequests)? {
+        if !self
+            .passwords
+            .check(password, hash, source)
+            .await
+            .map_err(|_| Error::TooManyRequests)?
+        {
             return Ok(None);
         }
         // The user or its role may be newer than the cache.
         self.cache.refresh().await?;
-        let login = Login { user, revision: read.auth_revision };
+        let login = Login { user, revision: read.auth_revision, credential: Credential::Cluster };
         Ok(self.permits(Some(&login)).then_some(login))
     }
 }
 
 impl Users for NodeUsers {
     fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
-        Box::pin(self.check(name, password))
+        Box::pin(self.check(name, password, ""))
     }
 
     fn permits(&self, login: Option<&Login>) -> bool {
         let Some(table) = self.cache.table() else { return false };
-        let is_permitted = |Login { user, revision }: &Login| {
-            let principal = Principal { user: user.clone(), checked_at: Some(*revision) };
-            match self.roles {
-                Some(roles) => roles.iter().any(|role| table.has_role(&principal, role)),
-                None => table.is_valid(&principal),
-            }
+        let is_permitted = |Login { user, revision, .. }: &Login| {
+            table.is_valid(&Principal { user: user.clone(), checked_at: Some(*revision) })
         };
         !table.is_enabled() || login.is_some_and(is_permitted)
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
+use quorate_api_redis::acl::Acl;
 use quorate_api_redis::keyspace::{
     Asking, DAMAGED, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, ShardHealth,
     Topology, Unavailable,
@@ -18,7 +19,7 @@ use quorate_api_redis::{Config as ApiConfig, Port, Service};
 use quorate_core::{GroupId, NodeId};
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::password::Passwords;
+use quorate_frontend::users::Users;
 use quorate_frontend::vitals::Vitals;
 use quorate_kv::error::Error as StoreError;
 use quorate_node::directory::Kind;
@@ -28,13 +29,11 @@ use quorate_redis::{Command, Reply, Slot};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use crate::auth_cache::AuthCache;
 use crate::config::{Config, RedisConfig};
 use crate::console::RedisView;
-use crate::node_users::NodeUsers;
 use crate::shard_log::ShardLog;
 use crate::standalone::Standalone;
-use crate::{redis_audit, redis_start, zones};
+use crate::{redis_audit, redis_start, redis_users, zones};
 
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -45,7 +44,7 @@ pub(crate) fn serve(
     (listeners, standalone): (Vec<(Port, ClientListener)>, Option<Standalone>),
     config: &Config,
     connections_max: usize,
-    (client, me, auth, vitals): (NodeClient, NodeId, Arc<AuthCache>, Vitals),
+    (client, me, acl, vitals): (NodeClient, NodeId, Arc<Acl>, Vitals),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
 ) -> Option<(Arc<dyn ApiMetrics>, Arc<dyn DataView>)> {
@@ -67,15 +66,13 @@ pub(crate) fn serve(
         has_zone: !config.zone.is_empty(),
     });
     let loops = client.event_loops().clone();
-    let passwords = Passwords::new(config.bcrypt_cost);
-    let users =
-        Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: Some(&["root", "redis"]) });
     let (looks, looked) = watch::channel(());
-    let service = Service::new(keyspace.clone(), Some(users), limits).with_event_loops(loops);
+    let service =
+        Service::new(keyspace.clone(), None, limits).with_acl(acl.clone()).with_event_loops(loops);
     let service = service.with_spans(client.spans().cloned());
     let service = service.with_startup(redis_start::startup(config, redis, standalone.as_deref()));
     let service = Arc::new(service.with_audit(config.audit.then_some(redis_audit::log)));
-    tokio::spawn(keep_up(keyspace, service.clone(), auth, me, looks));
+    tokio::spawn(keep_up(keyspace, service.clone(), acl, me, looks));
     let looked = redis_start::open_after(looked, service.clone(), config, redis, standalone);
     for (port, listener) in listeners {
         let (mut stopped, mut looked, service) = (stopped.clone(), looked.clone(), service.clone());
@@ -99,7 +96,7 @@ pub(crate) fn serve(
 async fn keep_up(
     keyspace: Arc<NodeKeyspace>,
     service: Arc<Service>,
-    auth: Arc<AuthCache>,
+    acl: Arc<Acl>,
     me: NodeId,
     looks: watch::Sender<()>,
 ) {
@@ -110,8 +107,9 @@ async fn keep_up(
             return;
         }
         service.announce_primary();
-        // The ports open once the users are known too.
-        auth.changed(0).await;
+        // The ports open once the users are known too, and those of the configuration are among them.
+        acl.changed(0).await;
+        redis_users::store_configured(&acl).await;
         looks.send_replace(());
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
@@ -220,7 +218,7 @@ fn contact(shard: &ShardStatus, open: &[Member]) -> Option<MemberId> {
 }
 
 /// Which of the two an error is: only these leave it open whether the command has happened.
-fn unavailable(error: Error) -> Unavailable {
+pub(crate) fn unavailable(error: Error) -> Unavailable {
     match error {
         Error::TimedOut | Error::Stopped => Unavailable::Unknown(error.to_string()),
         Error::Store(StoreError::Storage(damage)) if damage.is_damage() => {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use quorate_core::NodeId;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::{Reports, Survey, Vitals};
-use quorate_kv::auth::{AuthAnswer, AuthQuery};
+use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{Query, Response};
 use quorate_node::error::Error;
 use quorate_node::event_loops::LoopRequest;
@@ -101,15 +101,15 @@ impl Surveyor {
             let answer = other.node.ask(request(LoopRequest::Replicas)).await;
             replicas.extend(loop_report(answer.map_err(|_| Error::Stopped)?).replicas);
         }
-        let auth_revision = self.auth_revision(true).await.map_or(0, |(revision, _)| revision);
+        let auth_revision = self.auth_revision(true).await.unwrap_or(0);
         let (node, serves_redis) = (self.me.0, self.serves_redis);
         Ok(WireReplicas { node, replicas, serves_redis, is_partial, auth_revision })
     }
 
     /// The name of a member that knows a change of the users which this node lacks and cannot get. It may have revoked a login
-    /// that this node accepts. None while authentication is off.
+    /// that this node accepts, or have set a password that this node does not ask for.
     pub(crate) async fn member_with_newer_users(&self) -> Result<Option<String>, Error> {
-        let (own, true) = self.auth_revision(true).await? else { return Ok(None) };
+        let own = self.auth_revision(true).await?;
         let members = self.node.members(false).await?.members;
         let mut answers = self.ask_each(members.clone()).await.into_iter();
         let newer = answers.find(|(_, it)| it.as_ref().is_ok_and(|it| it.auth_revision > own));
@@ -120,13 +120,11 @@ impl Surveyor {
         Ok(members.into_iter().find(|it| it.node == node).map(|it| it.info.name))
     }
 
-    /// The revision of the users and roles, and whether authentication is enabled.
-    async fn auth_revision(&self, serializable: bool) -> Result<(u64, bool), Error> {
-        // This query needs no user. There is a key if authentication is enabled.
+    /// The revision of the users and roles.
+    async fn auth_revision(&self, serializable: bool) -> Result<u64, Error> {
+        // This query needs no user.
         match self.node.query(Query::Auth(AuthQuery::TokenKey), serializable).await?.1 {
-            Response::Auth(it) => {
-                Ok((it.auth_revision, matches!(it.answer, AuthAnswer::TokenKey(Some(_)))))
-            }
+            Response::Auth(it) => Ok(it.auth_revision),
             other => unreachable!("the node answered a query about users with {other:?}"),
         }
     }

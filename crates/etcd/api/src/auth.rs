@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_frontend::access::OpenTo;
+use quorate_frontend::password::PASSWORD_BYTES_MAX;
 use quorate_kv::auth::{
     Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, Permission, Principal, TokenKey,
 };
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, Response};
 use quorate_node::error::Error as NodeError;
-use quorate_node::levels::KAFKA;
+use quorate_node::levels::{KAFKA, REDIS_USERS};
 use tokio::time::{Instant, sleep};
 
 use crate::convert;
@@ -29,7 +30,7 @@ use crate::proto::{authpb, etcdserverpb as wire};
 
 /// How long the cluster's own key is, in bytes.
 const TOKEN_KEY_BYTES: usize = 32;
-/// How long a new password waits for a cluster that has just begun to serve Kafka, and how often it checks.
+/// How long a new password waits for a cluster that has just begun to serve Kafka or Redis, and how often it checks.
 const LEVEL_WITHIN: Duration = Duration::from_secs(2);
 const LEVEL_EVERY: Duration = Duration::from_millis(20);
 
@@ -139,7 +140,7 @@ impl Face {
             AuthAnswer::Password(hash) => hash,
             other => unreachable!("the node answered after a password with {other:?}"),
         };
-        if !self.passwords.check(password, hash).await? {
+        if !self.passwords.check(password, hash, "").await? {
             return Err(Error::AuthFailed);
         }
         // If the password was changed meanwhile, the token is of a revision before that, and counts for nothing.
@@ -309,6 +310,9 @@ impl Face {
         is_new: bool,
         text: String,
     ) -> Result<AuthCommand, Error> {
+        if text.len() > PASSWORD_BYTES_MAX && !self.takes_long_passwords().await? {
+            return Err(Error::PasswordTooLong);
+        }
         let password = self.passwords.hash(text.clone()).await?;
         Ok(if self.stores_verifiers().await? {
             let verifiers = self.passwords.verifiers(text).await?;
@@ -318,6 +322,18 @@ impl Face {
         } else {
             AuthCommand::ChangePassword { name, password }
         })
+    }
+
+    /// Whether every member can check the hash of a long password. A cluster that has just begun may soon have the level.
+    async fn takes_long_passwords(&self) -> Result<bool, Error> {
+        let deadline = Instant::now() + LEVEL_WITHIN;
+        while self.node.status().await?.level < REDIS_USERS {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            sleep(LEVEL_EVERY).await;
+        }
+        Ok(true)
     }
 
     /// Passwords are guessed faster from verifiers than from bcrypt's hashes, so only a cluster that serves Kafka has them.
@@ -393,7 +409,8 @@ fn affects_connections(command: &AuthCommand) -> bool {
         | AuthCommand::ChangePassword { .. }
         | AuthCommand::RevokeRole { .. }
         | AuthCommand::DeleteRole(_)
-        | AuthCommand::Kafka(_) => true,
+        | AuthCommand::Kafka(_)
+        | AuthCommand::Redis(_) => true,
         AuthCommand::SetPassword { is_new, .. } => !is_new,
         AuthCommand::AddUser { .. }
         | AuthCommand::GrantRole { .. }

@@ -213,7 +213,6 @@ impl From<CommandError> for Error {
 impl From<PasswordError> for Error {
     fn from(error: PasswordError) -> Error {
         match error {
-            PasswordError::TooLong => Error::PasswordTooLong,
             PasswordError::Hash(why) => Error::Password(why),
             PasswordError::Stopped => Error::Node(NodeError::Stopped),
         }

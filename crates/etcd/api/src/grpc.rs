@@ -32,7 +32,7 @@ use crate::method::{Method, Shape};
 use crate::outbound::Outbound;
 use crate::proto::{etcdserverpb as wire, health, v3electionpb};
 use quorate_frontend::access::OpenTo;
-use quorate_frontend::backups::Scope;
+use quorate_frontend::backups::{Order, Scope};
 use quorate_frontend::boxed;
 use quorate_frontend::memory_budget::Reservation;
 use quorate_frontend::spans::{self, OpenSpan};
@@ -302,12 +302,11 @@ async fn carry_out_rare(
     let framed = match method {
         Method::Snapshot => {
             wire::SnapshotRequest::decode(message)?;
-            return Ok(Payload::stream(face.snapshot(Scope::Etcd).await?));
+            return Ok(Payload::stream(face.snapshot(Order::anonymous(Scope::Etcd)).await?));
         }
         Method::BackupSave => {
-            let request = crate::proto::backup::SaveRequest::decode(message)?;
-            let scope = if request.salvage { Scope::Salvage } else { Scope::All };
-            return Ok(Payload::stream(face.snapshot(scope).await?));
+            let order = crate::snapshot::order(crate::proto::backup::SaveRequest::decode(message)?);
+            return Ok(Payload::stream(face.snapshot(order).await?));
         }
         Method::Observe => {
             let messages = face.observe(v3electionpb::LeaderRequest::decode(message)?);

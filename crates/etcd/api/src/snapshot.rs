@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_frontend::access::OpenTo;
-use quorate_frontend::backups::{Cut, Scope};
+use quorate_frontend::backups::{Cut, Order, Scope};
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::store::dump::MEMORY_BYTES;
@@ -22,6 +22,7 @@ use crate::backend::{BackendWriter, Written, mark};
 use crate::error::Error;
 use crate::face::{ETCD_VERSION, Face};
 use crate::grpc;
+use crate::proto::backup::SaveRequest;
 use crate::proto::etcdserverpb as wire;
 
 /// The most pieces that wait for the connection.
@@ -46,7 +47,7 @@ type Messages = Sender<Result<Bytes, Error>>;
 impl Face {
     pub(crate) async fn snapshot(
         &self,
-        scope: Scope,
+        order: Order,
     ) -> Result<Receiver<Result<Bytes, Error>>, Error> {
         let readers = self.node.readers().clone();
         let under_way = readers.begin_long_answer()?;
@@ -57,9 +58,11 @@ impl Face {
         tokio::spawn(async move {
             let share = Share::take();
             let header = face.header(local.revision(), local.term());
-            let mut cut = None;
+            // The hashes of Redis passwords are only for a client that the server has admitted to Redis data.
+            let (mut cut, has_redis_users) =
+                (None, order.scope != Scope::Etcd && face.backups.is_some());
             if let Some(backups) = &face.backups {
-                let asked = async { backups.ask(scope).await.map_err(|it| it.to_string())? };
+                let asked = async { backups.ask(order).await.map_err(|it| it.to_string())? };
                 let Some(taken) = wait_for(asked, &messages, header).await else { return };
                 // The node may have caught up meanwhile. Then the cut is newer than the users that have admitted the call.
                 if let Err(error) = face.admit(OpenTo::Root).await {
@@ -70,7 +73,7 @@ impl Face {
             let backup = cut.as_ref().map_or(local, |cut| cut.root.clone());
             let contents = backup.contents(share.memory_bytes);
             let sending = Sending {
-                file: BackendWriter::new(contents, face.config.member_id),
+                file: BackendWriter::new(contents, face.config.member_id, has_redis_users),
                 // The pages of shards are read in the event loop, so only one such backup goes on at a time.
                 turns: if backup.is_sharded() { TURNS_MAX } else { 1 },
                 header: face.header(backup.revision(), backup.term()),
@@ -88,6 +91,13 @@ impl Face {
         });
         Ok(taken)
     }
+}
+
+/// A request for all keyspaces, as the server takes it.
+pub(crate) fn order(request: SaveRequest) -> Order {
+    let SaveRequest { salvage, redis_user, redis_password, node_key } = request;
+    let scope = if salvage { Scope::Salvage } else { Scope::All };
+    Order { scope, redis_user, redis_password, node_key }
 }
 
 /// Waits for the server, and sends empty messages meanwhile. None if the client has left, or was sent the server's error.

@@ -7,6 +7,7 @@
 
 pub mod acl;
 pub mod kafka;
+pub mod redis;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::request::{KeyRange, LeaseId, Revision};
 use kafka::{KafkaCommand, Verifier};
+use redis::RedisChange;
 
 /// The user that must exist before authentication can be enabled, and the role that may do everything.
 pub const ROOT: &str = "root";
@@ -145,6 +147,8 @@ pub enum AuthCommand {
     },
     /// A change of ACLs or verifiers. It needs [`kafka::LEVEL`].
     Kafka(Box<KafkaCommand>),
+    /// A change of Redis users. It needs [`redis::LEVEL`].
+    Redis(Box<RedisChange>),
 }
 
 /// A query about users, roles and permissions.

@@ -132,6 +132,7 @@ fn check_auth(command: &AuthCommand) -> Result<(), Error> {
                 check_name(&change.user).and_then(|()| check_verifiers(&change.set))
             }
         },
+        AuthCommand::Redis(change) => change.set.iter().try_for_each(|user| check_name(&user.name)),
         AuthCommand::AddRole(name) => check_name(name),
         AuthCommand::GrantPermission { permission: Some(permission), .. } => {
             // That there must be a key is for the store to say, in its turn.

@@ -4,25 +4,35 @@
 //! command or an export may run for long after it has arrived.
 
 use std::ops::Deref;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use quorate_frontend::users::Admission;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_transaction::ScriptSite;
 
-use crate::keyspace::{Asking, Keyspace, Topology, Unavailable, Users};
+use crate::acl::Acl;
+use crate::acl::rights::{Rights, are_reduced};
+use crate::keyspace::{Asking, Keyspace, Login, REDUCED, Topology, Unavailable, Users};
+use crate::mutex::lock;
 use crate::no_touch;
 
 pub(crate) const NO_AUTH: &str = "NOAUTH Authentication required.";
 pub(crate) const REVOKED: &str = "the connection's access was revoked";
+/// Differs from every version of the users.
+pub(crate) const UNCHECKED: u64 = u64::MAX;
 const BROKEN: &str = "an earlier write of this pipeline has failed";
 
 /// The keyspace as one connection may use it.
 pub(crate) struct Access {
     keyspace: Arc<dyn Keyspace>,
     admission: Admission,
+    acl: Option<Arc<Acl>>,
+    /// The rights that the requests in flight were checked against; none if the user could do everything.
+    rights: Mutex<Option<Arc<Rights>>>,
+    /// The version of the users that last permitted the login, and had those rights.
+    valid_at: AtomicU64,
     /// See [`Keyspace::break_pipeline`].
     is_broken: AtomicBool,
     /// `CLIENT NO-TOUCH`
@@ -30,10 +40,17 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    pub(crate) fn new(keyspace: Arc<dyn Keyspace>, users: Option<Arc<dyn Users>>) -> Self {
+    pub(crate) fn new(
+        keyspace: Arc<dyn Keyspace>,
+        users: Option<Arc<dyn Users>>,
+        acl: Option<Arc<Acl>>,
+    ) -> Self {
         Access {
             keyspace,
             admission: Admission::new(users),
+            acl,
+            rights: Mutex::new(None),
+            valid_at: AtomicU64::new(UNCHECKED),
             is_broken: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
         }
@@ -41,7 +58,41 @@ impl Access {
 
     /// Whether the connection may read and write data now.
     pub(crate) fn is_confirmed(&self) -> bool {
-        self.admission.is_confirmed() && !self.is_broken()
+        // The lease comes first: a renewal between the two checks may bring other users.
+        self.admission.has_lease() && self.is_valid() && !self.is_broken()
+    }
+
+    /// Whether the users that this node knows still permit the requests in flight.
+    fn is_valid(&self) -> bool {
+        let version = self.admission.version();
+        if self.valid_at.load(Ordering::Relaxed) == version {
+            return true;
+        }
+        let now = self.present_rights();
+        let is_valid = self.admission.is_permitted()
+            && !are_reduced(lock(&self.rights).as_deref(), now.as_deref());
+        if is_valid {
+            self.valid_at.store(version, Ordering::Relaxed);
+        }
+        is_valid
+    }
+
+    fn present_rights(&self) -> Option<Arc<Rights>> {
+        self.acl.as_ref()?.rights(self.admission.login().as_ref())
+    }
+
+    /// The rights that the next requests are checked against; none if the user may do everything.
+    pub(crate) fn take_up_rights(&self) -> Option<Arc<Rights>> {
+        let rights = self.present_rights();
+        lock(&self.rights).clone_from(&rights);
+        self.valid_at.store(UNCHECKED, Ordering::Relaxed);
+        rights
+    }
+
+    /// Replaces the login.
+    pub(crate) fn set_login(&self, login: Option<Login>) {
+        self.admission.set_login(login);
+        self.valid_at.store(UNCHECKED, Ordering::Relaxed);
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -79,7 +130,11 @@ impl Access {
 
     /// Fails unless the connection may read and write data. Waits for the node's lease if that has expired.
     pub(crate) async fn confirm(&self) -> Result<(), Unavailable> {
-        self.admission.confirm().await.map_err(|denial| Unavailable::NotDone(denial.to_string()))
+        self.admission
+            .confirm()
+            .await
+            .map_err(|denial| Unavailable::NotDone(denial.to_string()))?;
+        if self.is_valid() { Ok(()) } else { Err(Unavailable::NotDone(REDUCED.into())) }
     }
 }
 

@@ -293,12 +293,17 @@ pub(crate) fn aborted(refusal: Refusal) -> Value {
 
 /// What a client is told if there is no reply.
 pub(crate) fn unavailable(error: &Unavailable) -> Value {
+    Value::Error(unavailable_text(error))
+}
+
+/// The same as a text.
+pub(crate) fn unavailable_text(error: &Unavailable) -> std::borrow::Cow<'static, str> {
     match error {
         Unavailable::NotDone(why) => {
             let code = error.lasting_code().unwrap_or("CLUSTERDOWN");
-            Value::error(format!("{code} {why}; the command did not happen"))
+            format!("{code} {why}; the command did not happen").into()
         }
-        Unavailable::Unknown(why) => Value::error(format!("ERR {why}; {MAY_HAVE_HAPPENED}")),
+        Unavailable::Unknown(why) => format!("ERR {why}; {MAY_HAVE_HAPPENED}").into(),
     }
 }
 

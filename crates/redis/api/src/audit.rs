@@ -100,7 +100,7 @@ pub(crate) fn describe(spec: &Spec, words: &[Bytes], database: Database) -> Opti
         "auth" if words.len() == 3 => change(None, vec![words[1].clone()]),
         "auth" => change(None, vec![Bytes::from_static(b"default")]),
         "hello" => change(None, Some(users_of_hello(words)).filter(|users| !users.is_empty())?),
-        "config" | "function" | "script" => describe_subcommand(spec.name, words)?,
+        "acl" | "config" | "function" | "script" => describe_subcommand(spec.name, words)?,
         "flushall" => change(None, Vec::new()),
         "swapdb" => change(None, words[1..].to_vec()),
         _ if spec.is(Flag::Write) || (spec.is_call() && !spec.is(Flag::ReadOnly)) => {
@@ -114,6 +114,9 @@ fn describe_subcommand(name: &str, words: &[Bytes]) -> Option<Change> {
     let [_, subcommand, rest @ ..] = words else { return None };
     let subcommand = str::from_utf8(subcommand).ok()?.to_ascii_uppercase();
     let objects = match (name, subcommand.as_str()) {
+        ("acl", "SETUSER") => rest.iter().take(1).cloned().collect(),
+        ("acl", "DELUSER") => rest.to_vec(),
+        ("acl", "LOAD" | "SAVE") => Vec::new(),
         ("config", "SET") => rest.iter().step_by(2).cloned().collect(),
         ("function", "DELETE") => rest.to_vec(),
         ("function", "LOAD" | "FLUSH" | "RESTORE") | ("script", "LOAD" | "FLUSH") => Vec::new(),

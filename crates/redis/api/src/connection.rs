@@ -116,8 +116,8 @@ impl Connection {
                 Box::pin(self.session.obey(&mut self.output)).await?;
             }
             self.session.end_writes();
-            if !self.session.is_over && !self.session.may_ask() {
-                Box::pin(self.session.end_access(&mut self.output)).await?;
+            if !self.session.is_over && !self.session.may_go_on() {
+                Box::pin(self.session.end_what_is_revoked(&mut self.output)).await?;
             }
             if !self.session.is_over && self.session.client.inbox.has_news() {
                 Box::pin(self.session.push(&mut self.output)).await?;
@@ -251,7 +251,7 @@ impl Connection {
                 chance = &mut chance => Some(chance),
                 () = client.inbox.news() => None,
             };
-            if !self.session.may_ask() || client.inbox.is_interrupted() {
+            if !self.session.may_go_on() || client.inbox.is_interrupted() {
                 return Ok(());
             }
             if let Some(due) = due {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
-pub use quorate_frontend::users::{LoggingIn, Login, Users, Waiting};
+pub use quorate_frontend::users::{Credential, LoggingIn, Login, Users, Waiting};
 use quorate_redis::extended::{BEFORE_UPGRADE, PART_BEFORE_UPGRADE};
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
@@ -59,9 +59,13 @@ pub const OVER_QUOTA: &str = "the keyspace has reached its quota";
 /// The reason if a shard has no sound replica.
 pub const DAMAGED: &str = "data is damaged and has no other copy";
 
+/// The reason if a user's rules were reduced between the check of a request and its execution.
+pub(crate) const REDUCED: &str = "the user's permissions were reduced";
+
 /// The reasons that last until an operator acts, each with the error code that Redis has for such a state. A reason is known by
 /// its text, because the coordinator of a transaction passes on only that.
-const LASTING: [(&str, &str); 3] = [(DISK_FULL, "MISCONF"), (OVER_QUOTA, "OOM"), (DAMAGED, "ERR")];
+const LASTING: [(&str, &str); 4] =
+    [(REDUCED, "NOPERM"), (DISK_FULL, "MISCONF"), (OVER_QUOTA, "OOM"), (DAMAGED, "ERR")];
 
 impl Unavailable {
     /// The error code, if it is of no use to send the command again soon. Other commands may succeed meanwhile.

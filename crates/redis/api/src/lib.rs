@@ -17,6 +17,7 @@
 //! | `router.rs`, `walk.rs`, `batcher.rs`, `loads.rs` | ask the shards: for some keys, all keys, or many clients together |
 //! | `port.rs`, `access.rs` | decide which keys a command may combine, and whether a connection may use data |
 //! | `monitoring/` | counts and logs commands, for `INFO`, `SLOWLOG` and `MONITOR` |
+//! | `acl/` | keeps users and their rules, and checks a request against them |
 //! | `audit.rs`, `error_code.rs` | describe changes and errors, for the audit log and for metrics |
 //! | `commands/` | the command table: name, arity, flags, keys, category, feature level and parser |
 //! | `parse/`, `operation.rs` | turn a request into an operation |
@@ -31,6 +32,7 @@
 //! Open first: `commands/table.rs`, `session/dispatch.rs`, `router.rs`.
 
 mod access;
+pub mod acl;
 mod answer;
 pub mod audit;
 mod batcher;

@@ -12,6 +12,7 @@ use quorate_frontend::spans::Spans;
 use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
 
+use crate::acl::Acl;
 use crate::audit::AuditLog;
 use crate::batcher::Batchers;
 use crate::clients::{Client, Clients};
@@ -71,6 +72,7 @@ pub struct Service {
     pub(crate) coordinated: Arc<Coordinated>,
     pub(crate) batchers: Batchers,
     pub(crate) users: Option<Arc<dyn Users>>,
+    pub(crate) acl: Option<Arc<Acl>>,
     pub(crate) config: Config,
     pub(crate) clients: Clients,
     pub(crate) monitoring: Monitoring,
@@ -88,6 +90,7 @@ pub struct Service {
     pub(crate) settings: NodeSettings,
     pub(crate) sentinel: Sentinel,
     pub(crate) log_throttle: LogThrottle,
+    pub(crate) failed_logins: LogThrottle,
     pub(crate) started: Instant,
 }
 
@@ -110,6 +113,7 @@ impl Service {
             keyspace,
             coordinated,
             users,
+            acl: None,
             clients: Clients::new(monitoring.counters.clone()),
             monitoring,
             loads: Loads::default(),
@@ -125,6 +129,7 @@ impl Service {
             settings: NodeSettings::default(),
             sentinel: Sentinel::default(),
             log_throttle: LogThrottle::default(),
+            failed_logins: LogThrottle::default(),
             started: Instant::now(),
         }
     }
@@ -144,6 +149,11 @@ impl Service {
     /// The same, for a node that was started with these settings.
     pub fn with_startup(self, startup: Startup) -> Self {
         Service { settings: NodeSettings { startup, ..self.settings }, ..self }
+    }
+
+    /// The same, with these users and their rules instead.
+    pub fn with_acl(self, acl: Arc<Acl>) -> Self {
+        Service { users: Some(acl.clone()), acl: Some(acl), ..self }
     }
 
     /// The same, with an audit log or without.
@@ -203,6 +213,7 @@ impl Service {
 
     /// `CONFIG RESETSTAT`: sets this node's counters of `INFO` to 0. Its metrics and the counters of shards stay.
     pub fn reset_stats(&self) {
+        crate::acl::log::reset_denials();
         self.monitoring.counters.reset();
         self.monitoring.rates.reset();
     }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_api_redis::keyspace::{
-    Asking, LoggingIn, Login, Member, MemberId, Shard, Topology, Unavailable, Users, Waiting,
+    Asking, Credential, LoggingIn, Login, Member, MemberId, Shard, Topology, Unavailable, Users,
+    Waiting,
 };
 use quorate_api_redis::memory::MemoryKeyspace;
 use quorate_api_redis::{Config, Keyspace, Port, Service, serve};
@@ -166,7 +167,9 @@ struct OneUser {
 impl Users for OneUser {
     fn log_in(&self, user: String, password: String) -> LoggingIn<'_> {
         let is_right = user == "ann" && password == "secret";
-        Box::pin(async move { Ok(is_right.then_some(Login { user, revision: 1 })) })
+        Box::pin(async move {
+            Ok(is_right.then_some(Login { user, revision: 1, credential: Credential::Cluster }))
+        })
     }
 
     fn permits(&self, login: Option<&Login>) -> bool {

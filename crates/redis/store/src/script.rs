@@ -82,6 +82,9 @@ pub struct Call {
     pub scope: Scope,
     /// The database in which it begins.
     pub database: Database,
+    /// The ACL rules of its user, which the evaluator reads; none if the user may do everything. There are such users from
+    /// level 11 on.
+    pub rules: Option<Bytes>,
 }
 
 /// The keys that a script may use.
@@ -231,7 +234,9 @@ impl Family for Script {
     fn bytes(&self) -> usize {
         match self {
             Script::Call(call) => {
-                call.source.len() + call.arguments.iter().map(Bytes::len).sum::<usize>()
+                call.source.len()
+                    + call.rules.as_ref().map_or(0, Bytes::len)
+                    + call.arguments.iter().map(Bytes::len).sum::<usize>()
             }
             Script::Keep { source: bytes, .. } | Script::SetCatalog { catalog: bytes, .. } => {
                 bytes.len()

@@ -6,6 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use bytes::Bytes;
 use prost::Message;
 use quorate_bolt::{Bolt, BoltError, Bucket, Entry, ReadAt};
+use quorate_kv::auth::redis::RedisUser;
 use quorate_kv::auth::{PasswordHash, TokenKey};
 use quorate_kv::request::{Event, KeyValue, LeaseId, Revision};
 use quorate_kv::store::{AuthDump, UserDump};
@@ -14,7 +15,7 @@ use thiserror::Error;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KAFKA_ACL, KEY,
-    LEASE, Lease, META, Role, SCHEDULED_COMPACTION, User, parse_revision,
+    LEASE, Lease, META, REDIS_GUARD, REDIS_USER, Role, SCHEDULED_COMPACTION, User, parse_revision,
 };
 use crate::auth::permission;
 use crate::proto::mvccpb;
@@ -160,6 +161,17 @@ impl<R: ReadAt> Backend<R> {
                 AUTH_REVISION => {
                     let revision = value.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
                     dump.revision = revision.ok_or(damaged(AUTH, "a revision is cut short"))?;
+                }
+                REDIS_GUARD => {
+                    let [is_guarded, ignores_roles] = value[..] else {
+                        return Err(damaged(AUTH, "the state of the Redis users is cut short"));
+                    };
+                    dump.redis.is_guarded = is_guarded != 0;
+                    dump.redis.ignores_roles = ignores_roles != 0;
+                }
+                _ if key.starts_with(REDIS_USER) => {
+                    let user: RedisUser = decode(AUTH, value)?;
+                    dump.redis.users.insert(user.name.clone(), user.into());
                 }
                 _ if key.starts_with(KAFKA_ACL) => dump.acls.push(decode(AUTH, value)?),
                 _ => {}

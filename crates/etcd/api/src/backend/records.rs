@@ -20,6 +20,10 @@ pub(super) const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub(super) const AUTH_REVISION: &[u8] = b"authRevision";
 /// Each of Kafka's ACLs is in [`AUTH`] under this and a number. etcd does not read such keys.
 pub(super) const KAFKA_ACL: &[u8] = b"kafkaAcl";
+/// The same for Redis users.
+pub(super) const REDIS_USER: &[u8] = b"redisUser";
+/// Two bytes in [`AUTH`], if there are Redis users: whether they guard the data, and whether roles are ignored.
+pub(super) const REDIS_GUARD: &[u8] = b"redisGuard";
 pub(super) const CONF_STATE: &[u8] = b"confState";
 pub(super) const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 pub(super) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";

@@ -15,8 +15,8 @@ use quorate_node::backup::Contents;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, CONF_STATE, CONSISTENT_INDEX,
-    FINISHED_COMPACTION, KAFKA_ACL, KEY, LEASE, Lease, META, OTHERS, REVISION_BYTES, Role,
-    SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES, User, revision_key,
+    FINISHED_COMPACTION, KAFKA_ACL, KEY, LEASE, Lease, META, OTHERS, REDIS_GUARD, REDIS_USER,
+    REVISION_BYTES, Role, SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES, User, revision_key,
 };
 use crate::auth::permission_to_wire;
 use crate::convert;
@@ -32,6 +32,7 @@ const BYTES_PER_STEP: usize = 256 << 10;
 pub(crate) struct BackendWriter {
     contents: Box<dyn Contents>,
     member: NodeId,
+    has_redis_users: bool,
     stage: Stage,
     /// The last revision, and the number of its changes that are written.
     revision: (Revision, u64),
@@ -63,9 +64,9 @@ type Bucket = Vec<(Vec<u8>, Vec<u8>)>;
 
 impl BackendWriter {
     /// Begins a file with the contents of a member's store.
-    pub(crate) fn new(contents: Box<dyn Contents>, member: NodeId) -> Self {
+    pub(crate) fn new(contents: Box<dyn Contents>, member: NodeId, has_redis_users: bool) -> Self {
         let stage = Stage::Counting(Extent::default());
-        BackendWriter { contents, member, stage, revision: (Revision(0), 0) }
+        BackendWriter { contents, member, has_redis_users, stage, revision: (Revision(0), 0) }
     }
 
     /// Writes the next part.
@@ -112,7 +113,7 @@ impl BackendWriter {
 
     /// Begins the file, and writes all buckets except `key`.
     fn begin(&self, keys: Extent) -> Result<Writer, EngineError> {
-        let AuthDump { revision, enabled, users, roles, acls } = self.contents.auth();
+        let AuthDump { revision, enabled, users, roles, acls, redis } = self.contents.auth();
         let leases = self.contents.leases()?.into_iter().map(|(id, ttl_seconds)| {
             let lease = Lease { id: id.0, ttl_seconds };
             (id.0.to_be_bytes().to_vec(), lease.encode_to_vec())
@@ -131,6 +132,15 @@ impl BackendWriter {
         ];
         let acl_key = |number: u32| [KAFKA_ACL, &number.to_be_bytes()[..]].concat();
         auth.extend((0..).zip(acls).map(|(number, acl)| (acl_key(number), acl.encode_to_vec())));
+        if self.has_redis_users && !redis.users.is_empty() {
+            auth.push((
+                REDIS_GUARD.to_vec(),
+                vec![redis.is_guarded.into(), redis.ignores_roles.into()],
+            ));
+            let key = |number: u32| [REDIS_USER, &number.to_be_bytes()[..]].concat();
+            let users = (0..).zip(redis.users.values());
+            auth.extend(users.map(|(number, user)| (key(number), user.encode_to_vec())));
+        }
         let mut buckets: Vec<(&[u8], Bucket)> = vec![
             (AUTH, auth),
             (AUTH_ROLES, roles.collect()),

@@ -19,7 +19,7 @@
 //! | `k` key | version | the newest version of a key that is there: a read of now looks nowhere else |
 //! | `m` | meta | what the store knows of itself, and how far its owner has applied |
 //! | `d` | | the directory of shards: see `directory.rs` |
-//! | `a`, `e`, `p`, `u` | | users, roles and ACLs: see `auth/mod.rs` |
+//! | `a`, `e`, `p`, `u`, `v` | | users, roles and ACLs: see `auth/mod.rs` |
 //! | `b`, `c`, `l` | | leases: see `leases.rs` |
 //! | `n`, `o` | | root of a sharded keyspace: see `ledger.rs` |
 //! | `f`, `s` | | a shard of it: see `staged.rs` |

@@ -47,6 +47,7 @@ pub(super) fn encode(command: &AuthCommand) -> messages::Auth {
             AuthChange::SetPassword(SetPassword { user, is_new: *is_new, hash, verifiers })
         }
         AuthCommand::Kafka(command) => AuthChange::Kafka((**command).clone()),
+        AuthCommand::Redis(change) => AuthChange::Redis((**change).clone()),
     };
     messages::Auth { change: Some(change) }
 }
@@ -87,6 +88,7 @@ pub(super) fn decode(message: messages::Auth) -> Result<AuthCommand, WireError> 
             return Err(WireError::Missing("kind of change of ACLs or verifiers"));
         }
         AuthChange::Kafka(command) => AuthCommand::Kafka(Box::new(command)),
+        AuthChange::Redis(change) => AuthCommand::Redis(Box::new(change)),
     })
 }
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::auth::kafka::{KafkaCommand, Verifier};
+use crate::auth::redis::RedisChange;
 use crate::ledger::LedgerCommand;
 use crate::request::DirectoryRecord;
 
@@ -83,7 +84,7 @@ pub(super) struct RaiseLevel {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Auth {
-    #[prost(oneof = "AuthChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(oneof = "AuthChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub(super) change: Option<AuthChange>,
 }
 
@@ -118,6 +119,9 @@ pub(super) enum AuthChange {
     /// Since level 9.
     #[prost(message, tag = "13")]
     Kafka(KafkaCommand),
+    /// Since level 11.
+    #[prost(message, tag = "14")]
+    Redis(RedisChange),
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -14,6 +14,7 @@ mod needs;
 mod prepared;
 mod reads;
 mod recoveries;
+mod redis_users;
 mod snapshots;
 mod transactions;
 mod validation;

@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use quorate_frontend::scram::{Mechanism, decoy, random};
-use quorate_frontend::users::Login;
+use quorate_frontend::users::{Credential, Login};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -151,7 +151,8 @@ async fn challenge(
     let verifiers = table.verifiers(&first.user).unwrap_or_default();
     let verifier = verifiers.iter().find(|it| it.mechanism() == mechanism).cloned();
     let (answer, challenge) = first.challenge(verifier.unwrap_or(decoy), &BASE64.encode(nonce));
-    let login = Login { user: first.user, revision: table.revision() };
+    let login =
+        Login { user: first.user, revision: table.revision(), credential: Credential::Cluster };
     session.login_state().step = Step::Token(Expected::ScramProof(Box::new(challenge), login));
     Ok(Some(answer))
 }

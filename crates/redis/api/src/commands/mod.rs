@@ -8,4 +8,4 @@ pub(crate) mod spec;
 mod subcommands;
 pub(crate) mod table;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

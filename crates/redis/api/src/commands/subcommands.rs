@@ -59,6 +59,17 @@ macro_rules! subcommands {
 
 static LINES: &[(&str, &[Line])] = subcommands! {
     "acl" {
+        "cat" -2 [Loading NoScript Stale] "[<category>]", "Lists the categories, or the commands of one";
+        "deluser" -3 [Admin Loading NoScript Stale] "<username> [<username> ...]", "Deletes users, and closes their connections";
+        "dryrun" -4 [Admin Loading NoScript Stale] "<username> <command> [<arg> ...]", "Tells whether a user may run a command";
+        "genpass" -2 [Loading NoScript Stale] "[<bits>]", "Makes a random password";
+        "getuser" 3 [Admin Loading NoScript Stale] "<username>", "Describes a user";
+        "list" 2 [Admin Loading NoScript Stale] "", "Lists the users with their rules";
+        "load" 2 [Admin Loading NoScript Stale] "", "Replaces the users with those of this node's ACL file";
+        "log" -2 [Admin Loading NoScript Stale] "[<count>|RESET]", "Lists what this node has refused";
+        "save" 2 [Admin Loading NoScript Stale] "", "Writes the users to this node's ACL file";
+        "setuser" -3 [Admin Loading NoScript Stale] "<username> [<rule> ...]", "Creates or changes a user, for all nodes";
+        "users" 2 [Admin Loading NoScript Stale] "", "Lists the names of the users";
         "whoami" 2 [Loading NoScript Stale] "", "Tells the user of the connection";
     }
     "client" {

@@ -156,7 +156,7 @@ pub(super) static SPECS: &[Spec] = table! {
             "Has the next transaction happen only if keys are as they are now";
     }
     Server {
-        "acl" -2 [] None, Strings, Session(Local::Acl), "WHOAMI tells the user; the etcd API manages the users";
+        "acl" -2 [] None, Strings, Session(Local::Acl), "Manages users and their permissions";
         "bgrewriteaof" 1 [Admin NoAsyncLoading NoScript] None, Strings, Refused,
             "every write is durable when it is answered; for a backup, use `quorate snapshot save`";
         "bgsave" -1 [Admin NoAsyncLoading NoScript] None, Strings, Refused,

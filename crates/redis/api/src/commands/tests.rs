@@ -10,7 +10,8 @@ use super::table::{SPECS, find};
 use crate::operation::Operation;
 
 /// Requests for the commands that need other arguments than numbers.
-const EXAMPLES: &str = "object encoding a; memory usage a; bitop and a b c; bitpos a 1; setbit a 1 1; georadius a 1 1 1 m store b; \
+pub(crate) const EXAMPLES: &str = "object encoding a; memory usage a; bitop and a b c; bitpos a 1; setbit a 1 1; \
+    georadius a 1 1 1 m store b; \
     georadius_ro a 1 1 1 m; georadiusbymember a x 1 m storedist b; georadiusbymember_ro a x 1 m; \
     geosearch a frommember x byradius 1 m; geosearchstore a b frommember x byradius 1 m; \
     hexpire a 1 fields 1 x; hexpireat a 1 fields 1 x; hpexpire a 1 fields 1 x; hpexpireat a 1 fields 1 x; \

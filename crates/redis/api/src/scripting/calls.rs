@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 use quorate_redis::Reply;
-use quorate_redis::database::Database;
 use quorate_redis::number::parse_integer;
-use quorate_redis::publish_order::Stamp;
 use quorate_redis::script::{Call, Scope, Script};
 
 use super::registry::Registry;
@@ -38,8 +36,14 @@ pub(crate) async fn look_up(
 }
 
 /// The command for the shard of the call's keys.
-pub(crate) fn parse(registry: &Registry, scope: Scope, name: &str, request: &[Bytes]) -> Parsed {
-    call(registry, scope, name, request).map(|call| keyed(call, told))
+pub(crate) fn parse(
+    registry: &Registry,
+    scope: Scope,
+    rules: Option<Bytes>,
+    name: &str,
+    request: &[Bytes],
+) -> Parsed {
+    call(registry, scope, name, request).map(|call| keyed(Call { rules, ..call }, told))
 }
 
 fn call(
@@ -97,8 +101,7 @@ fn told(reply: Reply) -> Value {
 /// A script without keys is stopped at the first key outside its scope, and is run again where that key is.
 pub(crate) async fn call_without_keys(
     registry: &Registry,
-    database: Database,
-    stamp: Stamp,
+    Call { database, stamp, rules, .. }: Call,
     port: Port,
     keyspace: &dyn Keyspace,
     name: &str,
@@ -108,8 +111,7 @@ pub(crate) async fn call_without_keys(
         Reply::Keys { mut keys, .. } => Value::Bulk(keys.pop().unwrap_or_default()),
         reply => told(reply),
     };
-    let call =
-        Call { database, stamp: Some(stamp), ..call(registry, port.scope(), name, request)? };
+    let call = Call { database, stamp, rules, ..call(registry, port.scope(), name, request)? };
     let ask = |keyed| async move { Pipeline::of_client(port, vec![keyed]).next(keyspace).await };
     Ok(match ask(keyed(call.clone(), key_or_told)).await {
         Value::Bulk(key) => ask(keyed(Call { anchor: Some(key), ..call }, told)).await,

@@ -105,7 +105,7 @@ impl Session {
     }
 
     /// Gives the command that the client waits for its reply.
-    async fn end_wait(&mut self, value: Value, output: &mut Output) -> io::Result<()> {
+    pub(super) async fn end_wait(&mut self, value: Value, output: &mut Output) -> io::Result<()> {
         let is_silent = self.blocked.take().is_none_or(|blocked| blocked.is_silent);
         self.client.about().is_blocked = false;
         self.client.about().wait = Wait::None;
@@ -168,7 +168,7 @@ impl Session {
     }
 
     /// Ends the transaction of an attempt. If that has found an element, the client is not blocked any more.
-    async fn cancel_attempt(&mut self, output: &mut Output) -> io::Result<()> {
+    pub(super) async fn cancel_attempt(&mut self, output: &mut Output) -> io::Result<()> {
         let transaction = self.blocked.as_ref().and_then(|it| it.transaction.as_ref());
         if let Some(ended) = transaction.map(Transaction::cancel) {
             ended.await;

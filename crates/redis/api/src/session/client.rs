@@ -76,7 +76,9 @@ impl Session {
     }
 
     fn filter(&self, words: &[Bytes]) -> Parsed<Filter> {
-        Filter::parse(words, |_| true)
+        Filter::parse(words, |name| {
+            str::from_utf8(name).is_ok_and(|name| self.service.has_user(name))
+        })
     }
 
     /// The clients that a filter selects. `skips_me` holds unless the filter says otherwise.

@@ -53,6 +53,9 @@ impl Session {
                 self.is_over = true;
                 break;
             }
+            if pipeline.is_empty() {
+                self.refresh_rights();
+            }
             let mut spec = self.check(&request);
             let named = spec.as_ref().ok().copied().or_else(|| table::find(&request[0]));
             let command = named.and_then(|spec| Known::of(spec, &request));
@@ -188,6 +191,7 @@ impl Session {
         if !self.may_ask() && !spec.is(Flag::NoAuth) {
             return Err(NO_AUTH.into());
         }
+        self.check_rights(spec, request)?;
         if !spec.is_covered() {
             return Err(spec.refusal());
         }
@@ -208,8 +212,14 @@ impl Session {
             self.transaction.scripts.preload(&self.service.scripts, &request[1]);
         }
         let parsed = match spec.is_call() {
-            true => calls::parse(&self.service.scripts, self.port.scope(), spec.name, request)
-                .map(Operation::Keyed),
+            true => calls::parse(
+                &self.service.scripts,
+                self.port.scope(),
+                self.script_rules(),
+                spec.name,
+                request,
+            )
+            .map(Operation::Keyed),
             false => spec.parse(request),
         };
         let mut selection = self.next_selection();

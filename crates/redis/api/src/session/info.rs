@@ -175,6 +175,9 @@ fn stats(service: &Service, shards: &ShardFigures, lines: &mut Lines) {
         lines.add_known("expired_keys", (!shards.lacks_expiry).then_some(shards.expired_keys));
         lines.add("evicted_keys", sum(shards, |it| it.evicted_keys));
     }
+    for (name, count) in crate::acl::log::denials() {
+        lines.add(name, count);
+    }
     lines.add("pubsub_channels", service.hub.count_topics(TopicKind::Channel));
     lines.add("pubsub_patterns", service.hub.count_topics(TopicKind::Pattern));
     lines.add("pubsubshard_channels", service.hub.count_topics(TopicKind::ShardChannel));

@@ -4,10 +4,11 @@ use std::io;
 
 use bytes::Bytes;
 use quorate_frontend::clock::now;
+use quorate_redis::script::Call;
 
 use super::state::{Replies, Session};
 use super::subscriptions::Subscription;
-use super::{about_node, cluster, config, export, info, login, sentinel, shutdown};
+use super::{cluster, config, export, info, login, sentinel, shutdown};
 use crate::answer;
 use crate::commands::describe;
 use crate::keyspace::Keyspace;
@@ -28,13 +29,13 @@ impl Session {
     ) -> io::Result<Value> {
         let registry = &self.service.scripts;
         Ok(match local {
-            Local::Acl => about_node::acl(self, request),
+            Local::Acl => self.respond_on_acl(request).await,
             Local::Auth => login::authenticate(self, request).await,
             Local::Call => {
+                let (database, stamp) = (self.selection.database(), Some(self.next_stamp()));
                 self.with_access(calls::call_without_keys(
                     registry,
-                    self.selection.database(),
-                    self.next_stamp(),
+                    Call { database, stamp, rules: self.script_rules(), ..Call::default() },
                     self.port,
                     self.keyspace(),
                     request.name,

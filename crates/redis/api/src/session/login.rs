@@ -6,9 +6,12 @@ use bytes::Bytes;
 
 use super::client::is_name;
 use super::state::Session;
-use crate::access::{NO_AUTH, REVOKED};
+use crate::access::{NO_AUTH, REVOKED, UNCHECKED};
+use crate::acl::DEFAULT;
+use crate::acl::log::Reason;
+use crate::acl::rights::shown;
 use crate::answer::{self, REDIS_VERSION};
-use crate::keyspace::Unavailable;
+use crate::keyspace::{Login, Unavailable};
 use crate::output::Output;
 use crate::parse::words::integer;
 use crate::port::Port;
@@ -23,44 +26,68 @@ pub(crate) async fn authenticate(session: &mut Session, request: &[Bytes]) -> Va
             "ERR AUTH <password> called without any password configured for the default user. \
              Are you sure your configuration is correct?",
         ),
-        [_, password] => log_in(session, b"default", password).await.unwrap_or(Value::OK),
-        [_, user, password] => log_in(session, user, password).await.unwrap_or(Value::OK),
+        [_, password] => {
+            log_in(session, "AUTH", DEFAULT.as_bytes(), password).await.unwrap_or(Value::OK)
+        }
+        [_, user, password] => log_in(session, "AUTH", user, password).await.unwrap_or(Value::OK),
         _ => Value::error("ERR syntax error"),
     }
 }
 
 /// Logs a user in. Returns what the client is told if that fails.
-async fn log_in(session: &mut Session, user: &[u8], password: &[u8]) -> Option<Value> {
-    let (Ok(user), Ok(password)) = (str::from_utf8(user), str::from_utf8(password)) else {
-        return Some(Value::error(WRONG));
-    };
-    let checked = match session.service.users.clone() {
-        Some(users) if session.service.needs_login() => {
-            users.log_in(user.to_owned(), password.to_owned()).await
+async fn log_in(
+    session: &mut Session,
+    command: &str,
+    user: &[u8],
+    password: &[u8],
+) -> Option<Value> {
+    // As with a Redis that has no password, `default` needs none. That is no login: it must not outlast a new password.
+    let login = if user == DEFAULT.as_bytes() && !session.service.needs_login() {
+        None
+    } else {
+        match check(session, user, password).await {
+            Ok(Some(login)) => Some(login),
+            Ok(None) => {
+                log_failure(session, command, user);
+                return Some(Value::error(WRONG));
+            }
+            Err(error) => return Some(answer::unavailable(&error)),
         }
-        // As with a Redis that has no password, `default` needs none. That is no login: it must not outlast `auth enable`.
-        _ if user == "default" => {
-            session.access.set_login(None);
-            session.client.about().user = user.to_owned();
-            return None;
+    };
+    session.client.about().user = login.as_ref().map_or(DEFAULT, |login| &login.user).to_owned();
+    session.access.set_login(login);
+    session.rights_version = UNCHECKED;
+    None
+}
+
+async fn check(
+    session: &Session,
+    user: &[u8],
+    password: &[u8],
+) -> Result<Option<Login>, Unavailable> {
+    let Ok(user) = str::from_utf8(user) else { return Ok(None) };
+    match (&session.service.acl, &session.service.users, str::from_utf8(password)) {
+        (Some(acl), ..) => acl.authenticate(user, password, &host_of(session)).await,
+        (None, Some(users), Ok(password)) => {
+            let checked = users.log_in(user.to_owned(), password.to_owned()).await;
+            checked.map_err(|error| Unavailable::NotDone(error.to_string()))
         }
         _ => Ok(None),
-    };
-    match checked {
-        Ok(Some(login)) => {
-            session.access.set_login(Some(login));
-            session.client.about().user = user.to_owned();
-            None
-        }
-        Ok(None) => {
-            tracing::warn!(
-                client = session.client.id,
-                "a client of the Redis API showed a wrong password"
-            );
-            Some(Value::error(WRONG))
-        }
-        Err(error) => Some(answer::unavailable(&Unavailable::NotDone(error.to_string()))),
     }
+}
+
+/// `ACL LOG` counts each failure. The node's log has a line a minute for each user and host, so a client cannot fill the disk.
+fn log_failure(session: &Session, command: &str, user: &[u8]) {
+    let user = shown(user);
+    if session.service.failed_logins.is_news(&format!("{} {user}", host_of(session))) {
+        tracing::warn!(?user, address = %session.client.address(), "a client of the Redis API showed a wrong password");
+    }
+    session.log_refusal(Reason::Auth, command.into(), user);
+}
+
+fn host_of(session: &Session) -> String {
+    let address = session.client.address();
+    address.rsplit_once(':').map_or("", |(host, _)| host).to_owned()
 }
 
 /// `HELLO [version [AUTH user password] [SETNAME name]]`
@@ -87,7 +114,7 @@ async fn greet(session: &mut Session, request: &[Bytes]) -> Result<(), Value> {
     while let [option, behind @ ..] = rest {
         rest = match behind {
             [user, password, behind @ ..] if option.eq_ignore_ascii_case(b"auth") => {
-                if let Some(error) = log_in(session, user, password).await {
+                if let Some(error) = log_in(session, "HELLO", user, password).await {
                     return Err(error);
                 }
                 behind

@@ -10,7 +10,7 @@
 //! | `state.rs`, `queue.rs`, `conflicts.rs` | hold the connection's state and its open transaction |
 //! | `attempt.rs` | executes one attempt of a command that waits |
 
-mod about_node;
+mod acl;
 mod attempt;
 mod audit;
 mod blocked;
@@ -27,6 +27,7 @@ mod memory_limit;
 mod notifications;
 mod observer;
 mod queue;
+mod rights;
 mod sentinel;
 mod shard_figures;
 mod shutdown;

@@ -27,6 +27,8 @@ pub(super) struct Transaction {
     pub(super) selection: Option<Selection>,
     /// Whether a queued command or a `WATCH` was refused. The transaction must not happen without it.
     pub(super) is_aborted: bool,
+    /// Whether it was aborted because its user's rules were reduced.
+    pub(super) has_lost_rights: bool,
     conflicts: Conflicts,
     pub(super) scripts: QueuedScripts,
     pub(super) size: TransactionSize,
@@ -50,6 +52,7 @@ impl Transaction {
             watched: BTreeMap::new(),
             selection: None,
             is_aborted: false,
+            has_lost_rights: false,
             conflicts: Conflicts::default(),
             scripts: QueuedScripts::default(),
             size: TransactionSize::new(reservation),
@@ -118,6 +121,7 @@ impl Transaction {
     pub(super) fn clear(&mut self) {
         (self.queue, self.selection, self.is_aborted) = (None, None, false);
         (self.conflicts, self.scripts) = Default::default();
+        self.has_lost_rights = false;
         self.watched.clear();
         self.size.clear();
     }

@@ -10,7 +10,8 @@ use super::attempt;
 use super::audit::Trail;
 use super::observer::Observer;
 use super::queue::Transaction;
-use crate::access::Access;
+use crate::access::{Access, UNCHECKED};
+use crate::acl::rights::Rights;
 use crate::batcher::Batcher;
 use crate::clients::Client;
 use crate::commands::selection::Selection;
@@ -31,6 +32,9 @@ pub(crate) struct Session {
     pub(crate) client: Arc<Client>,
     pub(crate) resp: Resp,
     pub(crate) access: Arc<Access>,
+    /// What the user may do, as of that version of the users; none if it may do everything.
+    pub(super) rights: Option<Arc<Rights>>,
+    pub(super) rights_version: u64,
     pub(crate) selection: Selection,
     pub(crate) wishes: Wishes,
     pub(crate) replies: Replies,
@@ -106,7 +110,13 @@ impl Session {
     pub(crate) fn new(service: Arc<Service>, port: Port, client: Arc<Client>) -> Self {
         Session {
             subscriber: Subscriber::new(service.hub.clone(), client.clone()),
-            access: Arc::new(Access::new(service.keyspace.clone(), service.users.clone())),
+            access: Arc::new(Access::new(
+                service.keyspace.clone(),
+                service.users.clone(),
+                service.acl.clone(),
+            )),
+            rights: None,
+            rights_version: UNCHECKED,
             batcher: service.batchers.of_this_thread(&service.keyspace),
             transaction: Transaction::new(service.request_memory.reservation()),
             trail: Trail::default(),

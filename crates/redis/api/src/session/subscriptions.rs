@@ -161,6 +161,10 @@ impl Session {
             Err(io::Error::other("the client does not read its messages"))
         };
         for _ in 0..=client.inbox.size().0 {
+            self.refresh_rights();
+            if self.is_over {
+                break;
+            }
             let next = match client.inbox.take() {
                 Ok(Some(push)) if !self.access.is_confirmed() => {
                     restrict(push, &self.access).await.map(Some)

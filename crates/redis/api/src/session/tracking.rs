@@ -147,6 +147,12 @@ impl Session {
     /// What this client is sent for an invalidation of its own cache, unless that goes to another client.
     pub(crate) fn invalidation(&mut self, key: Option<Bytes>) -> Option<Value> {
         let tracking = self.subscriber.tracking.as_mut()?;
+        // A broadcast names keys that the client has not read.
+        if let (true, Some(rights), Some(key)) = (tracking.options.broadcasts, &self.rights, &key)
+            && !rights.may_read(key)
+        {
+            return None;
+        }
         let is_resp3 = self.resp == Resp::V3;
         let Some(id) = tracking.options.redirect else {
             return self.redirected(key).filter(|_| is_resp3);

@@ -10,6 +10,7 @@ use quorate_redis::Command;
 
 use super::queue::Queued;
 use super::state::Session;
+use crate::keyspace::REDUCED;
 use crate::operation::{Control, Keyed, Local};
 use crate::output::Output;
 use crate::parse::words::Request;
@@ -101,7 +102,13 @@ impl Session {
             .into_iter()
             .map(|((_, key), version)| (key, version))
             .collect();
+        let has_lost_rights = self.transaction.has_lost_rights;
         self.transaction.clear();
+        if has_lost_rights {
+            return Ok(Value::error(format!(
+                "EXECABORT Transaction discarded because of: NOPERM {REDUCED}"
+            )));
+        }
         let Some(queue) = queue else {
             return Ok(Value::error("EXECABORT Transaction discarded because of previous errors."));
         };

@@ -17,10 +17,11 @@ variants!(Script, "kind of command on scripts" {
     = 6 => Call(call),
 });
 
-/// The flags of a call. A stamp follows them.
+/// The flags of a call. A stamp and the rules follow them.
 const READ_ONLY: u8 = 1;
 const SHARD_SCOPE: u8 = 2;
 const STAMPED: u8 = 4;
+const RESTRICTED: u8 = 8;
 /// The high four bits are the number of its database.
 const DATABASE_SHIFT: u8 = 4;
 
@@ -35,8 +36,10 @@ impl Field for Call {
         let scope = if self.scope == Scope::Shard { SHARD_SCOPE } else { 0 };
         let flags =
             scope | self.stamp.map_or(0, |_| STAMPED) | self.database.number() << DATABASE_SHIFT;
+        let flags = flags | self.rules.as_ref().map_or(0, |_| RESTRICTED);
         into.put_u8(if self.is_read_only { flags | READ_ONLY } else { flags });
         self.stamp.iter().for_each(|stamp| stamp.put(into));
+        self.rules.iter().for_each(|rules| rules.put(into));
     }
 
     fn take(reader: &mut Reader) -> Result<Self, WireError> {
@@ -49,14 +52,11 @@ impl Field for Call {
             arguments: Field::take(reader)?,
             ..Call::default()
         };
-        let field = "flags of a call";
-        let flags = reader.byte(field)?;
-        if flags & !(READ_ONLY | SHARD_SCOPE | STAMPED | u8::MAX << DATABASE_SHIFT) != 0 {
-            return Err(WireError::Unknown { field, value: flags.into() });
-        }
+        let flags = reader.byte("flags of a call")?;
         let scope = if flags & SHARD_SCOPE == 0 { Scope::Slot } else { Scope::Shard };
         let database = Database::new(flags >> DATABASE_SHIFT).unwrap_or_default();
         let stamp = (flags & STAMPED != 0).then(|| Field::take(reader)).transpose()?;
-        Ok(Call { is_read_only: flags & READ_ONLY != 0, scope, database, stamp, ..call })
+        let rules = (flags & RESTRICTED != 0).then(|| Field::take(reader)).transpose()?;
+        Ok(Call { is_read_only: flags & READ_ONLY != 0, scope, database, stamp, rules, ..call })
     }
 }

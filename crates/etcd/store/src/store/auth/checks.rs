@@ -28,6 +28,7 @@ impl<E: Engine> Store<E> {
                 | Command::RaiseLevel(_)
                 | Command::SetDirectory(_)
                 | Command::Ledger(_)
+                | Command::Auth(AuthCommand::Redis(_))
         );
         if !self.auth.is_enabled() || is_of_node {
             return Ok(());

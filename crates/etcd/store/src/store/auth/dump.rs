@@ -1,6 +1,7 @@
 //! Copies users and roles from one store to another.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use quorate_engine::Engine;
 
@@ -8,6 +9,7 @@ use super::records;
 use super::table::AuthTable;
 use crate::auth::acl::Acl;
 use crate::auth::kafka::{self, Verifier};
+use crate::auth::redis::{self, RedisUser, RedisUsers};
 use crate::auth::{PasswordHash, Permission, TokenKey, User};
 use crate::error::Error;
 use crate::store::Store;
@@ -26,6 +28,8 @@ pub struct AuthDump {
     pub roles: Vec<(String, Vec<Permission>)>,
     /// Kafka's ACLs.
     pub acls: Vec<Acl>,
+    /// The users that Redis clients manage.
+    pub redis: RedisUsers,
 }
 
 /// One user.
@@ -56,6 +60,7 @@ impl AuthTable {
             users: users.collect(),
             roles: roles.collect(),
             acls: self.acls.iter().cloned().collect(),
+            redis: self.redis.clone(),
         }
     }
 }
@@ -63,23 +68,32 @@ impl AuthTable {
 impl<E: Engine> Store<E> {
     /// Sets the users and roles of a store that has none.
     pub(in crate::store) fn load_auth(&mut self, dump: AuthDump) -> Result<(), Error> {
-        let AuthDump { revision, enabled, users, roles, acls } = dump;
+        let AuthDump { revision, enabled, users, roles, acls, mut redis } = dump;
         check_acls(&acls)?;
         users.iter().try_for_each(|user| check_verifiers(&user.verifiers))?;
         let names = users.iter().map(|user| records::user_key(&user.name));
+        let names = names.chain(redis.users.keys().map(|name| records::redis_user_key(name)));
         for key in names.chain(roles.iter().map(|(name, _)| records::role_key(name))) {
             self.check_fits(&key)?;
         }
         if !acls.is_empty() || users.iter().any(|user| !user.verifiers.is_empty()) {
             self.meta.level = self.meta.level.max(kafka::LEVEL);
         }
+        if redis != RedisUsers::default() {
+            self.meta.level = self.meta.level.max(redis::LEVEL);
+        }
         for acl in acls {
             self.add_acl(acl);
         }
-        let settings = &mut std::sync::Arc::make_mut(&mut self.auth).settings;
+        let settings = &mut Arc::make_mut(&mut self.auth).settings;
         settings.revision = settings.revision.max(revision);
         let since = settings.revision;
         settings.enabled = enabled.map(|key| (key, since));
+        for (name, user) in &mut redis.users {
+            *user = Arc::new(RedisUser { since, ..RedisUser::clone(user) });
+            self.pending.set(records::redis_user_key(name), Some(records::redis_user_record(user)));
+        }
+        Arc::make_mut(&mut self.auth).redis = redis;
         self.keep_settings();
         for (name, permissions) in roles {
             self.set_role(&name, Some(permissions));

@@ -10,10 +10,11 @@
 //!
 //! | key | value | what for |
 //! |---|---|---|
-//! | `a` | the revision, and what tokens are signed with | |
+//! | `a` | the revision, and what tokens are signed with; since level 11, whether Redis users guard the data | |
 //! | `e` ACL | the same | one of Kafka's ACLs; since level 9 |
 //! | `p` name | permissions | a role |
 //! | `u` name | password, since when, roles; since level 9, verifiers | a user |
+//! | `v` name | rules, since when | a Redis user; since level 11 |
 //!
 //! All of it is in memory too, for checks, and as an immutable table for watches.
 //!
@@ -27,6 +28,7 @@ mod demands;
 mod dump;
 mod kafka;
 mod records;
+mod redis;
 mod sharded;
 mod spans;
 mod table;
@@ -80,6 +82,7 @@ impl<E: Engine> Store<E> {
                 self.change_password(name, password, verifiers)?;
             }
             AuthCommand::Kafka(command) => self.change_for_kafka(command)?,
+            AuthCommand::Redis(change) => self.change_redis_users(change)?,
             AuthCommand::GrantRole { user, role } => self.grant_role(user, role)?,
             AuthCommand::RevokeRole { user, role } => self.revoke_role(user, role)?,
             AuthCommand::AddRole(name) => self.add_role(name)?,
@@ -130,8 +133,9 @@ impl<E: Engine> Store<E> {
         if !root.roles.contains(ROOT) {
             return Err(Error::RootRoleNotExist);
         }
-        let settings = &mut Arc::make_mut(&mut self.auth).settings;
+        let AuthTable { settings, redis, .. } = Arc::make_mut(&mut self.auth);
         settings.enabled = Some((key.clone(), settings.revision));
+        redis.ignores_roles = redis.is_guarded;
         self.keep_settings();
         Ok(())
     }
@@ -305,7 +309,7 @@ impl<E: Engine> Store<E> {
     }
 
     fn keep_settings(&mut self) {
-        let record = records::settings_record(&self.auth.settings);
+        let record = records::settings_record(&self.auth);
         self.pending.set(Bytes::from_static(records::SETTINGS_KEY), Some(record));
     }
 

@@ -11,6 +11,7 @@ use quorate_engine::{EngineError, View};
 use super::table::{AuthTable, Role, Settings};
 use crate::auth::acl::Acl;
 use crate::auth::kafka::Verifier;
+use crate::auth::redis::RedisUser;
 use crate::auth::{Access, PasswordHash, Permission, TokenKey, User};
 use crate::request::{KeyRange, RangeEnd};
 use crate::store::layout::{Bounds, damaged};
@@ -20,6 +21,7 @@ pub(super) const SETTINGS_KEY: &[u8] = b"a";
 const ACL: u8 = b'e';
 const ROLE: u8 = b'p';
 const USER: u8 = b'u';
+const REDIS_USER: u8 = b'v';
 
 #[derive(Clone, PartialEq, Message)]
 struct SettingsRecord {
@@ -30,6 +32,12 @@ struct SettingsRecord {
     token_key: Option<Bytes>,
     #[prost(uint64, tag = "3")]
     enabled_at: u64,
+    /// Since level 11.
+    #[prost(bool, tag = "4")]
+    is_redis_guarded: bool,
+    /// Since level 11.
+    #[prost(bool, tag = "5")]
+    redis_ignores_roles: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -76,6 +84,14 @@ pub(super) fn role_key(name: &str) -> Bytes {
     key(ROLE, name)
 }
 
+pub(super) fn redis_user_key(name: &str) -> Bytes {
+    key(REDIS_USER, name)
+}
+
+pub(super) fn redis_user_record(user: &RedisUser) -> Bytes {
+    user.encode_to_vec().into()
+}
+
 pub(super) fn acl_key(acl: &Acl) -> Bytes {
     [&[ACL], &acl_record(acl)[..]].concat().into()
 }
@@ -88,13 +104,19 @@ fn key(family: u8, name: &str) -> Bytes {
     [&[family], name.as_bytes()].concat().into()
 }
 
-pub(super) fn settings_record(settings: &Settings) -> Bytes {
+pub(super) fn settings_record(AuthTable { settings, redis, .. }: &AuthTable) -> Bytes {
     let (token_key, enabled_at) = match &settings.enabled {
         Some((TokenKey(key), since)) => (Some(key.clone()), *since),
         None => (None, 0),
     };
-    let revision = settings.revision;
-    SettingsRecord { revision, token_key, enabled_at }.encode_to_vec().into()
+    let record = SettingsRecord {
+        revision: settings.revision,
+        token_key,
+        enabled_at,
+        is_redis_guarded: redis.is_guarded,
+        redis_ignores_roles: redis.ignores_roles,
+    };
+    record.encode_to_vec().into()
 }
 
 pub(super) fn user_record(user: &User) -> Bytes {
@@ -109,7 +131,7 @@ pub(super) fn user_record(user: &User) -> Bytes {
 
 /// Whether a key of the map is of one of these records.
 pub(in crate::store) fn holds(raw: &[u8]) -> bool {
-    raw == SETTINGS_KEY || matches!(raw.first(), Some(&(ACL | ROLE | USER)))
+    raw == SETTINGS_KEY || matches!(raw.first(), Some(&(ACL | ROLE | USER | REDIS_USER)))
 }
 
 pub(super) fn role_record(permissions: &[Permission]) -> Bytes {
@@ -133,7 +155,10 @@ pub(super) fn read(map: Map<'_, impl View>) -> Result<AuthTable, EngineError> {
         let record: SettingsRecord = decode("the record about authentication", record)?;
         let enabled = record.token_key.map(|key| (TokenKey(key), record.enabled_at));
         table.settings = Settings { revision: record.revision, enabled };
+        table.redis.is_guarded = record.is_redis_guarded;
+        table.redis.ignores_roles = record.redis_ignores_roles;
     }
+    table.redis.users = family(map, REDIS_USER, Arc::<RedisUser>::new)?;
     table.users = family(map, USER, |record: UserRecord| User {
         password: record.password.map(PasswordHash),
         verifiers: record.verifiers,

@@ -9,7 +9,8 @@ use quorate_core::Mutants;
 use super::spans::{Reach, Spans, cover, reach};
 use crate::auth::acl::Acls;
 use crate::auth::kafka::Verifier;
-use crate::auth::{Access, Denial, Permission, Principal, ROOT, TokenKey, User};
+use crate::auth::redis::RedisUsers;
+use crate::auth::{Access, Denial, PasswordHash, Permission, Principal, ROOT, TokenKey, User};
 use crate::request::{KeyRange, RangeEnd};
 
 /// All users and roles as of some entry of the log.
@@ -19,6 +20,7 @@ pub struct AuthTable {
     pub(super) users: BTreeMap<String, User>,
     pub(super) roles: BTreeMap<String, Arc<Role>>,
     pub(super) acls: Acls,
+    pub(super) redis: RedisUsers,
 }
 
 /// What a role permits. Its users look it up here: a copy for each of thousands would take the memory of all nodes.
@@ -105,6 +107,7 @@ impl Default for AuthTable {
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
             acls: Acls::default(),
+            redis: RedisUsers::default(),
         }
     }
 }
@@ -133,6 +136,16 @@ impl AuthTable {
     /// Kafka's ACLs.
     pub fn acls(&self) -> &Acls {
         &self.acls
+    }
+
+    /// The users that Redis clients manage.
+    pub fn redis(&self) -> &RedisUsers {
+        &self.redis
+    }
+
+    /// The hash of a user's password; none if there is no such user, or it has no password.
+    pub fn password(&self, user: &str) -> Option<&PasswordHash> {
+        self.users.get(user)?.password.as_ref()
     }
 
     /// The names of all users, in order.

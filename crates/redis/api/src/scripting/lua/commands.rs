@@ -9,6 +9,7 @@ use quorate_redis::{Command, Refusal, Reply, Slot, StoreLevel};
 
 use super::errors::coded;
 use super::meter::{Abort, Meter};
+use super::permissions::Permissions;
 use super::values;
 use crate::answer::{self, Form};
 use crate::commands::selection::Selection;
@@ -22,7 +23,7 @@ use crate::resp::value::{ErrorText, Resp, Value};
 use crate::{info_text, walk};
 
 /// The most bytes of one command: its words may all be one long string of Lua.
-const COMMAND_BYTES_MAX: usize = 24 << 20;
+pub(super) const COMMAND_BYTES_MAX: usize = 24 << 20;
 
 /// The way of a running script to its shard.
 pub(super) struct Commands<'a> {
@@ -32,6 +33,7 @@ pub(super) struct Commands<'a> {
     /// The version in which it gets replies.
     resp: Resp,
     selection: Selection,
+    permissions: Option<Permissions>,
 }
 
 impl<'a> Commands<'a> {
@@ -42,6 +44,16 @@ impl<'a> Commands<'a> {
             meter,
             resp: Resp::V2,
             selection: Selection::new(call.database, call.scope),
+            permissions: Permissions::of(call),
+        }
+    }
+
+    /// The script has ended.
+    pub(super) fn finish(&mut self) {
+        if let Some(permissions) =
+            self.permissions.as_mut().filter(|_| self.meter.aborted().is_none())
+        {
+            permissions.log();
         }
     }
 
@@ -144,7 +156,11 @@ impl<'a> Commands<'a> {
                 Ok(query) => self.pubsub(query)?,
                 Err(error) => Value::Error(error),
             },
-            (Local::Select, [database]) => self.selection.select(database),
+            (Local::Select, [database]) => {
+                let reply = self.selection.select(database);
+                self.permissions.iter().for_each(|it| it.select(self.selection.database()));
+                reply
+            }
             (Local::Time, _) => answer::time(self.data.now()),
             // No replica has the script's writes yet.
             (Local::Wait(wait), _) => wait.reply(0),
@@ -228,7 +244,7 @@ impl<'a> Commands<'a> {
     }
 
     /// The entry of the command, if it is one that the script may send.
-    fn check(&self, request: &[Bytes]) -> Result<&'static Spec, ErrorText> {
+    fn check(&mut self, request: &[Bytes]) -> Result<&'static Spec, ErrorText> {
         let name =
             request.first().ok_or("ERR Please specify at least one argument for this call")?;
         let spec = table::find(name).ok_or("ERR Unknown command called from script")?;
@@ -237,6 +253,9 @@ impl<'a> Commands<'a> {
         }
         if !spec.is_covered() {
             return Err(NOT_ALLOWED);
+        }
+        if let Some(permissions) = &mut self.permissions {
+            permissions.check(spec, request, self.selection.database())?;
         }
         if self.call.is_read_only && spec.is(Flag::Write) {
             return Err(READ_ONLY);

@@ -5,6 +5,7 @@
 //! | `sandbox.rs`, `prelude.lua` | make the globals that a script sees, and run it |
 //! | `meter.rs`, `errors.rs` | stop a script at its limits, and word its errors |
 //! | `commands.rs`, `values.rs` | `redis.call`, and the conversion between replies and values of Lua |
+//! | `permissions.rs` | applies the ACL rules of the calling user |
 //! | `register.rs` | `redis.register_function` |
 //! | `libraries/` | `redis`, `cjson`, `cmsgpack`, `bit`, `struct`, and string patterns |
 
@@ -12,6 +13,7 @@ mod commands;
 mod errors;
 mod libraries;
 mod meter;
+mod permissions;
 mod register;
 mod sandbox;
 mod values;

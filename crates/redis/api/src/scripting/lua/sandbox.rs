@@ -177,6 +177,7 @@ impl Sandbox {
             self.redis.raw_set("setresp", scope.create_function(set)?)?;
             self.protected(&body)
         })?;
+        commands.borrow_mut().finish();
         match ended {
             Ok(value) => values::to_resp3(&value, commands.borrow().resp(), &self.meter),
             Err((text, Some(place))) => Ok(encoded_error(format!("{text} script: on {place}."))),

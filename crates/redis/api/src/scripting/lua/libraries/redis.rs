@@ -8,6 +8,7 @@ use quorate_tls::LogThrottle;
 use super::library::Library;
 use crate::answer::REDIS_VERSION;
 use crate::scripting::lua::errors::coded;
+use crate::scripting::lua::permissions::permits;
 use crate::scripting::lua::values::tagged;
 use crate::scripting::source::sha1_hex;
 
@@ -55,8 +56,7 @@ pub(super) fn fill(redis: &Library) -> mlua::Result<()> {
         3.0 => Ok(()),
         _ => Err(coded("ERR every write is replicated: only REPL_ALL is accepted")),
     })?;
-    // A user who may run a script may use all keys.
-    redis.add("acl_check_cmd", |_, _, ()| Ok(true))
+    redis.add("acl_check_cmd", |_, meter, words| meter.check().and_then(|()| permits(&words)))
 }
 
 fn with_text(

@@ -1,0 +1,138 @@
+//! The cluster's users as the Redis API's ACLs ask for them, and the storing of the users that the node was started with.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api_etcd::AuthBarrier;
+use quorate_api_redis::acl::{Acl, ChangeError, Changing, Configured, UserStore};
+use quorate_api_redis::keyspace::{Asking, Unavailable};
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::password::Passwords;
+use quorate_frontend::users::{LoggingIn, Login, Users, Waiting};
+use quorate_kv::auth::AuthCommand;
+use quorate_kv::auth::redis::RedisChange;
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::Command;
+use quorate_kv::store::AuthTable;
+use quorate_node::error::Error;
+use quorate_node::levels::REDIS_USERS;
+use quorate_tls::LogThrottle;
+use tokio::time::{Instant, sleep};
+
+use crate::auth_cache::AuthCache;
+use crate::config::Config;
+use crate::node_users::NodeUsers;
+use crate::redis::unavailable;
+
+/// How long a change waits for the feature level, which a new cluster gets a moment after its start.
+const LEVEL_WITHIN: Duration = Duration::from_secs(3);
+const RETRY_EVERY: Duration = Duration::from_millis(50);
+/// After how long the log says why the Redis ports are not open.
+const WARN_AFTER: Duration = Duration::from_secs(3);
+
+struct RedisUsers {
+    users: NodeUsers,
+    node: NodeClient,
+    barrier: AuthBarrier,
+}
+
+/// The ACLs of a node. One without Redis ports needs them too, for backups.
+pub(crate) fn acl(
+    config: &Config,
+    serves_redis: bool,
+    node: NodeClient,
+    (cache, barrier): (Arc<AuthCache>, AuthBarrier),
+) -> Arc<Acl> {
+    let users = NodeUsers { cache, passwords: Passwords::new(config.bcrypt_cost) };
+    let configured = if serves_redis { config.redis_users.clone() } else { Configured::default() };
+    Arc::new(Acl::new(Arc::new(RedisUsers { users, node, barrier }), configured))
+}
+
+/// Tries until the configured users are stored.
+pub(crate) async fn store_configured(acl: &Acl) {
+    let (began, throttle) = (Instant::now(), LogThrottle::default());
+    while let Err(error) = acl.store_configured().await {
+        if began.elapsed() >= WARN_AFTER && throttle.is_news(&error.to_string()) {
+            tracing::warn!(%error, "Redis clients wait until the configured users are stored");
+        }
+        sleep(RETRY_EVERY).await;
+    }
+}
+
+impl RedisUsers {
+    async fn commit(&self, change: RedisChange) -> Result<(), Error> {
+        let deadline = Instant::now() + LEVEL_WITHIN;
+        while self.node.status().await?.level < REDIS_USERS && Instant::now() < deadline {
+            sleep(RETRY_EVERY).await;
+        }
+        self.node.command(Command::Auth(AuthCommand::Redis(Box::new(change)))).await.map(drop)
+    }
+}
+
+impl UserStore for RedisUsers {
+    fn table(&self) -> Option<Arc<AuthTable>> {
+        self.users.cache.table()
+    }
+
+    fn refresh(&self) -> Asking<'_, ()> {
+        Box::pin(async { self.users.cache.refresh().await.map_err(not_done) })
+    }
+
+    fn check_password<'a>(
+        &'a self,
+        name: &'a str,
+        password: &'a str,
+        source: &'a str,
+    ) -> Asking<'a, Option<Login>> {
+        Box::pin(async {
+            self.users.check(name.to_owned(), password.to_owned(), source).await.map_err(not_done)
+        })
+    }
+
+    fn change(&self, change: RedisChange) -> Changing<'_> {
+        Box::pin(async {
+            self.commit(change).await.map_err(|error| match error {
+                Error::Store(StoreError::AuthOldRevision) => ChangeError::Outdated,
+                Error::Unsupported(what) | Error::Store(StoreError::Unsupported(what)) => {
+                    ChangeError::Refused(format!("ERR not supported: {what}"))
+                }
+                error => unavailable(error).into(),
+            })
+        })
+    }
+
+    fn await_all_nodes(&self) -> Asking<'_, ()> {
+        Box::pin(async { self.barrier.ask(()).await.map_err(|_| unavailable(Error::Stopped)) })
+    }
+}
+
+impl Users for RedisUsers {
+    fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
+        self.users.log_in(name, password)
+    }
+
+    fn permits(&self, login: Option<&Login>) -> bool {
+        self.users.permits(login)
+    }
+
+    fn version(&self) -> u64 {
+        self.users.version()
+    }
+
+    fn changed(&self, version: u64) -> Waiting<'_> {
+        self.users.changed(version)
+    }
+
+    fn has_lease(&self) -> bool {
+        self.users.has_lease()
+    }
+
+    fn leased(&self) -> Waiting<'_> {
+        self.users.leased()
+    }
+}
+
+/// The error of a read, which has changed nothing even if it has timed out.
+fn not_done(error: Error) -> Unavailable {
+    Unavailable::NotDone(error.to_string())
+}

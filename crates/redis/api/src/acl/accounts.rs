@@ -1,0 +1,257 @@
+//! The users of the Redis API, as this node's copy of the cluster's users has them.
+//!
+//! | a name has | its rules are |
+//! |---|---|
+//! | a stored Redis user | those of that user |
+//! | else the name `default` | `on nopass ~* &* +@all` |
+//! | else a user with the role `root` or `redis` | `on ~* &* +@all`, with that user's password |
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use quorate_kv::auth::redis::{RedisChange, RedisUser};
+use quorate_kv::auth::{Principal, ROOT};
+use quorate_kv::store::AuthTable;
+
+use super::configured::Configured;
+use super::rights::Rights;
+use super::selector::Source;
+use super::user::{User, sha256};
+use super::{DEFAULT, log};
+use crate::keyspace::{Asking, Login, Unavailable, Users};
+use crate::mutex::lock;
+use crate::service::Service;
+
+/// The role that opens the Redis API to one of the cluster's users.
+const REDIS_ROLE: &str = "redis";
+
+/// A change that root is asked for.
+pub type Changing<'a> = Pin<Box<dyn Future<Output = Result<(), ChangeError>> + Send + 'a>>;
+
+/// The cluster's users. Their [`Users::permits`] is not asked.
+pub trait UserStore: Users {
+    /// This node's copy; none before the first read.
+    fn table(&self) -> Option<Arc<AuthTable>>;
+
+    /// Brings the copy up to date with all committed changes.
+    fn refresh(&self) -> Asking<'_, ()>;
+
+    /// A login, if this is the password of one of the cluster's users. `source` is the client's host.
+    fn check_password<'a>(
+        &'a self,
+        name: &'a str,
+        password: &'a str,
+        source: &'a str,
+    ) -> Asking<'a, Option<Login>>;
+
+    /// Has root make a change.
+    fn change(&self, change: RedisChange) -> Changing<'_>;
+
+    /// Waits until no node serves data by a copy without the changes so far.
+    fn await_all_nodes(&self) -> Asking<'_, ()>;
+}
+
+/// Why users were not changed.
+#[derive(Debug, thiserror::Error)]
+pub enum ChangeError {
+    /// Another change came first.
+    #[error("other changes of the users came first")]
+    Outdated,
+    /// The change cannot be made. The text begins with an error code.
+    #[error("{0}")]
+    Refused(String),
+    /// Root gave no answer.
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+}
+
+/// The users of one node's Redis API.
+pub struct Acl {
+    pub(super) store: Arc<dyn UserStore>,
+    pub(super) configured: Configured,
+    /// Whether the configured users are stored. Until then no client is admitted.
+    pub(super) is_ready: AtomicBool,
+    all_channels: AtomicBool,
+    /// The text of the last `requirepass` that this node was given.
+    pub(super) password: Mutex<Option<Vec<u8>>>,
+    /// Changes through one node take turns, so that they do not outdate each other.
+    pub(super) changing: tokio::sync::Mutex<()>,
+    parsed: Mutex<HashMap<String, (Arc<RedisUser>, Arc<Account>)>>,
+}
+
+/// A user as connections need it.
+pub(crate) struct Account {
+    pub(crate) user: User,
+    /// None if it may do everything.
+    pub(crate) rights: Option<Arc<Rights>>,
+    /// Logins from before this revision are those of an earlier user with the same name.
+    pub(super) since: u64,
+}
+
+/// What the roles of one of the cluster's users give it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// Everything, whatever the rules say.
+    Root,
+    /// What the rules for its name permit.
+    Redis,
+}
+
+impl Acl {
+    /// If there are configured users, no client is admitted before [`Acl::store_configured`] has succeeded.
+    pub fn new(store: Arc<dyn UserStore>, configured: Configured) -> Self {
+        if let Some(max_len) = configured.log_max_len {
+            log::set_max_len(max_len);
+        }
+        Acl {
+            store,
+            is_ready: AtomicBool::new(configured.is_empty()),
+            all_channels: AtomicBool::new(configured.all_channels),
+            password: Mutex::new(configured.password.clone()),
+            configured,
+            changing: tokio::sync::Mutex::default(),
+            parsed: Mutex::default(),
+        }
+    }
+
+    /// Whether the configured users are stored.
+    pub fn is_ready(&self) -> bool {
+        self.is_ready.load(Ordering::Acquire)
+    }
+
+    /// This node's copy of the users.
+    pub(crate) fn table(&self) -> Arc<AuthTable> {
+        self.store.table().unwrap_or_default()
+    }
+
+    pub(super) fn all_channels(&self) -> bool {
+        self.all_channels.load(Ordering::Relaxed)
+    }
+
+    /// The user with a name. See the module.
+    pub(crate) fn account(&self, table: &AuthTable, name: &str) -> Option<Arc<Account>> {
+        let Some(record) = table.redis().users.get(name) else {
+            let takes_cluster_password = role_of(table, name, None).is_some();
+            let is_nopass = name == DEFAULT;
+            let mut user = User::unrestricted();
+            (user.is_nopass, user.takes_cluster_password) = (is_nopass, takes_cluster_password);
+            let account = Account { user, rights: None, since: 0 };
+            return (is_nopass || takes_cluster_password).then(|| Arc::new(account));
+        };
+        if let Some((_, account)) =
+            lock(&self.parsed).get(name).filter(|(known, _)| known == record)
+        {
+            return Some(account.clone());
+        }
+        // Rules that this version cannot read give a user that is off.
+        let user = User::new(false).with(&record.rules, false, Source::Store);
+        let mut user = user.unwrap_or_else(|_| User::new(false));
+        user.takes_cluster_password = record.takes_cluster_password;
+        let since = if name == DEFAULT { 0 } else { record.since };
+        let account = Arc::new(Account { rights: user.rights(name), user, since });
+        let mut parsed = lock(&self.parsed);
+        if parsed.len() >= 2 * table.redis().users.len() {
+            parsed.retain(|name, _| table.redis().users.contains_key(name));
+        }
+        parsed.insert(name.to_owned(), (record.clone(), account.clone()));
+        Some(account)
+    }
+
+    /// The user as clients are shown it. `default` needs a password while the cluster's authentication is enabled.
+    pub(crate) fn shown(&self, table: &AuthTable, name: &str) -> Option<User> {
+        let mut user = self.account(table, name)?.user.clone();
+        user.is_nopass = takes_any_password(table, name, &user);
+        Some(user)
+    }
+
+    /// The names of all users, in order.
+    pub(crate) fn names(table: &AuthTable) -> BTreeSet<&str> {
+        let with_role = table.user_names().filter(|name| role_of(table, name, None).is_some());
+        table.redis().users.keys().chain(with_role).map(String::as_str).chain([DEFAULT]).collect()
+    }
+
+    /// The lines of `ACL LIST`.
+    pub(crate) fn lines(&self, table: &AuthTable) -> Vec<Vec<u8>> {
+        let line = |name: &str| Some(self.shown(table, name)?.line(name));
+        Acl::names(table).into_iter().filter_map(line).collect()
+    }
+
+    /// The lines of a file: `default`, and the stored users.
+    pub(super) fn stored_lines(&self, table: &AuthTable) -> Vec<Vec<u8>> {
+        let is_stored = |name: &&str| *name == DEFAULT || table.redis().users.contains_key(*name);
+        let line = |name: &str| Some(self.account(table, name)?.user.line(name));
+        Acl::names(table).into_iter().filter(is_stored).filter_map(line).collect()
+    }
+}
+
+impl Service {
+    /// Whether a user has this name.
+    pub fn has_user(&self, name: &str) -> bool {
+        name == DEFAULT
+            || self.acl.as_ref().is_some_and(|acl| acl.account(&acl.table(), name).is_some())
+    }
+
+    /// The `user` lines of a configuration file that has the present users.
+    pub fn acl_lines(&self) -> Vec<Vec<u8>> {
+        self.acl.as_ref().map(|acl| acl.stored_lines(&acl.table())).unwrap_or_default()
+    }
+
+    /// The setting `requirepass`. Only hashes are stored, so it is none unless this node was given the password.
+    pub fn requirepass(&self) -> Option<Vec<u8>> {
+        let Some(acl) = self.acl.as_ref().filter(|_| self.needs_login()) else {
+            return Some(Vec::new());
+        };
+        let default = acl.account(&acl.table(), DEFAULT)?;
+        lock(&acl.password).clone().filter(|password| default.user.has_password(&sha256(password)))
+    }
+
+    /// The setting `aclfile`.
+    pub fn acl_file(&self) -> Option<&Path> {
+        self.acl.as_ref()?.configured.file.as_deref()
+    }
+
+    /// The setting `acllog-max-len`.
+    pub fn acl_log_max_len(&self) -> u64 {
+        log::max_len()
+    }
+
+    /// Changes that setting, for this node.
+    pub fn set_acl_log_max_len(&self, max_len: u64) {
+        log::set_max_len(max_len);
+    }
+
+    /// Whether the setting `acl-pubsub-default` is `allchannels`.
+    pub fn acl_all_channels(&self) -> bool {
+        self.acl.as_ref().is_some_and(|acl| acl.all_channels())
+    }
+
+    /// Changes that setting, for users that are created through this node.
+    pub fn set_acl_all_channels(&self, all_channels: bool) {
+        if let Some(acl) = &self.acl {
+            acl.all_channels.store(all_channels, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Whether roles give access to Redis data.
+pub(super) fn roles_apply(table: &AuthTable) -> bool {
+    table.is_enabled() && !table.redis().ignores_roles
+}
+
+/// The role of one of the cluster's users; none if a login at the revision `checked_at` has ended.
+pub(super) fn role_of(table: &AuthTable, name: &str, checked_at: Option<u64>) -> Option<Role> {
+    let principal = Principal { user: name.to_owned(), checked_at };
+    let roles = [(ROOT, Role::Root), (REDIS_ROLE, Role::Redis)].into_iter();
+    roles
+        .filter(|(it, _)| roles_apply(table) && table.has_role(&principal, it))
+        .map(|(_, role)| role)
+        .next()
+}
+
+/// `auth enable` must close the Redis ports too, so `nopass` does not hold for `default` then.
+pub(super) fn takes_any_password(table: &AuthTable, name: &str, user: &User) -> bool {
+    user.is_nopass && !(name == DEFAULT && table.is_enabled())
+}

@@ -1,0 +1,269 @@
+//! Changes the stored users: reads them, applies rules here, and has root store the result unless another change came first.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use quorate_kv::auth::redis::{RedisChange, RedisUser};
+use quorate_kv::store::AuthTable;
+use tokio::task::spawn_blocking;
+
+use super::DEFAULT;
+use super::accounts::{Acl, ChangeError, Role, role_of};
+use super::configured::{Configured, write_file};
+use super::selector::Source;
+use super::user::{User, valid_name};
+use crate::access::Access;
+use crate::keyspace::{Credential, Login};
+use crate::mutex::lock;
+
+/// How often a change is made again after changes through other nodes came first.
+const ATTEMPTS_MAX: usize = 32;
+const NO_FILE: &str = "ERR This instance is not configured to use an ACL file. Its users are stored in the cluster without one";
+
+/// The users to store, by their names. None deletes one.
+#[derive(Default)]
+struct Edit {
+    users: BTreeMap<String, Option<User>>,
+    /// Whether they come from the configuration or its ACL file.
+    is_configured: bool,
+}
+
+impl Acl {
+    /// Stores the users of the node's configuration, and deletes those that an earlier configuration had. It leaves the users
+    /// that only clients have created, and never takes a password from `default` unless it is told to.
+    ///
+    /// # Errors
+    /// See [`ChangeError`]. It can be called again.
+    pub async fn store_configured(&self) -> Result<(), ChangeError> {
+        if self.is_ready() {
+            return Ok(());
+        }
+        let users = read(self.configured.clone()).await?;
+        let edit = |table: &AuthTable| {
+            let mut users = users.clone();
+            if let Some(password) =
+                self.configured.password.as_ref().filter(|_| !users.contains_key(DEFAULT))
+            {
+                users.insert(DEFAULT.into(), self.default_with(table, password));
+            }
+            Ok(replacing(table, users, |stored| stored.is_configured))
+        };
+        self.commit(None, edit).await?;
+        self.store.refresh().await?;
+        self.is_ready.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// `ACL SETUSER`
+    pub(crate) async fn set_user(
+        &self,
+        author: &Access,
+        name: &[u8],
+        rules: &[Bytes],
+    ) -> Result<(), ChangeError> {
+        let name = valid_name(name).map_err(|why| refused(format!("ERR {why}")))?;
+        let edit = |table: &AuthTable| {
+            if role_of(table, name, None) == Some(Role::Root) {
+                return Err(refused(format!(
+                    "ERR the user '{name}' has the role root, so no rule applies to it"
+                )));
+            }
+            let all_channels = self.all_channels();
+            let user = self
+                .account(table, name)
+                .map_or_else(|| User::new(all_channels), |it| it.user.clone());
+            let user = user.with(rules, all_channels, Source::Client);
+            Ok(Edit::of(name, user.map_err(|error| refused(error.for_client()))?))
+        };
+        self.change(author, edit).await.map(drop)
+    }
+
+    /// `ACL DELUSER`. Returns how many of the users existed.
+    pub(crate) async fn delete_users(
+        &self,
+        author: &Access,
+        names: &[Bytes],
+    ) -> Result<usize, ChangeError> {
+        let edit = |table: &AuthTable| {
+            let mut edit = Edit::default();
+            for name in names.iter().filter_map(|name| str::from_utf8(name).ok()) {
+                if name == DEFAULT {
+                    return Err(refused("ERR The 'default' user cannot be removed"));
+                }
+                // Without its rules, such a user could do everything.
+                if role_of(table, name, None).is_some() {
+                    let advice = "turn it off, or use `quorate user revoke-role`";
+                    return Err(refused(format!("ERR the user '{name}' has a role; {advice}")));
+                }
+                if table.redis().users.contains_key(name) {
+                    edit.users.insert(name.to_owned(), None);
+                }
+            }
+            Ok(edit)
+        };
+        Ok(self.change(author, edit).await?.users.len())
+    }
+
+    /// `CONFIG SET requirepass`
+    pub(crate) async fn set_requirepass(
+        &self,
+        author: &Access,
+        password: &[u8],
+    ) -> Result<(), ChangeError> {
+        self.change(author, |table| Ok(Edit::of(DEFAULT, self.default_with(table, password))))
+            .await?;
+        *lock(&self.password) = Some(password.to_vec());
+        Ok(())
+    }
+
+    /// `ACL LOAD`
+    pub(crate) async fn load(&self, author: &Access) -> Result<(), ChangeError> {
+        self.configured.file.as_ref().ok_or_else(|| refused(NO_FILE))?;
+        let (password, all_channels) = (lock(&self.password).clone(), self.all_channels());
+        let users = read(Configured { password, all_channels, ..self.configured.clone() }).await?;
+        self.change(author, |table| Ok(replacing(table, users.clone(), |_| true))).await.map(drop)
+    }
+
+    /// `ACL SAVE`
+    pub(crate) async fn save(&self) -> Result<(), ChangeError> {
+        let path = self.configured.file.clone().ok_or_else(|| refused(NO_FILE))?;
+        let _turn = self.changing.lock().await;
+        self.store.refresh().await?;
+        let lines = self.stored_lines(&self.table());
+        let written = spawn_blocking(move || write_file(&path, &lines)).await;
+        written
+            .unwrap_or_else(|error| Err(error.into()))
+            .map_err(|error| refused(format!("ERR cannot write the ACL file: {error}")))
+    }
+
+    fn default_with(&self, table: &AuthTable, password: &[u8]) -> User {
+        let mut user =
+            self.account(table, DEFAULT).map_or_else(User::unrestricted, |it| it.user.clone());
+        user.set_password(password);
+        user
+    }
+
+    /// Makes a client's change, and waits until all nodes go by it.
+    async fn change(
+        &self,
+        author: &Access,
+        edit: impl Fn(&AuthTable) -> Result<Edit, ChangeError>,
+    ) -> Result<Edit, ChangeError> {
+        let edit = self.commit(Some(author), edit).await?;
+        // Also if nothing has changed: an earlier attempt may have timed out after its commit.
+        self.store.await_all_nodes().await?;
+        self.keep_logged_in(author, &edit);
+        Ok(edit)
+    }
+
+    async fn commit(
+        &self,
+        author: Option<&Access>,
+        edit: impl Fn(&AuthTable) -> Result<Edit, ChangeError>,
+    ) -> Result<Edit, ChangeError> {
+        let _turn = self.changing.lock().await;
+        for _ in 0..ATTEMPTS_MAX {
+            self.store.refresh().await?;
+            let table = self.table();
+            // Root refuses the change at any later version, so the author still has the right when it is applied.
+            if let Some(author) = author {
+                author.confirm().await?;
+            }
+            let edit = edit(&table)?;
+            let change = self.change_of(&table, &edit);
+            if change.set.is_empty() && change.deleted.is_empty() {
+                return Ok(edit);
+            }
+            match self.store.change(change).await {
+                Err(ChangeError::Outdated) => {}
+                outcome => return outcome.map(|()| edit),
+            }
+        }
+        Err(ChangeError::Outdated)
+    }
+
+    /// The part of an edit that differs from the stored users.
+    fn change_of(&self, table: &AuthTable, edit: &Edit) -> RedisChange {
+        let mut change = RedisChange {
+            version: table.version(),
+            is_guarded: table.redis().is_guarded,
+            ..RedisChange::default()
+        };
+        for (name, user) in &edit.users {
+            let Some(user) = user else {
+                change.deleted.push(name.clone());
+                continue;
+            };
+            let stored = table.redis().users.get(name).map(|stored| &**stored);
+            let record = RedisUser {
+                name: name.clone(),
+                rules: user.rules(),
+                since: stored.map_or(0, |it| it.since),
+                takes_cluster_password: user.takes_cluster_password,
+                is_configured: edit.is_configured || stored.is_some_and(|it| it.is_configured),
+            };
+            if name == DEFAULT {
+                let is_admin = user
+                    .rights(name)
+                    .is_none_or(|it| it.permits(&[b"acl", b"setuser", b"default"]));
+                change.is_guarded = !(user.is_on && user.is_nopass && is_admin);
+            }
+            if stored != Some(&record) {
+                change.set.push(record);
+            }
+        }
+        change
+    }
+
+    /// As in Redis, the connection that changes its own user's password, or turns that user off, stays logged in.
+    fn keep_logged_in(&self, author: &Access, edit: &Edit) {
+        let login = author.login().clone();
+        let name = login.as_ref().map_or(DEFAULT, |login| &login.user);
+        if let Some(Some(user)) = edit.users.get(name)
+            && !login.as_ref().is_some_and(|login| login.credential == Credential::Cluster)
+            && !author.is_permitted()
+        {
+            let revision = login.as_ref().map_or(0, |login| login.revision);
+            let credential = Credential::Author(user.credentials());
+            author.set_login(Some(Login { user: name.to_owned(), revision, credential }));
+        }
+    }
+}
+
+impl Edit {
+    fn of(name: &str, user: User) -> Self {
+        Edit { users: [(name.to_owned(), Some(user))].into(), is_configured: false }
+    }
+}
+
+/// The edit that stores configured users, and deletes the other users that `is_replaced` says. It deletes neither `default`
+/// nor the rules of a user with a role, because either would open the data.
+fn replacing(
+    table: &AuthTable,
+    users: BTreeMap<String, User>,
+    is_replaced: impl Fn(&RedisUser) -> bool,
+) -> Edit {
+    let has_role = |name: &str| role_of(table, name, None).is_some();
+    let stored = table.redis().users.values();
+    let gone = stored.filter(|it| is_replaced(it) && it.name != DEFAULT && !has_role(&it.name));
+    let mut edit =
+        Edit { users: gone.map(|it| (it.name.clone(), None)).collect(), is_configured: true };
+    for (name, mut user) in users {
+        // A line cannot name the password of the cluster's user, so it keeps the state that the name has.
+        let takes_it = table.redis().users.get(&name).is_none_or(|it| it.takes_cluster_password);
+        user.takes_cluster_password = takes_it && has_role(&name) && user.passwords.is_empty();
+        edit.users.insert(name, Some(user));
+    }
+    edit
+}
+
+async fn read(configured: Configured) -> Result<BTreeMap<String, User>, ChangeError> {
+    let read = spawn_blocking(move || configured.read()).await;
+    read.unwrap_or_else(|error| Err(error.to_string()))
+        .map_err(|why| refused(format!("ERR {why}; no user was changed")))
+}
+
+fn refused(text: impl Into<String>) -> ChangeError {
+    ChangeError::Refused(text.into())
+}

@@ -1,0 +1,137 @@
+//! Who may log in, whose login still holds, and what a login may do.
+
+use std::sync::Arc;
+
+use quorate_kv::store::AuthTable;
+
+use super::DEFAULT;
+use super::accounts::{Account, Acl, Role, role_of, roles_apply, takes_any_password};
+use super::rights::Rights;
+use super::user::sha256;
+use crate::keyspace::{Credential, LoggingIn, Login, Unavailable, Users, Waiting};
+
+const NOT_READY: &str = "the users of this node's configuration are not stored yet";
+
+impl Acl {
+    /// A login, if a user that is on has this name and password. `source` is the client's host.
+    pub(crate) async fn authenticate(
+        &self,
+        name: &str,
+        password: &[u8],
+        source: &str,
+    ) -> Result<Option<Login>, Unavailable> {
+        if !self.is_ready() {
+            return Err(Unavailable::NotDone(NOT_READY.into()));
+        }
+        if !self.store.has_lease() {
+            self.store.refresh().await?;
+        }
+        let table = self.table();
+        let login = redis_login(&table, name, password);
+        if self.holds(&table, &login) {
+            return Ok(Some(login));
+        }
+        let (true, Ok(password)) = (table.is_enabled(), str::from_utf8(password)) else {
+            return Ok(None);
+        };
+        let login = self.store.check_password(name, password, source).await?;
+        Ok(login.filter(|login| self.permits(Some(login))))
+    }
+
+    /// Whether a client that the etcd API admits to a backup must also show a Redis password.
+    pub fn guards_backups(table: &AuthTable) -> bool {
+        table.redis().is_guarded && !roles_apply(table)
+    }
+
+    /// Whether a Redis user has this password, and may read what a backup has: all keys, and the hashes of all passwords.
+    pub fn admits_backup(&self, table: &AuthTable, name: &str, password: &[u8]) -> bool {
+        let login = redis_login(table, if name.is_empty() { DEFAULT } else { name }, password);
+        let reads_all = |it: Arc<Rights>| it.permits(&[b"sync"]) && it.permits(&[b"acl", b"list"]);
+        self.holds(table, &login) && self.rights_in(table, Some(&login)).is_none_or(reads_all)
+    }
+
+    /// What a connection with a valid login, or without one, may do. None if it may do everything.
+    pub(crate) fn rights(&self, login: Option<&Login>) -> Option<Arc<Rights>> {
+        self.rights_in(&self.table(), login)
+    }
+
+    fn rights_in(&self, table: &AuthTable, login: Option<&Login>) -> Option<Arc<Rights>> {
+        let name = match login {
+            Some(Login { credential: Credential::Cluster, .. }) if !table.is_enabled() => DEFAULT,
+            Some(Login { credential: Credential::Cluster, user, .. })
+                if role_of(table, user, None) == Some(Role::Root) =>
+            {
+                return None;
+            }
+            Some(login) => login.user.as_str(),
+            None => DEFAULT,
+        };
+        self.account(table, name).map_or_else(|| Some(Rights::nothing()), |it| it.rights.clone())
+    }
+
+    /// Whether a client needs no login.
+    fn is_open(&self, table: &AuthTable) -> bool {
+        let is_open =
+            |it: Arc<Account>| it.user.is_on && takes_any_password(table, DEFAULT, &it.user);
+        self.account(table, DEFAULT).is_some_and(is_open)
+    }
+
+    pub(super) fn holds(&self, table: &AuthTable, login: &Login) -> bool {
+        let Login { user: name, revision, credential } = login;
+        let account = self.account(table, name);
+        let same = account.as_ref().filter(|it| it.since <= *revision).map(|it| &it.user);
+        match credential {
+            Credential::Cluster if !table.is_enabled() => self.is_open(table),
+            Credential::Cluster => match role_of(table, name, Some(*revision)) {
+                Some(Role::Root) => true,
+                Some(Role::Redis) => {
+                    account.is_some_and(|it| it.user.is_on && it.user.takes_cluster_password)
+                }
+                None => false,
+            },
+            Credential::Redis(digest) => same.is_some_and(|user| {
+                user.is_on && (takes_any_password(table, name, user) || user.has_password(digest))
+            }),
+            Credential::Author(credentials) => {
+                same.is_some_and(|user| user.credentials() == *credentials)
+            }
+        }
+    }
+}
+
+impl Users for Acl {
+    fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
+        self.store.log_in(name, password)
+    }
+
+    fn permits(&self, login: Option<&Login>) -> bool {
+        // The flag is read first: the copy has the configured users before it is set.
+        self.is_ready()
+            && self.store.table().is_some_and(|table| match login {
+                Some(login) => self.holds(&table, login),
+                None => self.is_open(&table),
+            })
+    }
+
+    fn version(&self) -> u64 {
+        self.store.version()
+    }
+
+    fn changed(&self, version: u64) -> Waiting<'_> {
+        self.store.changed(version)
+    }
+
+    fn has_lease(&self) -> bool {
+        self.store.has_lease()
+    }
+
+    fn leased(&self) -> Waiting<'_> {
+        self.store.leased()
+    }
+}
+
+/// The login that a password would give, if it is right.
+fn redis_login(table: &AuthTable, name: &str, password: &[u8]) -> Login {
+    let credential = Credential::Redis(sha256(password));
+    Login { user: name.to_owned(), revision: table.revision(), credential }
+}

@@ -1,0 +1,30 @@
+//! Redis ACLs: users, their rules, and the check of a request against them. `docs/redis/users.md` is the manual.
+//!
+//! Each row uses only the rows below it. `session/acl.rs` has the command, and `session/rights.rs` applies the rules.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `changes.rs`, `logins.rs` | change the stored users; decide who may log in, and whose login still holds |
+//! | `accounts.rs` | reads the users from this node's copy of the cluster's |
+//! | `configured.rs`, `log.rs` | read and write ACL files; keep `ACL LOG` |
+//! | `user.rs`, `rights.rs` | the rules of one user, and what they permit |
+//! | `selector.rs`, `command_set.rs` | one set of commands, keys, channels and databases |
+
+mod accounts;
+mod changes;
+mod command_set;
+mod configured;
+pub(crate) mod log;
+mod logins;
+pub(crate) mod rights;
+pub(crate) mod selector;
+#[cfg(test)]
+mod tests;
+pub(crate) mod user;
+
+pub use accounts::{Acl, ChangeError, Changing, UserStore};
+pub use configured::Configured;
+pub use user::sha256;
+
+/// The user of a connection that has not logged in, and of `AUTH` without a name.
+pub(crate) const DEFAULT: &str = "default";
