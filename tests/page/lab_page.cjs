@@ -258,7 +258,7 @@ async function bugs(page, home) {
   await show(page, `${home}#paxos?scenario=duelling_proposers`);
   await ran(page, "as it must be here");
   holds("a boundary is said to be one", (await page.locator("#chip.expected").count()) === 1);
-  holds("and says what this protocol does not promise", (await verdict(page)).includes("Paxos does not promise"));
+  holds("and says what this protocol does not promise", (await verdict(page)).includes("does not promise “termination”"));
   await show(page, `${home}#tendermint?scenario=amnesia`);
   await ran(page, "2 of 4 claims held");
   holds("a claim that was not checked has no tick", /Agreement[^]*Not checked/.test(await page.locator(".claim.unchecked").first().innerText()));

@@ -37,11 +37,32 @@ fn the_list_says_of_each_row_what_its_tests_found() {
         };
         let count = |what: &str| row[what].as_array().map_or(0, Vec::len);
         assert_eq!(found("mutant"), count("mutants"), "{}", row["name"]);
-        assert_eq!(found("scenario"), count("scenarios"), "{}", row["name"]);
+        // A normal case that is only there to open the page has no line.
+        let scenarios = row["scenarios"].as_array().expect("it is a list").iter();
+        let recorded = scenarios.filter(|it| it["name"] != "the_normal_case").count();
+        assert_eq!(found("scenario"), recorded, "{}", row["name"]);
+        assert_eq!(found("claim "), count("claims"), "{}", row["name"]);
         assert_eq!(found("explored"), count("explorations"), "{}", row["name"]);
     }
     let table = text(&lab(&["list"]).stdout);
     assert!(table.contains(&format!("{} protocols", rows.len())), "{table}");
+}
+
+#[test]
+fn many_seeds_say_which_claims_they_did_not_check() {
+    let seeds = ["run", "percolator", "--seeds", "0..3"];
+    let said = text(&lab(&seeds).stdout);
+    let line = said.lines().find(|line| line.contains("serializability")).unwrap_or_default();
+    assert!(line.contains("not checked") && !line.contains("held"), "{said}");
+    let tally = json(&lab(&[&seeds[..], &["--json"]].concat()));
+    assert_eq!((&tally["verdict"], &tally["seeds"]), (&"held".into(), &3.into()), "{tally}");
+    assert_eq!(
+        (&tally["claims"][5]["held"], &tally["claims"][5]["not_checked"]),
+        (&0.into(), &3.into()),
+        "{tally}"
+    );
+    let idle = json(&lab(&["run", "paxos", "requests=0", "--json"]));
+    assert_eq!(idle["verdict"], "not_checked", "{idle}");
 }
 
 #[test]

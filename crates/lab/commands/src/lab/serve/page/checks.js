@@ -40,7 +40,7 @@ export function showClaims(row, verdicts) {
 function showUnbroken(row, verdicts, where, text, warnings) {
   const held = verdicts.filter(one => one.verdict === 'held').length;
   const some = held ? `${held} of ${verdicts.length} claims held` : 'No claim was checked';
-  const rest = held && held < verdicts.length ? 'The others were not checked.\n' : '';
+  const rest = held && held < verdicts.length ? 'The other claims were not checked.\n' : '';
   showVerdict(held ? 'held' : 'unchecked', (held === verdicts.length ? 'Every claim held' : some) + where, rest + text, warnings);
   showClaims(row, verdicts);
 }
