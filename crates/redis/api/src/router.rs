@@ -118,24 +118,43 @@ impl Pipeline {
         }
     }
 
-    /// Has all commands share a batch with those of other clients, if they may. Those that did not happen are left.
+    /// Whether the next command has not happened yet, and has not arrived alone.
+    pub(crate) fn has_next_to_send(&self) -> bool {
+        self.is_next_open() && self.told + self.commands.len() > 1
+    }
+
+    /// Has the next commands for one shard share a batch with those of other clients, if they may. Those that did not happen are
+    /// left.
     pub(crate) async fn ask_with_others(
         &mut self,
         batcher: &Arc<Batcher>,
         keyspace: &dyn Keyspace,
     ) {
-        if !Batcher::takes_all(self.parts.iter().map(|part| &part.command)) {
-            return;
-        }
-        let batch = batch(&self.parts);
-        if keyspace.topology().spans_shards(&batch) {
-            return;
-        }
-        let Some(reply) = batcher.ask(batch).await else { return };
-        self.take_first(self.parts.len(), reply);
+        let Some(count) = self.shareable(&keyspace.topology()) else { return };
+        let Some(reply) = batcher.ask(batch(&self.parts[..count])).await else { return };
+        self.take_first(count, reply);
         if self.has_failed_write && self.is_ordered {
             keyspace.break_pipeline();
         }
+    }
+
+    /// How many of the next parts may go to the batcher.
+    fn shareable(&self, topology: &Topology) -> Option<usize> {
+        let first = self.parts.first()?;
+        if first.site.is_some() || !Batcher::takes(&first.command) {
+            return None;
+        }
+        let shard_of = |part: &Part| topology.place_of(part.command.slot()?);
+        let (shard, mut next) = (shard_of(first), self.parts.iter().take(BATCH_COMMANDS));
+        let count = if topology.shards().len() < 2 || next.all(|part| shard_of(part) == shard) {
+            self.parts.len()
+        } else if let Route::Shard(_, count) = self.route(topology) {
+            count
+        } else {
+            return None;
+        };
+        let commands = self.parts[..count].iter().map(|part| &part.command);
+        (count <= self.batch_max && (count == 1 || Batcher::takes_all(commands))).then_some(count)
     }
 
     /// What the client is told of the next command.
@@ -145,11 +164,15 @@ impl Pipeline {
     }
 
     async fn next_outcome(&mut self, keyspace: &dyn Keyspace) -> (Form, Option<Outcome>) {
-        while self.parts.first().is_some_and(|part| part.place == self.told) {
+        while self.is_next_open() {
             self.advance(keyspace).await;
         }
         self.told += 1;
         self.commands.pop_front().unwrap_or_default()
+    }
+
+    fn is_next_open(&self) -> bool {
+        self.parts.first().is_some_and(|part| part.place == self.told)
     }
 
     fn outcome(&mut self, place: usize) -> &mut Option<Outcome> {

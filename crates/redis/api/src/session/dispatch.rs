@@ -160,13 +160,15 @@ impl Session {
         self.stamp_pipeline(pipeline);
         let mut pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline));
         self.service.stats.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
-        if self.may_share_batches() {
-            pipeline.ask_with_others(&self.batcher, self.keyspace()).await;
-        }
         for Awaited { value, is_silent, audit, call } in awaited.iter_mut() {
             let value = match value.take() {
                 Some(value) => value,
-                None => pipeline.next(self.keyspace()).await,
+                None => {
+                    if pipeline.has_next_to_send() && self.may_share_batches() {
+                        pipeline.ask_with_others(&self.batcher, self.keyspace()).await;
+                    }
+                    pipeline.next(self.keyspace()).await
+                }
             };
             std::mem::take(audit).finish(&value);
             call.take_if(|call| !self.report_reply(call, &value));
