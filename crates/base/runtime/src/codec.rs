@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::{NodeId, Protocol};
 use thiserror::Error;
 
-use crate::Load;
+use crate::{Load, Writer};
 
 /// Bytes that are not what they should be.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -57,6 +57,12 @@ pub trait Roster<P: Protocol> {
     /// The node's load while its records are durable up to `durable`. It is asked every turn, and so must be cheap.
     fn load(_state: &P, _durable: u64) -> Load {
         Load::default()
+    }
+    /// Adds the writers of the records after `durable`, so that they may share a sync. It adds none if a record must not wait.
+    fn writers(_state: &P, _durable: u64, _writers: &mut Vec<Writer>) {}
+    /// Whether this timer limits the wait for a peer's sync. It fires later by the time for which a peer may put that sync off.
+    fn awaits_sync_of_peer(_timer: &P::Timer) -> bool {
+        false
     }
     /// Why the node must not go on, if so: the process ends. It is asked every turn, and so must be cheap.
     fn why_halted(_state: &P) -> Option<String> {

@@ -8,8 +8,10 @@
 //! The clock is read once for the timers of a turn, after its inputs were taken and before any of its timers fires: a
 //! timer for the end of the batch comes after every timer whose deadline has passed by then.
 //!
-//! Under load a batch of requests waits briefly for more, and records that no client waits for are synced late (`pace.rs`). A
-//! quick sync happens in the loop, unless the loop has other work: then the log's thread does it (`journal.rs`). Meanwhile,
+//! Under load a batch of requests waits briefly for more, and records that no client waits for are synced late (`pace.rs`). The
+//! batches of several leaders share a sync (`shared_sync.rs`).
+//!
+//! A quick sync happens in the loop, unless the loop has other work: then the log's thread does it (`journal.rs`). Meanwhile,
 //! requests gather for the next sync, so slower disks get larger batches. A node whose disk stalls stops sending messages, so its
 //! peers notice it. A node whose disk is full still takes inputs, and messages that depend on the disk wait until there is room.
 //!
@@ -38,12 +40,13 @@ use crate::error::DriverError;
 use crate::handle::{Handle, Question};
 use crate::journal::Journal;
 use crate::metrics::Metrics;
-use crate::pace::{Pacer, SyncPlan, SyncPlanner};
+use crate::pace::{BATCH_INTERVAL, Pacer, SyncPlan, SyncPlanner};
 use crate::peer::PeerEvent;
 use crate::peer::connections::Connections;
 use crate::peer::incoming::{Acceptor, Caller, PeerListener};
 use crate::peer::port::PeerPort;
 use crate::recovered::Recovered;
+use crate::shared_sync::{SharedSync, Writer};
 use crate::timers::Timers;
 use crate::trace::{Observed, Observer};
 
@@ -93,6 +96,8 @@ pub struct Driver<P: Protocol, C, V: Vfs> {
     next_request: u64,
     pacer: Pacer,
     planner: SyncPlanner,
+    /// What [`Roster::writers`] said last.
+    writers: Vec<Writer>,
     /// When the log needs the next turn.
     sync_at: Option<Instant>,
     /// What [`Roster::version`] said last.
@@ -111,6 +116,7 @@ struct Running<P: Protocol, C, V: Vfs> {
     timers: Timers<P::Timer>,
     /// The [paced](Roster::is_paced) timer, while it is set.
     paced: Option<P::Timer>,
+    shared_sync: SharedSync,
     connections: Connections<P::Message>,
     answers: HashMap<RequestId, oneshot::Sender<P::Response>, BuildHasherDefault<IdHasher>>,
     random: u64,
@@ -202,6 +208,7 @@ where
             journal,
             timers: Timers::new(),
             paced: None,
+            shared_sync: SharedSync::default(),
             connections,
             answers: HashMap::default(),
             // The only randomness is that of timers; the system's hash seed is random enough to tell nodes apart.
@@ -221,6 +228,7 @@ where
             next_request: 1,
             pacer: Pacer::new(Instant::now()),
             planner: SyncPlanner::default(),
+            writers: Vec::new(),
             sync_at: None,
             roster_version: 0,
             level: Arc::default(),
@@ -369,13 +377,19 @@ where
         if self.host.persisted() == self.host.durable() {
             journal.rest(now)?;
         } else if let Some(bytes) = journal.syncable_bytes(now) {
-            let plan = self.planner.plan(now, load, bytes, journal.last_took());
+            self.writers.clear();
+            C::writers(self.host.state(), self.host.durable(), &mut self.writers);
+            let plan = match self.world.shared_sync.waits_until(now, &self.writers, bytes) {
+                Some(at) => SyncPlan::Later(at),
+                None => self.planner.plan(now, load, bytes, journal.last_took()),
+            };
             if let SyncPlan::Later(at) = plan {
                 later = Some(at);
             } else {
                 if let Some(observer) = &mut self.world.observed.active {
                     observer.before_sync();
                 }
+                self.world.shared_sync.begin(now, &self.writers);
                 journal.sync(plan == SyncPlan::Aside)?;
                 if self.report_sync() {
                     self.send(Instant::now())?;
@@ -495,7 +509,11 @@ where
         }
         let spread = after.end.saturating_sub(after.start).as_nanos() as u64;
         let drawn = if spread == 0 { 0 } else { self.next_random() % spread };
-        self.timers.arm(timer, Instant::now() + after.start + Duration::from_nanos(drawn));
+        let mut at = Instant::now() + after.start + Duration::from_nanos(drawn);
+        if C::awaits_sync_of_peer(&timer) && self.shared_sync.has_several_writers() {
+            at += BATCH_INTERVAL;
+        }
+        self.timers.arm(timer, at);
     }
 
     fn disarm(&mut self, timer: P::Timer) {

@@ -23,6 +23,7 @@ mod pace;
 mod peer;
 mod recovered;
 mod rpc;
+mod shared_sync;
 mod timers;
 
 use quorate_core::NodeId;
@@ -37,6 +38,7 @@ pub use peer::incoming::{Caller, PeerListener};
 pub use peer::port::PeerPort;
 pub use recovered::Recovered;
 pub use rpc::{RpcError, enquire, enquire_timed};
+pub use shared_sync::Writer;
 
 /// Who a node is to its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 /// A batch waits at most until so long after the previous one.
-const BATCH_INTERVAL: Duration = Duration::from_millis(2);
+pub(crate) const BATCH_INTERVAL: Duration = Duration::from_millis(2);
 /// The size that a batch waits for is the smallest demand of so many earlier batches.
 const BATCHES_REMEMBERED: usize = 4;
 /// How long records may stay unsynced if no commit waits for them.
 const LATE_SYNC_AFTER: Duration = Duration::from_millis(10);
 /// A sync of so many bytes is not put off: a larger one would save little.
-const LATE_SYNC_BYTES_MAX: usize = 64 << 10;
+pub(crate) const LATE_SYNC_BYTES_MAX: usize = 64 << 10;
 /// After a sync that took so long, the next one does not hold up the loop.
 const SLOW_SYNC: Duration = Duration::from_millis(10);
 /// After reads have met unsynced records, so many syncs do not hold up the loop.

@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_core::{Input, NodeId, Out, Protocol};
 use quorate_runtime::{
     Codec, Driver, DriverError, Handle, Identity, Load, Metrics, Options, Recovered, Roster,
-    RpcError, Stopped, Undecodable, enquire,
+    RpcError, Stopped, Undecodable, Writer, enquire,
 };
 use quorate_storage::log::{LogError, LogId, LogOptions};
 use quorate_storage::vfs::MemoryVfs;
@@ -124,6 +124,10 @@ impl Roster<Sum> for Numbers {
     }
     fn load(state: &Sum, _: u64) -> Load {
         state.load
+    }
+    /// With requests held, two writers take turns, so each waits for the other in vain.
+    fn writers(state: &Sum, _: u64, writers: &mut Vec<Writer>) {
+        writers.push(Writer { id: state.total % 2, requests: state.load.held });
     }
     fn why_halted(state: &Sum) -> Option<String> {
         (state.total > TOTAL_MAX).then(|| format!("it can't count beyond {TOTAL_MAX}"))
@@ -259,6 +263,19 @@ async fn syncs_that_are_late_or_beside_the_loop_hold_answers_back_all_the_same()
         disk.set_writes_left(None);
         assert_eq!(answer.await, Err(Stopped));
     }
+}
+
+#[tokio::test]
+async fn a_sync_that_waits_for_another_writer_happens_without_it() {
+    let node = start_alone(MemoryVfs::new()).await;
+    let busy = Load { held: 100, ..Load::default() };
+    node.handle.ask(Request::Report(busy)).await.expect("the node runs");
+    let began = std::time::Instant::now();
+    for total in 1..=21 {
+        assert_eq!(node.handle.ask(Request::Add(1)).await, Ok(total));
+    }
+    // A slow host only adds to this.
+    assert!(began.elapsed() >= 20 * std::time::Duration::from_millis(2));
 }
 
 #[tokio::test]

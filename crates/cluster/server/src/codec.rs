@@ -7,7 +7,7 @@ use quorate_core::NodeId;
 use quorate_engine::LsmEngine;
 use quorate_frontend::clock;
 use quorate_node::{Envelope, Node, Record, Timer, wire};
-use quorate_runtime::{Codec, Load, Roster, Undecodable};
+use quorate_runtime::{Codec, Load, Roster, Undecodable, Writer};
 
 use crate::config::HttpUrl;
 
@@ -60,6 +60,18 @@ impl Roster<Node<LsmEngine>> for NodeCodec {
             has_work_during_sync: host.leads_unsynced(raft),
             reads: host.read_rounds(),
         }
+    }
+
+    fn writers(state: &Node<LsmEngine>, durable: u64, writers: &mut Vec<Writer>) {
+        writers.extend(state.host().groups_with_unsynced_entries(durable).filter_map(|group| {
+            let raft = state.raft(group)?;
+            let uncommitted = raft.log().last_index().0 - raft.commit().0;
+            Some(Writer { id: group.0.into(), requests: uncommitted as usize })
+        }));
+    }
+
+    fn awaits_sync_of_peer(timer: &Timer) -> bool {
+        matches!(timer, Timer::Group(_, quorate_raft::Timer::Spares))
     }
 
     fn level(state: &Node<LsmEngine>) -> u32 {

@@ -32,6 +32,12 @@ impl Host {
             && self.unsynced.keys().all(|group| raft(*group).is_some_and(Raft::may_sync_late))
     }
 
+    /// The groups with records after the one numbered `durable`, if all of those are entries.
+    pub fn groups_with_unsynced_entries(&self, durable: u64) -> impl Iterator<Item = GroupId> {
+        let are_entries = self.last_urgent_record <= durable && self.unsynced.len() <= GROUPS_MAX;
+        self.unsynced.keys().copied().take_while(move |_| are_entries)
+    }
+
     /// Whether a group that this node leads waits for the sync, and has followers that answer meanwhile.
     pub fn leads_unsynced<'a>(&self, raft: impl Fn(GroupId) -> Option<&'a Raft>) -> bool {
         let mut rafts = self.unsynced.keys().take(GROUPS_MAX).filter_map(|group| raft(*group));
