@@ -53,7 +53,7 @@ impl Face {
             return Box::pin(self.for_local_login(method, token)).await;
         }
         Ok(match self.principal_of(metadata).await? {
-            Some(principal) => Arc::new(self.asked_by(principal)),
+            Some(principal) => self.asked_by(principal),
             None => self.clone(),
         })
     }

@@ -1,6 +1,7 @@
 //! What every call of the API needs: the configuration, the node, and what the calls share.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_admin::console::{Console, DataView};
@@ -36,6 +37,9 @@ use crate::token::{ClockReading, RunClock, TokenKind, Tokens};
 
 /// How long to wait for the clock reading of another node.
 const CLOCK_WITHIN: Duration = Duration::from_secs(1);
+
+/// For how many users a face keeps a clone. With more, it forgets them all.
+const USER_FACES_MAX: usize = 256;
 
 /// The version of etcd whose behaviour the face has, as clients ask for it.
 pub const ETCD_VERSION: &str = "3.6.0";
@@ -160,6 +164,19 @@ pub struct Face {
     pub(crate) log_throttle: Arc<LogThrottle>,
     /// Whether the node has been told to stop.
     pub(crate) is_stopping: watch::Sender<bool>,
+    by_user: UserFaces,
+}
+
+/// The clones of a face for the users that have called lately, by their names. A clone for each call would count up and down
+/// some twenty references.
+#[derive(Debug, Default)]
+struct UserFaces(Mutex<BTreeMap<String, Arc<Face>>>);
+
+/// The faces are those of the original, which the clone may come to differ from.
+impl Clone for UserFaces {
+    fn clone(&self) -> Self {
+        UserFaces::default()
+    }
 }
 
 impl Face {
@@ -215,6 +232,7 @@ impl Face {
             console: None,
             log_throttle: Arc::default(),
             is_stopping: watch::Sender::new(false),
+            by_user: UserFaces::default(),
         }
     }
 
@@ -294,8 +312,19 @@ impl Face {
     }
 
     /// The face for the calls of one user.
-    pub(crate) fn asked_by(&self, principal: Principal) -> Self {
-        Face { node: self.node.on_behalf_of(principal), ..self.clone() }
+    pub(crate) fn asked_by(&self, principal: Principal) -> Arc<Self> {
+        let mut faces = self.by_user.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_current = |face: &&Arc<Face>| face.node.user() == Some(&principal);
+        if let Some(face) = faces.get(&principal.user).filter(is_current) {
+            return face.clone();
+        }
+        if faces.len() >= USER_FACES_MAX {
+            faces.clear();
+        }
+        let name = principal.user.clone();
+        let face = Arc::new(Face { node: self.node.on_behalf_of(principal), ..self.clone() });
+        faces.insert(name, face.clone());
+        face
     }
 
     /// The header of an answer.

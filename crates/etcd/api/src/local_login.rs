@@ -99,7 +99,7 @@ impl Face {
         let has_leader = self.node.status().await?.leader.is_some();
         match self.local_tokens.owner(token).filter(|_| !has_leader) {
             None => Err(StoreError::InvalidAuthToken.into()),
-            Some(principal) if method.needs_no_majority() => Ok(Arc::new(self.asked_by(principal))),
+            Some(principal) if method.needs_no_majority() => Ok(self.asked_by(principal)),
             Some(_) => Err(NodeError::NoLeader.into()),
         }
     }
