@@ -43,6 +43,9 @@ const GATHER_FOR: Duration = Duration::from_millis(1);
 /// bytes; in the second, their connections run.
 const QUIET_YIELDS: u32 = 2;
 
+/// With so many clients that wait for replies, a batch is likely to leave for each shard anyway.
+const BUSY_CLIENTS: usize = 8;
+
 /// What became of a command in a batch. None if it certainly did not happen, and is to be sent by itself: its slot has moved, or
 /// the batch has ended before it. A pipeline gets a list with the replies to its first so many commands, as if it were alone.
 type Outcome = Option<Result<Reply, Unavailable>>;
@@ -56,6 +59,13 @@ pub(crate) struct Batcher {
     keyspace: Arc<dyn Keyspace>,
     /// While there are any, one task is about to send them.
     waiting: Mutex<Vec<(Command, oneshot::Sender<Outcome>)>>,
+    /// Each [`Presence`] has a clone.
+    present: Arc<()>,
+}
+
+/// Counts a client as waiting for replies, until it is dropped.
+pub(crate) struct Presence {
+    _counted: Arc<()>,
 }
 
 /// Commands for one shard, and the connections that wait for them.
@@ -80,7 +90,15 @@ impl Batchers {
 
 impl Batcher {
     fn new(keyspace: Arc<dyn Keyspace>) -> Arc<Self> {
-        Arc::new(Batcher { keyspace, waiting: Mutex::default() })
+        Arc::new(Batcher { keyspace, waiting: Mutex::default(), present: Arc::default() })
+    }
+
+    pub(crate) fn presence(&self) -> Presence {
+        Presence { _counted: self.present.clone() }
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        Arc::strong_count(&self.present) > BUSY_CLIENTS
     }
 
     /// Whether a command may share a batch with those of other clients.

@@ -22,7 +22,7 @@ use quorate_redis_transaction::ScriptSite;
 use tokio::time::{Instant, sleep};
 
 use crate::answer::{self, Form};
-use crate::batcher::Batcher;
+use crate::batcher::{Batcher, Presence};
 use crate::keyspace::{Keyspace, Topology, Unavailable};
 use crate::operation::Keyed;
 use crate::port::Port;
@@ -38,6 +38,8 @@ const BATCH_BYTES: usize = 8 << 20;
 
 /// Up to so many batches, one after the other, cost less than a transaction.
 const BATCHES_MAX: usize = 3;
+/// The same for batches that are shared with many other clients.
+const SHARED_BATCHES_MAX: usize = 8;
 
 /// A command of the pipeline, or what one shard does of it.
 struct Part {
@@ -84,6 +86,7 @@ pub(crate) struct Pipeline {
     has_transactions: bool,
     /// Since when a slot has been moving.
     moved_at: Option<Instant>,
+    presence: Option<Presence>,
 }
 
 impl Pipeline {
@@ -106,6 +109,7 @@ impl Pipeline {
             has_failed_write: false,
             has_transactions: true,
             moved_at: None,
+            presence: None,
         }
     }
 
@@ -130,7 +134,9 @@ impl Pipeline {
         batcher: &Arc<Batcher>,
         keyspace: &dyn Keyspace,
     ) {
-        let Some(count) = self.shareable(&keyspace.topology()) else { return };
+        self.presence.get_or_insert_with(|| batcher.presence());
+        let batches_max = if batcher.is_busy() { SHARED_BATCHES_MAX } else { BATCHES_MAX };
+        let Some(count) = self.shareable(&keyspace.topology(), batches_max) else { return };
         let Some(reply) = batcher.ask(batch(&self.parts[..count])).await else { return };
         self.take_first(count, reply);
         if self.has_failed_write && self.is_ordered {
@@ -139,7 +145,7 @@ impl Pipeline {
     }
 
     /// How many of the next parts may go to the batcher.
-    fn shareable(&self, topology: &Topology) -> Option<usize> {
+    fn shareable(&self, topology: &Topology, batches_max: usize) -> Option<usize> {
         let first = self.parts.first()?;
         if first.site.is_some() || !Batcher::takes(&first.command) {
             return None;
@@ -148,7 +154,7 @@ impl Pipeline {
         let (shard, mut next) = (shard_of(first), self.parts.iter().take(BATCH_COMMANDS));
         let count = if topology.shards().len() < 2 || next.all(|part| shard_of(part) == shard) {
             self.parts.len()
-        } else if let Route::Shard(_, count) = self.route(topology) {
+        } else if let Route::Shard(_, count) = self.route(topology, batches_max) {
             count
         } else {
             return None;
@@ -203,7 +209,7 @@ impl Pipeline {
     /// Has the shards execute some of the parts, and takes the replies in.
     async fn advance(&mut self, keyspace: &dyn Keyspace) {
         let topology = keyspace.topology();
-        let moved = match self.route(&topology) {
+        let moved = match self.route(&topology, BATCHES_MAX) {
             Route::Shard(slot, count) => {
                 let reply = keyspace.ask(slot, batch(&self.parts[..count])).await;
                 self.take_first(count, reply)
@@ -221,7 +227,7 @@ impl Pipeline {
         }
     }
 
-    fn route(&self, topology: &Topology) -> Route {
+    fn route(&self, topology: &Topology, batches_max: usize) -> Route {
         let slot_of = |part: &Part| part.command.slot().unwrap_or(Slot::FIRST);
         let needs_transaction =
             |part: &Part| part.site.is_some() || topology.spans_shards(&part.command);
@@ -243,7 +249,7 @@ impl Pipeline {
         let in_a_row = shards.clone().take_while(|it| *it == Some(shard)).count();
         let mut rest: Vec<Option<usize>> = shards.skip(in_a_row).collect();
         rest.dedup();
-        if rest.len() < BATCHES_MAX && !rest.contains(&None) {
+        if rest.len() < batches_max && !rest.contains(&None) {
             Route::Shard(slot, in_a_row)
         } else {
             Route::Transaction(next.len())

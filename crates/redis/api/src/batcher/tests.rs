@@ -8,6 +8,9 @@ use quorate_redis::reply::Refusal;
 use super::*;
 use crate::keyspace::{Asking, Member, MemberId, Topology};
 use crate::memory::MemoryKeyspace;
+use crate::operation::Keyed;
+use crate::port::Port;
+use crate::router::Pipeline;
 
 /// Turns the true reply to a request into the one that is given.
 type Distortion = fn(Reply) -> Result<Reply, Unavailable>;
@@ -163,6 +166,30 @@ async fn pipelines_share_a_batch_whole_and_each_gets_the_replies_that_there_are(
     let cut = keyspace(1, |_| Ok(Reply::List((1..=3).map(Reply::Integer).collect())));
     let outcomes = together(&cut, [pipeline(1, 2), pipeline(3, 4), pipeline(5, 6)]).await;
     assert_eq!(outcomes, [sums(1, 2), sums(3, 3), None]);
+}
+
+#[tokio::test]
+async fn on_a_busy_node_short_pipelines_across_shards_share_a_batch_for_each_run() {
+    let keyspace = keyspace(2, Ok);
+    let batcher = Batcher::new(keyspace.clone());
+    let pipeline = || {
+        let increment = |key: &'static str| Command::Increment { key: key.into(), by: 1 };
+        let keys = ["a", "b", "a", "b", "a", "b"];
+        Pipeline::of_client(Port::Any, keys.map(increment).map(Keyed::plain).into())
+    };
+    // A lone client has fewer rounds in a transaction.
+    pipeline().ask_with_others(&batcher, &*keyspace).await;
+    assert!(sizes(&keyspace).is_empty());
+
+    let _others: Vec<Presence> = (0..BUSY_CLIENTS).map(|_| batcher.presence()).collect();
+    let run = async |mut pipeline: Pipeline| {
+        while pipeline.has_next_to_send() {
+            pipeline.ask_with_others(&batcher, &*keyspace).await;
+            pipeline.next(&*keyspace).await;
+        }
+    };
+    join_all((0..10).map(|_| run(pipeline()))).await;
+    assert_eq!(sizes(&keyspace), [10; 6]);
 }
 
 #[test]

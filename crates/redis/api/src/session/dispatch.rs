@@ -132,6 +132,7 @@ impl Session {
         if !Batcher::takes(&keyed.command) || !self.may_share_batches() {
             return None;
         }
+        let _presence = self.batcher.presence();
         Some(match self.batcher.ask(keyed.command.clone()).await? {
             Ok(reply) => answer::value(reply, keyed.form),
             Err(error) => {
