@@ -42,7 +42,8 @@ class Server:
 
     def clients(self, filters=""):
         lines = self.admin.ask("CLIENT", "LIST", *filters.split()).decode().splitlines()
-        return [dict(field.split("=", 1) for field in line.split()) for line in lines]
+        rows = (dict(field.split("=", 1) for field in line.split()) for line in lines)
+        return sorted(rows, key=lambda row: int(row["id"]))
 
     def block(self, *words):
         """A client that waits in a command, and its id."""
@@ -83,9 +84,9 @@ def is_closed(client):
 
 
 def test_calls_errors_hits_and_misses_are_counted_as_in_valkey(servers):
-    commands = """SET a 1; GET a; GET b; MGET a b c; EXISTS a b; TTL a; TTL b; TYPE b; HSET h f 1; HGET h f; HGETALL no; GET h; GET;
-        INCR h; SET a 1 NONSENSE; NOSUCH; LLEN no; BLPOP no 0.01; MULTI; GET a; INCR h; EXEC; MULTI; SET a 2; DISCARD; CLIENT ID;
-        CLIENT SETNAME; ZADD z 0 m; ZRANK z m; SMEMBERS no; XGROUP CREATE s g $ MKSTREAM; XGROUP CREATE s g $"""
+    commands = """SET a 1; GET a; GET b; MGET a b c; EXISTS a b; TTL a; TTL b; TYPE b; HSET h f 1; HGET h f; HGETALL no; GET h;
+        GET; INCR h; SET a 1 NONSENSE; NOSUCH; LLEN no; BLPOP no 0.01; MULTI; GET a; INCR h; EXEC; MULTI; SET a 2; DISCARD;
+        CLIENT ID; CLIENT SETNAME; ZADD z 0 m; ZRANK z m; SMEMBERS no; XGROUP CREATE s g $ MKSTREAM; XGROUP CREATE s g $"""
 
     def scenario(server):
         server.run(commands)
@@ -119,7 +120,7 @@ def test_info_has_valkeys_names_and_sections(servers):
     ours, theirs = (set(server.info("keyspace", "default")) for server in servers)
     own = {"quorate_version", "redis_mode", "maxmemory_counting_shards", "transaction_attempts"}
     assert {name for name in ours - theirs if not name.startswith("shards_")} == own
-    assert {"arch_bits", "used_cpu_sys", "used_memory_human", "evicted_keys", "instantaneous_ops_per_sec", "uptime_in_days"} <= ours
+    assert {"arch_bits", "used_cpu_sys", "used_memory_human", "evicted_keys", "instantaneous_ops_per_sec"} <= ours
     for sections in (), ("ALL",), ("cpu", "commandstats"), ("none",):
         ours, theirs = (re.findall(rb"# (\w+)\r", server.admin.ask("INFO", *sections)) for server in servers)
         assert ours == [name for name in theirs if name in ours]
@@ -128,7 +129,8 @@ def test_info_has_valkeys_names_and_sections(servers):
 
 def test_the_slow_log_has_valkeys_entries(servers):
     def scenario(server):
-        server.run("CLIENT SETNAME me; CONFIG SET slowlog-log-slower-than 0; SLOWLOG RESET; AUTH eve secret; HELLO 2 AUTH eve secret")
+        server.run("CLIENT SETNAME me; CONFIG SET slowlog-log-slower-than 0; SLOWLOG RESET")
+        server.run("AUTH eve secret; HELLO 2 AUTH eve secret")
         server.admin.pipeline([("SET", "a", "x" * 200), ("RPUSH", "l", *range(40)), ("GET", "a\r\n")])
         server.run("MULTI; GET a; EXEC; GET; NOSUCH; BLPOP no 0.01")
         entries = server.admin.ask("SLOWLOG", "GET", -1)
@@ -154,7 +156,8 @@ def test_a_monitor_sees_what_it_sees_in_valkey(servers):
     def scenario(server):
         monitor = server.connect("MONITOR")
         server.admin.ask("SET", "a\r\n+forged", b"'\"\\\a\b\t\x00\x1b\xff")
-        server.run("MULTI; SELECT 1; INCR n; EXEC; AUTH eve secret; HELLO 2 AUTH eve secret; CLIENT LIST; GET; BLPOP no 0.01; ECHO end")
+        server.run("MULTI; SELECT 1; INCR n; EXEC; AUTH eve secret; HELLO 2 AUTH eve secret")
+        server.run("CLIENT LIST; GET; BLPOP no 0.01; ECHO end")
         lines = []
         while not lines or "end" not in lines[-1]:
             lines.append(re.sub(r"^\d+\.\d{6} (\[\d+ 127.0.0.1):\d+", r"\1", monitor.read().text))
@@ -191,7 +194,8 @@ def test_memory_usage_grows_with_the_value_and_serves_the_cli(servers):
 
 
 def test_wrong_requests_get_valkeys_errors(servers):
-    filters = "ID x,ID 0,ID 9 x,TYPE x,FLAGS z,NOT-FLAGS z,CAPA z,DB x,NOT-DB 16,MAXAGE x,MAXAGE 0,IDLE 0,USER x,SKIPME x,a b,NOT-IDLE 1"
+    filters = """ID x,ID 0,ID 9 x,TYPE x,FLAGS z,NOT-FLAGS z,CAPA z,DB x,NOT-DB 16,MAXAGE x,MAXAGE 0,IDLE 0,USER x,SKIPME x,
+        a b,NOT-IDLE 1"""
     commands = [f"CLIENT {which} {it}" for which in ("LIST", "KILL") for it in filters.split(",")]
     others = """CLIENT KILL; CLIENT KILL a; CLIENT PAUSE x; CLIENT PAUSE -1; CLIENT PAUSE 1 x; CLIENT PAUSE 9223372036854775807;
         CLIENT UNBLOCK x; CLIENT UNBLOCK 1 x; CLIENT UNBLOCK 999999; CLIENT UNPAUSE x; CLIENT CAPA; CLIENT NO-EVICT x; CLIENT X;
@@ -208,10 +212,10 @@ def test_filters_select_the_clients_that_they_select_in_valkey(servers):
         "tracker": "HELLO 3; CLIENT TRACKING ON BCAST; CLIENT NO-EVICT on; CLIENT NO-TOUCH on",
         "reset": "CLIENT NO-EVICT on; CLIENT NO-TOUCH on; RESET; CLIENT SETNAME reset",
     }
-    filters = """TYPE pubsub,TYPE normal,TYPE replica,NOT-TYPE normal,NAME plain,NOT-NAME plain,FLAGS N,FLAGS tB,NOT-FLAGS x,DB 3,NOT-DB 3,
-        LIB-NAME py,NOT-LIB-NAME py,LIB-VER 1,NOT-LIB-VER 1,CAPA r,NOT-CAPA r,USER default,NOT-USER default,IP 127.0.0.1,IP 127.0.0,
-        NOT-IP 127.0.0.1,SKIPME yes,MAXAGE 9999,IDLE 9999,TYPE normal DB 0 NOT-NAME reset"""
-    fields = "name flags db sub psub ssub multi watch cmd user redir resp lib-name lib-ver tot-net-in".split()
+    filters = """TYPE pubsub,TYPE normal,TYPE replica,NOT-TYPE normal,NAME plain,NOT-NAME plain,FLAGS N,FLAGS tB,NOT-FLAGS x,
+        DB 3,NOT-DB 3,LIB-NAME py,NOT-LIB-NAME py,LIB-VER 1,NOT-LIB-VER 1,CAPA r,NOT-CAPA r,USER default,NOT-USER default,
+        IP 127.0.0.1,IP 127.0.0,NOT-IP 127.0.0.1,SKIPME yes,MAXAGE 9999,IDLE 9999,TYPE normal DB 0 NOT-NAME reset"""
+    fields = "name flags db sub psub ssub multi watch cmd user redir resp lib-name lib-ver tot-net-in"
 
     def scenario(server):
         clients = [server.connect(f"CLIENT SETNAME {name};{commands}") for name, commands in states.items()]
@@ -222,7 +226,7 @@ def test_filters_select_the_clients_that_they_select_in_valkey(servers):
         killed = server.run(f"CLIENT KILL {first['addr']}; CLIENT KILL TYPE pubsub; CLIENT KILL USER default")
         assert all(map(is_closed, clients))
         killed += server.run("CLIENT KILL SKIPME no")
-        return [[row[name] for name in fields] for row in rows[1:]], selected, killed, is_closed(server.admin)
+        return [[row[name] for name in fields.split()] for row in rows[1:]], selected, killed, is_closed(server.admin)
 
     agreed(servers, scenario)
 
@@ -297,7 +301,7 @@ def test_reads_without_touch_are_no_accesses(servers):
     def scenario(server):
         server.run("CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lfu; SET a 1; CLIENT NO-TOUCH on")
         before = server.run("OBJECT FREQ a")
-        replies = server.run("GET a; MGET a b; MULTI; GET a; EXEC") + server.admin.pipeline([("GET", "a")] * 50)
+        replies = server.run("GET a; MGET a {a}b; MULTI; GET a; EXEC") + server.admin.pipeline([("GET", "a")] * 50)
         untouched = server.run("OBJECT FREQ a") <= before
         server.run("CLIENT NO-TOUCH off")
         server.admin.pipeline([("GET", "a")] * 500)

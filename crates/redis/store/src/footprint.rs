@@ -7,6 +7,7 @@ use crate::extended::Extended;
 use crate::script::Script;
 use crate::slot::{Position, SlotRange};
 use crate::sort::{Lookup, Sort};
+use crate::statistics::Statistics;
 
 /// Some keys, or all of a shard.
 ///
@@ -43,7 +44,9 @@ impl Footprint {
                 self.is_whole = true
             }
             Command::Extended(extended) => match &**extended {
-                Extended::AllKeys(_) => self.is_whole = true,
+                Extended::AllKeys(_) | Extended::Statistics(Statistics::Slots { .. }) => {
+                    self.is_whole = true
+                }
                 Extended::Sort(Sort::Elements(sorting)) => {
                     self.is_whole |= sorting
                         .by
@@ -90,10 +93,12 @@ impl Footprint {
 }
 
 impl Command {
-    /// Whether it is one step of `SCAN`, `KEYS` or `DBSIZE`. Those are not atomic, and need only see the acknowledged writes.
+    /// Whether it is one step of `SCAN`, `KEYS`, `DBSIZE` or `INFO`. Those are not atomic, and need only see the
+    /// acknowledged writes.
     pub fn is_walk(&self) -> bool {
-        let is_step = |command: &Command| {
-            matches!(command.unwrapped().1, Command::Scan(_) | Command::Count { .. })
+        let is_step = |command: &Command| match command.unwrapped().1 {
+            Command::Extended(it) => matches!(**it, Extended::Statistics(Statistics::Slots { .. })),
+            command => matches!(command, Command::Scan(_) | Command::Count { .. }),
         };
         !self.commands().is_empty() && self.commands().iter().all(is_step)
     }

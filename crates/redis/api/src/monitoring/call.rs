@@ -31,16 +31,17 @@ pub(crate) struct Known {
 }
 
 /// The beginnings of the errors with which Redis refuses a command before it executes it.
-const REJECTIONS: [&str; 9] = [
+const REJECTIONS: [&str; 10] = [
+    "CLUSTERDOWN ",
     "CROSSSLOT ",
     "ERR Can't execute '",
     "ERR Command '",
+    "ERR Replica can't",
     "MISCONF ",
     "MOVED ",
     "NOAUTH Authentication",
     "NOPERM ",
     "OOM ",
-    "CLUSTERDOWN ",
 ];
 
 /// By the address of the entry, which is cheaper to hash than its name.

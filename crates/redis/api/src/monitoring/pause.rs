@@ -1,7 +1,7 @@
 //! `CLIENT PAUSE`: for how long the commands of this node's clients are held back.
 //!
-//! A connection marks itself as [writing](crate::clients::Client::set_writing) and then looks for a pause. `CLIENT PAUSE` sets the
-//! pause and then waits for the marks to go. So each write has either seen the pause, or ended before `CLIENT PAUSE` is answered.
+//! A connection marks itself as [writing](crate::clients::Client::set_writing) and then looks for a pause. `CLIENT PAUSE`
+//! sets the pause and then waits for the marks to go. So each write has seen the pause, or ends before the reply to it.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
