@@ -107,6 +107,7 @@ def test_the_file_decides_at_each_start_and_rewrite_changes_it(cluster):
     assert client.ask("GET", "a") == b"1"
 
 
+@pytest.mark.full
 def test_the_files_of_redis_are_loaded_or_refused_and_never_changed(cluster):
     server, port = Server(cluster), free_base_port(1)
     dump, aof = server.dir / "dump.rdb", server.dir / "appendonlydir"

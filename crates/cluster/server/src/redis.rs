@@ -1,7 +1,8 @@
 //! The Redis API of a node: its shards, members and users, as `quorate-api-redis` asks for them.
 //!
-//! The directory of shards and the members are read again every second, and when a command has met a shard that has moved. They
-//! are only hints: a shard itself knows which slots it owns. If there is no hash keyspace yet, it is created then.
+//! The directory of shards and the members are read again every second, and when a command has met a shard that has moved or
+//! was redirected. They are only hints: a shard itself knows which slots it owns. If there is no hash keyspace yet, it is created
+//! then.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -37,6 +38,8 @@ use crate::{redis_audit, redis_start, redis_users, zones};
 
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often at most they are read because a client was redirected.
+const LOOK_AFTER_REDIRECT: Duration = Duration::from_millis(20);
 
 /// Serves the Redis API at its listeners until `stopped` changes or its sender is gone. Returns its metrics and its view for the
 /// console, if it has listeners.
@@ -111,10 +114,16 @@ async fn keep_up(
         acl.changed(0).await;
         redis_users::store_configured(&acl).await;
         looks.send_replace(());
+        // A new leader that does not know it yet sends clients back to the old one. They give up after a few such rounds.
+        let redirected = async {
+            tokio::time::sleep(LOOK_AFTER_REDIRECT).await;
+            service.redirected().await;
+        };
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
             () = keyspace.is_old.notified() => {}
             _ = surveys.changed() => {}
+            () = redirected => {}
         }
     }
 }

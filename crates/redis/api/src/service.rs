@@ -10,7 +10,7 @@ use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::request_stats::RequestStats;
 use quorate_frontend::spans::Spans;
 use quorate_tls::LogThrottle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::acl::Acl;
 use crate::audit::AuditLog;
@@ -89,6 +89,7 @@ pub struct Service {
     pub(crate) spans: Option<Arc<Spans>>,
     pub(crate) settings: NodeSettings,
     pub(crate) sentinel: Sentinel,
+    pub(crate) redirects: Notify,
     pub(crate) log_throttle: LogThrottle,
     pub(crate) failed_logins: LogThrottle,
     pub(crate) started: Instant,
@@ -128,6 +129,7 @@ impl Service {
             spans: None,
             settings: NodeSettings::default(),
             sentinel: Sentinel::default(),
+            redirects: Notify::new(),
             log_throttle: LogThrottle::default(),
             failed_logins: LogThrottle::default(),
             started: Instant::now(),
@@ -216,6 +218,11 @@ impl Service {
         crate::acl::log::reset_denials();
         self.monitoring.counters.reset();
         self.monitoring.rates.reset();
+    }
+
+    /// Ends when a cluster client has been sent to another node since the last call. The topology may be old then.
+    pub async fn redirected(&self) {
+        self.redirects.notified().await;
     }
 
     /// Whether clients must log in.

@@ -163,7 +163,11 @@ impl Session {
 
     /// Refuses a command whose keys this port does not serve together.
     pub(super) fn check_keys(&self, keyed: &Keyed) -> Result<(), ErrorText> {
-        self.port.check(&*self.access, keyed)
+        self.port.check(&*self.access, keyed).inspect_err(|error| {
+            if error.starts_with("MOVED") {
+                self.service.redirects.notify_one();
+            }
+        })
     }
 
     /// The selection for the next request. In a transaction, a queued `SELECT` counts already.
