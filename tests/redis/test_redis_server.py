@@ -80,6 +80,8 @@ def test_all_settings_of_valkey_are_known_and_config_answers_as_valkey_does(clus
         CONFIG SET timeout 7 maxmemory x; CONFIG GET timeout; CONFIG SET timeout x; CONFIG SET timeout -1; CONFIG SET a b
         CONFIG SET timeout 1 timeout 2; CONFIG SET timeout 1 x; CONFIG SET port; CONFIG SET protected-mode 1
         CONFIG SET appendonly yes; CONFIG SET daemonize yes; CONFIG GET nothing; CONFIG REWRITE x; CONFIG RESETSTAT
+        CONFIG SET slowlog-max-len 5 acl-pubsub-default AllChannels; CONFIG GET commandlog-slow-execution-max-len
+        CONFIG GET acl-pubsub-default; CONFIG SET slowlog-log-slower-than -2; CONFIG GET requirepass
         SHUTDOWN x; SHUTDOWN ABORT; SHUTDOWN SAVE NOSAVE""".replace("\n", ";").split(";"):
         assert ours.ask(*line.split()) == theirs.ask(*line.split()), line
     for name, value in [("appendfsync", "no"), ("hz", "20"), ("dir", "/")]:
@@ -105,6 +107,32 @@ def test_the_file_decides_at_each_start_and_rewrite_changes_it(cluster):
     told = settings(client)
     assert [told[it] for it in ("maxmemory", "maxmemory-policy", "notify-keyspace-events")] == [str(96 << 20), "allkeys-lru", ""]
     assert client.ask("GET", "a") == b"1"
+
+
+@pytest.mark.full
+def test_passwords_and_users_outlast_a_rewrite_and_idle_clients_are_closed(cluster):
+    server = Server(cluster)
+    file = server.dir / "redis.conf"
+    file.write_text("requirepass first\n")
+    client = server.start(file)
+    assert client.ask("GET", "a").text.startswith("NOAUTH")
+    assert client.pipeline([["AUTH", "first"], ["CONFIG", "SET", "requirepass", "a 'b"], ["CONFIG", "REWRITE"]]) == [OK] * 3
+    assert "first" not in file.read_text() and "user" not in file.read_text()
+    server.shut_down(client)
+    client = server.start(file)
+    assert client.ask("AUTH", "a 'b") == OK and settings(client)["requirepass"] == "a 'b"
+    changes = [["ACL", "SETUSER", "ann", "on", ">x", "+get", "(~a* +set)"], ["ACL", "SETUSER", "default", "resetpass", ">last"]]
+    assert client.pipeline([*changes, ["CONFIG", "REWRITE"]]) == [OK] * 3
+    users = client.ask("ACL", "LIST")
+    server.shut_down(client)
+    client, blocked = server.start(file), server.connect()
+    assert [it.ask("AUTH", "last") for it in (client, blocked)] == [OK, OK] and client.ask("ACL", "LIST") == users
+    blocked.send("BLPOP", "queue", 0)
+    wait_until([server], "it is blocked", lambda: b"blocked_clients:1" in client.ask("INFO", "clients"))
+    assert client.ask("CONFIG", "SET", "timeout", 2) == OK
+    assert client.file.read() == b""
+    assert server.connect().pipeline([["AUTH", "last"], ["RPUSH", "queue", "a"]]) == [OK, 1]
+    assert blocked.read() == [b"queue", b"a"]
 
 
 @pytest.mark.full

@@ -88,6 +88,10 @@ pub(crate) fn open_after(
             // Without a receiver, the node is stopping already.
             let _ = standalone.events.send(Event::Serving);
         }
+        tokio::select! {
+            () = service.close_idle_clients() => {}
+            () = open.closed() => {}
+        }
     });
     opened
 }

@@ -86,6 +86,8 @@ impl Node {
         let client_port =
             urls.filter_map(|url| url.parse::<HttpUrl>().ok()).map(|it| it.port).next();
         config.redis = Some(redis_config(&mut options, client_port, sentinel_names)?);
+        options.users.check().map_err(CliError::Misuse)?;
+        config.redis_users = options.users.clone();
         config.warnings.extend(warnings(&options, args));
         Ok(Node { tls: tls(&options)?, options, config })
     }

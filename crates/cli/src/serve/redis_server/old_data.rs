@@ -173,6 +173,7 @@ fn closed_config(config: &Config, dir: &Path) -> Config {
     Config {
         data_dir: dir.into(),
         redis,
+        redis_users: Default::default(),
         listen_client: Vec::new(),
         listen_client_sockets: Vec::new(),
         listen_peer: Vec::new(),

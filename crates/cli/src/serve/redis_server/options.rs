@@ -7,9 +7,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use quorate_api_redis::acl::Configured;
 use quorate_api_redis::settings::catalog::{self, Fate};
 use quorate_api_redis::settings::file::Directive;
-use quorate_api_redis::settings::{ConfigFile, Setting, integer_in, switch};
+use quorate_api_redis::settings::{ConfigFile, Setting, integer_in, one_of, switch};
 use quorate_server::config::SocketFile;
 use quorate_tls::{Version, Versions};
 
@@ -44,6 +45,7 @@ pub(super) struct Options {
     pub(super) keep_alive_s: u64,
     /// The changeable settings that were given, by name.
     pub(super) settings: BTreeMap<&'static str, Setting>,
+    pub(super) users: Configured,
     pub(super) daemonize: bool,
     pub(super) is_supervised: bool,
     pub(super) pid_file: Option<PathBuf>,
@@ -96,6 +98,7 @@ impl Options {
             clients_max: 10_000,
             keep_alive_s: 300,
             settings: BTreeMap::new(),
+            users: Configured::default(),
             daemonize: false,
             is_supervised: false,
             pid_file: None,
@@ -119,7 +122,14 @@ impl Options {
             }
         }
         let (start_dir, overrides) = (input.start_dir, overrides.into_iter().collect());
-        options.file = input.file.map(|path| ConfigFile { path, start_dir, overrides });
+        let is_in_file = |it: &Directive| it.place.as_ref().is_some_and(|it| it.0.is_absolute());
+        let has_other_users =
+            input.directives.iter().any(|it| it.name == "user" && !is_in_file(it));
+        options.file =
+            input.file.map(|path| ConfigFile { path, start_dir, overrides, has_other_users });
+        options.users.all_channels =
+            options.settings.values().any(|it| *it == Setting::AllChannels(true));
+        options.users.file = options.users.file.take().map(|file| options.dir.join(file));
         Ok(options)
     }
 
@@ -156,6 +166,9 @@ impl Options {
                 self.settings.insert(setting.name(), setting.with_value(directive.value()?)?);
             }
             Fate::AtStart if directive.name == "bind" => self.bind = addresses(&text)?,
+            Fate::AtStart if directive.name == "user" => {
+                self.users.users.push(directive.values.iter().map(|word| word.to_vec()).collect());
+            }
             Fate::AtStart => self.take_value(&directive.name, directive.value()?)?,
         }
         Ok(fate)
@@ -171,6 +184,8 @@ impl Options {
         match name {
             // The reader has followed it.
             "dir" => drop(file_name()?),
+            "requirepass" => self.users.password = Some(value.to_vec()),
+            "aclfile" => self.users.file = path,
             "port" => self.port = port()?,
             "unixsocket" => self.socket = path,
             "unixsocketperm" => {
@@ -213,12 +228,6 @@ impl Options {
         }
         Ok(())
     }
-}
-
-fn one_of(value: &[u8], choices: &[&'static str]) -> Result<&'static str, String> {
-    let chosen = choices.iter().find(|choice| value.eq_ignore_ascii_case(choice.as_bytes()));
-    let wrong = || format!("argument(s) must be one of the following: {}", choices.join(", "));
-    chosen.copied().ok_or_else(wrong)
 }
 
 /// The addresses of `bind`. A host name stands for its first address, in IPv4 if it has one.

@@ -20,9 +20,9 @@ fn options(words: &[&str], files: &[(&str, &str)]) -> Result<Options, String> {
 
 #[test]
 fn a_file_as_people_write_it_gives_the_same_as_a_clean_one() {
-    let clean = "port 7000\nbind 127.0.0.1 -::1\nmaxmemory 100663296\nmaxmemory-policy allkeys-lru\nsave 60 1\ndir data\n";
+    let clean = "port 7000\nbind 127.0.0.1 -::1\nmaxmemory 100663296\nmaxmemory-policy allkeys-lru\nsave 60 1\ndir data\nrequirepass 'a \"b'\n";
     let messy = "\u{feff}# Bob's \"cache\r\n\r\n\tPORT 1\r\nBind \"127.0.0.1 -::1\"  \r\nINCLUDE 'more *.conf'\r\nDir \"d\\x61ta\"";
-    let more = "\u{feff}Port '7000'\r\nMaxMemory 96MB\r\nmaxmemory-policy \"ALLKEYS-LRU\"\r\nSAVE 60 1\r\n";
+    let more = "\u{feff}Port '7000'\r\nMaxMemory 96MB\r\nmaxmemory-policy \"ALLKEYS-LRU\"\r\nSAVE 60 1\r\nRequirePass \"a \\\"b\"\r\n";
     let clean = options(&["a.conf"], &[("a.conf", clean)]).expect("it is right");
     assert_eq!((clean.port, clean.settings["maxmemory"]), (7000, Setting::MemoryLimit(96 << 20)));
     assert_eq!(
@@ -44,6 +44,8 @@ fn a_file_as_people_write_it_gives_the_same_as_a_clean_one() {
         "60 1",
         "--dir",
         "data",
+        "--requirepass",
+        "a \"b",
     ];
     assert_eq!(options(&flags, &[("a.conf", "port 1")]), Ok(clean));
 }

@@ -17,7 +17,9 @@ use crate::resp::value::{ErrorText, Value};
 use crate::service::Service;
 use crate::settings::Setting;
 use crate::settings::catalog::{self, Fate};
+use crate::settings::rewrite::Users;
 
+const PASSWORD: &str = "requirepass";
 /// How much of a client's word an error repeats.
 const SHOWN_BYTES_MAX: usize = 128;
 
@@ -27,7 +29,10 @@ pub(super) async fn respond(session: &mut Session, request: &[Bytes]) -> Value {
         (b"get", patterns @ [_, ..]) => get(session, patterns).await,
         (b"set", pairs @ [_, _, ..]) => set(session, pairs).await,
         (b"rewrite", []) => rewrite(session).await,
-        (b"resetstat", []) => Ok(Value::OK),
+        (b"resetstat", []) => {
+            session.service.reset_stats();
+            Ok(Value::OK)
+        }
         (name @ (b"get" | b"set" | b"rewrite" | b"resetstat"), _) => {
             Ok(Value::Error(wrong_arity(&format!("config|{}", shown(name)))))
         }
@@ -75,6 +80,13 @@ impl Service {
                 Setting::ProtectedMode(_) => {
                     Setting::ProtectedMode(self.settings.is_protected.load(Ordering::Relaxed))
                 }
+                Setting::SlowerThan(_) => Setting::SlowerThan(self.slowlog_slower_than_us()),
+                Setting::SlowLogLength(_) => Setting::SlowLogLength(self.slowlog_max_len()),
+                Setting::LatencyThreshold(_) => {
+                    Setting::LatencyThreshold(self.latency_threshold_ms())
+                }
+                Setting::AclLogLength(_) => Setting::AclLogLength(self.acl_log_max_len()),
+                Setting::AllChannels(_) => Setting::AllChannels(self.acl_all_channels()),
             });
         }
         Ok(present)
@@ -113,6 +125,11 @@ impl Service {
                 Setting::ProtectedMode(is_on) => {
                     self.settings.is_protected.store(is_on, Ordering::Relaxed);
                 }
+                Setting::SlowerThan(micros) => self.set_slowlog_slower_than_us(micros),
+                Setting::SlowLogLength(length) => self.set_slowlog_max_len(length),
+                Setting::LatencyThreshold(millis) => self.set_latency_threshold_ms(millis),
+                Setting::AclLogLength(length) => self.set_acl_log_max_len(length),
+                Setting::AllChannels(is_all) => self.set_acl_all_channels(is_all),
             }
         }
         Ok(())
@@ -125,6 +142,7 @@ fn facts(session: &Session) -> Vec<(&'static str, String)> {
     let keep_alive_s = service.config.keep_alive.map_or(0, |it| it.interval.as_secs().max(1));
     let mut facts = catalog::fixed();
     facts.extend([
+        ("aclfile", service.acl_file().map(|it| it.display().to_string()).unwrap_or_default()),
         ("cluster-enabled", if is_cluster { "yes" } else { "no" }.into()),
         ("maxclients", service.config.connections_max.to_string()),
         ("tcp-keepalive", keep_alive_s.to_string()),
@@ -158,22 +176,35 @@ async fn get(session: &Session, patterns: &[Bytes]) -> Result<Value, Unavailable
         let keys = setting.names().iter().filter_map(|name| key(name));
         found.extend(keys.map(|key| (key, Value::Bulk(setting.value()))));
     }
+    let password = session.service.requirepass();
+    found.extend(key(PASSWORD).zip(password.map(|password| Value::Bulk(password.into()))));
     Ok(Value::Map(found))
 }
 
 async fn set(session: &mut Session, pairs: &[Bytes]) -> Result<Value, Unavailable> {
-    let settings = match parse_changes(&facts(session), pairs) {
-        Ok(settings) => settings,
+    let (settings, password) = match parse_changes(&facts(session), pairs) {
+        Ok(changes) => changes,
         Err(error) => return Ok(Value::Error(error)),
     };
     session.service.write_settings(&*session.access, &settings).await?;
-    Ok(Value::OK)
+    let Some(password) = password else { return Ok(Value::OK) };
+    Ok(match session.set_requirepass(&password).await {
+        Ok(()) => Value::OK,
+        Err(error) if settings.is_empty() => Value::Error(error),
+        Err(error) => {
+            Value::error(format!("ERR all settings but {PASSWORD} have changed: {error}"))
+        }
+    })
 }
 
-/// Checks all names and values of `CONFIG SET`. A setting that cannot change may be given the value that it has.
-fn parse_changes(facts: &[(&str, String)], pairs: &[Bytes]) -> Result<Vec<Setting>, ErrorText> {
+/// Checks all names and values of `CONFIG SET`, and returns the new settings and password. A setting that cannot change may be
+/// given the value that it has.
+fn parse_changes(
+    facts: &[(&str, String)],
+    pairs: &[Bytes],
+) -> Result<(Vec<Setting>, Option<Bytes>), ErrorText> {
     let (pairs, []) = pairs.as_chunks::<2>() else { return Err(SYNTAX) };
-    let (mut settings, mut seen) = (Vec::new(), BTreeSet::new());
+    let (mut settings, mut password, mut seen) = (Vec::new(), None, BTreeSet::new());
     for [written, value] in pairs {
         let (written, name) = (shown(written), shown(written).to_ascii_lowercase());
         let failed = |name: &str, why: &str| -> ErrorText {
@@ -192,6 +223,10 @@ fn parse_changes(facts: &[(&str, String)], pairs: &[Bytes]) -> Result<Vec<Settin
                 settings.push(setting.with_value(value).map_err(|why| failed(&name, &why))?);
                 continue;
             }
+            _ if name == PASSWORD => {
+                password = Some(value.clone());
+                continue;
+            }
             (_, Some(fact)) if catalog::is_same_value(value, fact) => continue,
             (Fate::Fixed(_), Some(fact)) => {
                 format!("can't set immutable config; it is '{fact}' here")
@@ -202,7 +237,7 @@ fn parse_changes(facts: &[(&str, String)], pairs: &[Bytes]) -> Result<Vec<Settin
         };
         return Err(failed(&written, &why));
     }
-    Ok(settings)
+    Ok((settings, password))
 }
 
 async fn rewrite(session: &Session) -> Result<Value, Unavailable> {
@@ -212,7 +247,9 @@ async fn rewrite(session: &Session) -> Result<Value, Unavailable> {
     };
     let _alone = service.settings.rewriting.lock().await;
     let settings = service.read_settings(&*session.access, &Setting::defaults()).await?;
-    let rewritten = tokio::task::spawn_blocking(move || file.rewrite(&settings)).await;
+    let lines = if service.acl_file().is_none() { service.acl_lines() } else { Vec::new() };
+    let users = Users { password: service.requirepass(), lines };
+    let rewritten = tokio::task::spawn_blocking(move || file.rewrite(&settings, &users)).await;
     Ok(match rewritten.unwrap_or_else(|error| Err(error.to_string())) {
         Ok(()) => {
             tracing::info!(file = ?service.settings.config_file(), "CONFIG REWRITE has succeeded");

@@ -54,7 +54,6 @@ const UNSAFE: &[(&str, Option<&str>, &str)] = &[
         None,
         "commands cannot be renamed; take the command from the user instead, as in `user default on >PASSWORD ~* &* +@all -flushall`",
     ),
-    ("acl-pubsub-default", Some("resetchannels"), "give each user its channels, as with `&*`"),
     ("import-mode", Some("no"), "keys cannot be kept from expiring; use `quorate redis follow`"),
     ("socket-mark-id", Some("0"), "sockets cannot be marked"),
     ("rdma-port", Some("0"), "there is no RDMA"),

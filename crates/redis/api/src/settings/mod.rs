@@ -4,11 +4,13 @@
 //! |---|---|
 //! | [`catalog`] | says what becomes of each name |
 //! | [`file`](mod@file) | reads a `redis.conf` |
+//! | `idle.rs` | closes idle connections |
 //! | `rewrite.rs` | writes the present settings into it |
 //! | `setting.rs` | parses the settings that can change while a node runs |
 
 pub mod catalog;
 pub mod file;
+mod idle;
 pub(crate) mod rewrite;
 mod setting;
 
@@ -22,7 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::service::Service;
 pub use rewrite::ConfigFile;
 pub(crate) use setting::policy_name;
-pub use setting::{Setting, integer_in, switch};
+pub use setting::{Setting, integer_in, one_of, switch};
 
 /// The primary's name for Sentinel clients, unless a node is given others.
 pub const SENTINEL_NAME: &str = "mymaster";

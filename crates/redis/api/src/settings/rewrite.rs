@@ -22,6 +22,17 @@ pub struct ConfigFile {
     pub start_dir: PathBuf,
     /// The settings of the command line that take effect at the start, each once. They are written too, as in Redis.
     pub overrides: Vec<(String, Vec<Bytes>)>,
+    /// Whether the command line has `--user`.
+    pub has_other_users: bool,
+}
+
+/// The users, as they are now.
+#[derive(Default)]
+pub(crate) struct Users {
+    /// `requirepass`; none if this node does not know its text.
+    pub(crate) password: Option<Vec<u8>>,
+    /// The lines of `ACL LIST`; none if the users have a file of their own.
+    pub(crate) lines: Vec<Vec<u8>>,
 }
 
 /// The lines that take the place of all with some names.
@@ -35,7 +46,7 @@ struct Replacement<'a> {
 impl ConfigFile {
     /// Makes the file, with those that it includes, give these settings. Blocks. After an error the file is as before, or
     /// wholly rewritten.
-    pub(crate) fn rewrite(&self, settings: &[Setting]) -> Result<(), String> {
+    pub(crate) fn rewrite(&self, settings: &[Setting], users: &Users) -> Result<(), String> {
         let mut reader = Reader::new(self.start_dir.clone());
         reader.read_file(&self.path)?;
         let last = |names: &[&str]| -> Option<&Directive> {
@@ -57,11 +68,46 @@ impl ConfigFile {
                 replacements.push(Replacement { names: vec![name], lines: vec![values.clone()] });
             }
         }
+        let password = users.password.as_deref().filter(|password| !password.is_empty());
+        let written = last(&["requirepass"]).and_then(|line| line.values.first());
+        if password != written.map(|it| &it[..]).filter(|it| !it.is_empty()) {
+            let lines = users.password.iter().map(|it| vec![Bytes::copy_from_slice(it)]).collect();
+            replacements.push(Replacement { names: vec!["requirepass"], lines });
+        }
+        replacements.extend(self.user_lines(&reader.directives, users)?);
         if replacements.is_empty() {
             return Ok(());
         }
         let text = fs::read(&self.path).map_err(|error| file::cannot_read(&self.path, &error))?;
         replace_file(&self.path, &edit(&text, &replacements)).map_err(|error| error.to_string())
+    }
+
+    /// The `user` lines, unless `requirepass` says all. A line for `default` would override later edits of that.
+    fn user_lines(
+        &self,
+        written: &[Directive],
+        users: &Users,
+    ) -> Result<Option<Replacement<'static>>, String> {
+        let mut written = written.iter().filter(|line| line.name == "user").peekable();
+        let is_simple = users.lines.len() == 1 && users.password.is_some();
+        if users.lines.is_empty()
+            || (is_simple && written.peek().is_none() && !self.has_other_users)
+        {
+            return Ok(None);
+        }
+        let is_included =
+            |line: &Directive| line.place.as_ref().is_none_or(|it| *it.0 != *self.path);
+        if self.has_other_users || written.any(is_included) {
+            // The next start would find a user twice.
+            return Err("some users are in an included file or on the command line; move them into an aclfile".into());
+        }
+        let values = |line: &Vec<u8>| {
+            line.split(|byte| *byte == b' ').skip(1).map(Bytes::copy_from_slice).collect()
+        };
+        Ok(Some(Replacement {
+            names: vec!["user"],
+            lines: users.lines.iter().map(values).collect(),
+        }))
     }
 }
 

@@ -18,6 +18,8 @@ const POLICIES: [(&str, Policy); 8] = [
     ("noeviction", Policy::NoEviction),
 ];
 
+const CHANNELS: [&str; 2] = ["allchannels", "resetchannels"];
+
 /// A setting with its value. The first three are stored in the cluster, and the others hold on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setting {
@@ -31,6 +33,16 @@ pub enum Setting {
     IdleTimeout(u64),
     /// `protected-mode`
     ProtectedMode(bool),
+    /// `slowlog-log-slower-than`, in microseconds.
+    SlowerThan(i64),
+    /// `slowlog-max-len`
+    SlowLogLength(u64),
+    /// `latency-monitor-threshold`, in milliseconds.
+    LatencyThreshold(u64),
+    /// `acllog-max-len`
+    AclLogLength(u64),
+    /// Whether `acl-pubsub-default` is `allchannels`.
+    AllChannels(bool),
 }
 
 impl Setting {
@@ -42,6 +54,11 @@ impl Setting {
             Setting::Notifications(Classes::default()),
             Setting::IdleTimeout(0),
             Setting::ProtectedMode(true),
+            Setting::SlowerThan(10_000),
+            Setting::SlowLogLength(128),
+            Setting::LatencyThreshold(0),
+            Setting::AclLogLength(128),
+            Setting::AllChannels(false),
         ]
     }
 
@@ -58,6 +75,13 @@ impl Setting {
             Setting::Notifications(_) => &["notify-keyspace-events"],
             Setting::IdleTimeout(_) => &["timeout"],
             Setting::ProtectedMode(_) => &["protected-mode"],
+            Setting::SlowerThan(_) => {
+                &["slowlog-log-slower-than", "commandlog-execution-slower-than"]
+            }
+            Setting::SlowLogLength(_) => &["slowlog-max-len", "commandlog-slow-execution-max-len"],
+            Setting::LatencyThreshold(_) => &["latency-monitor-threshold"],
+            Setting::AclLogLength(_) => &["acllog-max-len"],
+            Setting::AllChannels(_) => &["acl-pubsub-default"],
         }
     }
 
@@ -85,13 +109,26 @@ impl Setting {
             Setting::Notifications(_) => Setting::Notifications(classes(text)?),
             Setting::IdleTimeout(_) => Setting::IdleTimeout(count(i32::MAX.into())?),
             Setting::ProtectedMode(_) => Setting::ProtectedMode(switch(text)?),
+            Setting::SlowerThan(_) => Setting::SlowerThan(integer_in(text, -1..=i64::MAX)?),
+            Setting::SlowLogLength(_) => Setting::SlowLogLength(count(i64::MAX)?),
+            Setting::LatencyThreshold(_) => Setting::LatencyThreshold(count(i64::MAX)?),
+            Setting::AclLogLength(_) => Setting::AclLogLength(count(i64::MAX)?),
+            Setting::AllChannels(_) => {
+                Setting::AllChannels(one_of(text, &CHANNELS)? == CHANNELS[0])
+            }
         })
     }
 
     /// Its value, as `CONFIG GET` tells it.
     pub(crate) fn value(self) -> Bytes {
         let text = match self {
-            Setting::MemoryLimit(number) | Setting::IdleTimeout(number) => number.to_string(),
+            Setting::MemoryLimit(number)
+            | Setting::IdleTimeout(number)
+            | Setting::SlowLogLength(number)
+            | Setting::LatencyThreshold(number)
+            | Setting::AclLogLength(number) => number.to_string(),
+            Setting::SlowerThan(number) => number.to_string(),
+            Setting::AllChannels(is_all) => CHANNELS[usize::from(!is_all)].into(),
             Setting::Policy(policy) => policy_name(policy).into(),
             Setting::Notifications(classes) => classes.to_string(),
             Setting::ProtectedMode(is_on) => if is_on { "yes" } else { "no" }.into(),
@@ -110,6 +147,16 @@ pub fn switch(text: &[u8]) -> Result<bool, String> {
         b"no" => Ok(false),
         _ => Err("argument must be 'yes' or 'no'".into()),
     }
+}
+
+/// Finds a word among some, in any case.
+///
+/// # Errors
+/// If it is none of them.
+pub fn one_of(value: &[u8], choices: &[&'static str]) -> Result<&'static str, String> {
+    let chosen = choices.iter().find(|choice| value.eq_ignore_ascii_case(choice.as_bytes()));
+    let wrong = || format!("argument(s) must be one of the following: {}", choices.join(", "));
+    chosen.copied().ok_or_else(wrong)
 }
 
 /// Parses a decimal number.
@@ -148,11 +195,8 @@ pub(crate) fn policy_name(policy: Policy) -> &'static str {
 }
 
 fn policy(text: &[u8]) -> Result<Policy, String> {
-    let known = POLICIES.iter().find(|(name, _)| text.eq_ignore_ascii_case(name.as_bytes()));
-    known.map(|(_, policy)| *policy).ok_or_else(|| {
-        let names = POLICIES.map(|(name, _)| name).join(", ");
-        format!("argument(s) must be one of the following: {names}")
-    })
+    let name = one_of(text, &POLICIES.map(|(name, _)| name))?;
+    Ok(POLICIES.iter().find(|(known, _)| *known == name).map(|it| it.1).unwrap_or_default())
 }
 
 fn classes(letters: &[u8]) -> Result<Classes, &'static str> {
