@@ -8,14 +8,8 @@ from libraries import install_libraries
 from servers import exporter_program
 
 CASES = sorted(path.name for path in Path(__file__).parent.iterdir() if path.is_file() and not path.suffix)
-# Other tests of the main tier cover what the slower cases do.
-MAIN = {
-    "cache-in-database-1",
-    "client-that-asks-a-sentinel",
-    "flags-of-a-compose-file",
-    "login-for-each-request",
-    "select-in-a-transaction",
-}
+# Other tests of the main tier cover what the other cases do.
+MAIN = {"client-that-asks-a-sentinel", "flags-of-a-compose-file", "login-for-each-request"}
 
 
 @pytest.mark.parametrize("name", [it if it in MAIN else pytest.param(it, marks=pytest.mark.full) for it in CASES])

@@ -96,8 +96,8 @@ impl Accepting {
                 drop(tcp);
                 self.refused.fetch_add(1, Ordering::Relaxed);
                 if self.log_throttle.is_news("too many connections") {
-                    tracing::warn!(%address, "closed a client's connection: the limit on open files allows no more; if clients \
-                        need more, raise it");
+                    tracing::warn!(%address, "closed a client's connection: the limit on open files, or maxclients, allows no \
+                        more; if clients need more, raise it");
                 }
                 continue;
             };
