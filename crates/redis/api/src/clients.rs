@@ -232,7 +232,7 @@ impl Client {
         self.gauges[gauge as usize].store(self.gauge(gauge) + by as u64, Ordering::Relaxed);
     }
 
-    fn gauge(&self, gauge: Gauge) -> u64 {
+    pub(crate) fn gauge(&self, gauge: Gauge) -> u64 {
         self.gauges[gauge as usize].load(Ordering::Relaxed)
     }
 

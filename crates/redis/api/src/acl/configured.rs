@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use super::DEFAULT;
@@ -112,14 +112,5 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Replaces an ACL file in one durable step. It keeps its permissions, and a link to it stays a link.
 pub(super) fn write_file(path: &Path, lines: &[Vec<u8>]) -> io::Result<()> {
-    let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
-    let directory = path.parent().unwrap_or(&path);
-    let mut file = tempfile::NamedTempFile::new_in(directory)?;
-    if let Ok(old) = path.metadata() {
-        file.as_file().set_permissions(old.permissions())?;
-    }
-    file.write_all(&[lines.join(&b'\n'), vec![b'\n']].concat())?;
-    file.as_file().sync_all()?;
-    file.persist(&path)?;
-    File::open(directory)?.sync_all()
+    crate::settings::rewrite::replace_file(path, &[lines.join(&b'\n'), vec![b'\n']].concat())
 }

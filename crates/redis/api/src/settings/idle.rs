@@ -39,6 +39,6 @@ impl Service {
 fn is_waiting(client: &Client) -> bool {
     let about = client.about();
     let modes = about.modes;
-    let listens = modes.is_monitor || modes.channels + modes.patterns + modes.shard_channels > 0;
+    let listens = modes.is_monitor || modes.is_subscribed();
     listens || about.is_paused || !matches!(about.wait, Wait::None) || client.is_writing()
 }

@@ -165,16 +165,18 @@ fn put_word(value: &[u8], line: &mut Vec<u8>) {
     line.push(b'"');
 }
 
-/// Replaces a file atomically, with the same owner and permissions. A link stays a link.
-fn replace_file(path: &Path, text: &[u8]) -> io::Result<()> {
-    let path = fs::canonicalize(path)?;
+/// Replaces a file in one durable step, with the same owner and permissions. A link stays a link.
+pub(crate) fn replace_file(path: &Path, text: &[u8]) -> io::Result<()> {
+    let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     let dir = path.parent().unwrap_or(&path);
-    let (old, mut new) = (fs::metadata(&path)?, tempfile::NamedTempFile::new_in(dir)?);
-    let made = new.as_file().metadata()?;
-    if (made.uid(), made.gid()) != (old.uid(), old.gid()) && made.uid() == 0 {
-        fchown(new.as_file(), Some(old.uid()), Some(old.gid()))?;
+    let mut new = tempfile::NamedTempFile::new_in(dir)?;
+    if let Ok(old) = path.metadata() {
+        let made = new.as_file().metadata()?;
+        if (made.uid(), made.gid()) != (old.uid(), old.gid()) && made.uid() == 0 {
+            fchown(new.as_file(), Some(old.uid()), Some(old.gid()))?;
+        }
+        new.as_file().set_permissions(old.permissions())?;
     }
-    new.as_file().set_permissions(old.permissions())?;
     new.write_all(text)?;
     new.as_file().sync_all()?;
     new.persist(&path)?;
