@@ -119,10 +119,13 @@ static LINES: &[(&str, &[Line])] = subcommands! {
     }
     "function" {
         "delete" 3 [NoScript Write] "<library>", "Deletes a library";
+        "dump" 2 [NoScript] "", "Reads all libraries in the RDB format";
         "flush" -2 [NoScript Write] "[ASYNC|SYNC]", "Deletes all libraries";
         "kill" 2 [AllowBusy NoScript] "", "Stops the functions that run for long";
         "list" -2 [NoScript] "[LIBRARYNAME <pattern>] [WITHCODE]", "Lists the libraries with their functions";
         "load" -3 [DenyOom NoScript Write] "[REPLACE] <code>", "Loads a library for all nodes";
+        "restore" -3 [DenyOom NoScript Write] "<payload> [APPEND|REPLACE|FLUSH]", "Loads libraries from the RDB format";
+        "stats" 2 [AllowBusy NoScript] "", "Counts the libraries and functions, and names a call that runs for long at this node";
     }
     "latency" {
         "histogram" -2 [Admin Loading NoScript Stale] "[<command> ...]", "Tells how long the calls of each command took";

@@ -3,21 +3,25 @@
 //! The registry keeps the catalog as one record with a version. A change reads it, and replaces it if it still has that version.
 //! A call first asks whether the version has changed, so it never runs a function that was replaced before it was sent.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_rdb::{Error, read, write};
 use quorate_redis::script::Script;
 use quorate_redis::{Reply, pattern, wire};
 
 use super::catalog::{Catalog, Declared, Library, decode};
-use super::lua;
 use super::registry::{Registry, ask_registry, check, kill};
-use super::source;
+use super::{lua, running, source};
 use crate::mutex::lock;
 use crate::parse::words::{are_flush_options, quoted, wrong_arity};
 use crate::resp::value::{ErrorText, Value};
 
 const CATALOG_BYTES_MAX: usize = 8 << 20;
+const CATALOG_TOO_LONG: &str = "ERR all libraries together have at most 8 MiB";
+const WRONG_POLICY: &str =
+    "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.";
 /// How often a change is tried while other clients change the catalog too.
 const ATTEMPTS: usize = 64;
 
@@ -53,7 +57,7 @@ async fn change(
         let record = Reply::List(libraries.iter().map(Library::encode).collect());
         let catalog = wire::encode_reply(&record);
         if catalog.len() > CATALOG_BYTES_MAX {
-            return Err("ERR all libraries together have at most 8 MiB".into());
+            return Err(CATALOG_TOO_LONG.into());
         }
         let command = Script::SetCatalog { replaces: version, catalog };
         if ask_registry(registry, command).await? == Value::OK {
@@ -91,10 +95,20 @@ pub(crate) async fn respond(registry: &Registry, request: &[Bytes]) -> Result<Va
         }
         ("flush", _) => Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".into()),
         ("kill", []) => kill(registry).await,
-        ("load" | "delete" | "kill", _) => Err(wrong_arity(&format!("function|{subcommand}"))),
-        ("dump" | "restore" | "stats", _) => {
-            let name = subcommand.to_uppercase();
-            Err(format!("ERR FUNCTION {name} is refused: use FUNCTION LIST and LOAD").into())
+        ("dump", []) => {
+            let catalog = refresh(registry).await?;
+            let sources = catalog.libraries.iter().map(|library| &library.source[..]);
+            Ok(Value::Bulk(write::libraries(sources).into()))
+        }
+        ("restore", [payload]) => restore(registry, payload, b"append").await,
+        ("restore", [payload, policy]) => restore(registry, payload, policy).await,
+        ("restore", [_, _, ..]) => {
+            let name = quoted(&request[1]);
+            Err(format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try FUNCTION HELP.").into())
+        }
+        ("stats", []) => Ok(stats(&refresh(registry).await?)),
+        ("load" | "delete" | "kill" | "dump" | "restore" | "stats", _) => {
+            Err(wrong_arity(&format!("function|{subcommand}")))
         }
         _ => {
             let name = quoted(&request[1]);
@@ -104,27 +118,91 @@ pub(crate) async fn respond(registry: &Registry, request: &[Bytes]) -> Result<Va
 }
 
 async fn load(registry: &Registry, source: &Bytes, replaces: bool) -> Result<Value, ErrorText> {
+    let library = compile(registry, source).await?;
+    let add_it = |libraries: &mut Vec<Library>| {
+        if !replaces && libraries.iter().any(|other| other.name == library.name) {
+            return Err(format!("ERR Library '{}' already exists", quoted(&library.name)).into());
+        }
+        add(libraries, std::slice::from_ref(&library))
+    };
+    change(registry, add_it).await?;
+    Ok(Value::Bulk(library.name))
+}
+
+/// `FUNCTION RESTORE`. All libraries of the payload are loaded, or none.
+async fn restore(registry: &Registry, payload: &[u8], policy: &[u8]) -> Result<Value, ErrorText> {
+    let (flushes, replaces) = match policy.to_ascii_lowercase().as_slice() {
+        b"append" => (false, false),
+        b"replace" => (false, true),
+        b"flush" => (true, true),
+        _ => return Err(WRONG_POLICY.into()),
+    };
+    let sources = read::libraries(payload, CATALOG_BYTES_MAX).map_err(|error| match error {
+        Error::Checksum | Error::Version(_) => {
+            "ERR DUMP payload version or checksum are wrong".into()
+        }
+        Error::UnknownType(_) => "ERR given type is not a function".into(),
+        Error::TooLong(_) => CATALOG_TOO_LONG.into(),
+        error => ErrorText::from(format!("ERR the payload can't be read: {error}")),
+    })?;
+    let (mut restored, mut names) = (Vec::new(), BTreeSet::new());
+    for source in sources {
+        let library = compile(registry, &source).await?;
+        if !names.insert(library.name.clone()) {
+            return Err(format!("ERR Library '{}' already exists", quoted(&library.name)).into());
+        }
+        restored.push(library);
+    }
+    let add_all = |libraries: &mut Vec<Library>| {
+        if flushes {
+            libraries.clear();
+        }
+        match libraries.iter().find(|library| !replaces && names.contains(&library.name)) {
+            Some(known) => {
+                Err(format!("ERR Library {} already exists", quoted(&known.name)).into())
+            }
+            None => add(libraries, &restored),
+        }
+    };
+    change(registry, add_all).await
+}
+
+/// Runs the text of a library, to learn its functions.
+async fn compile(registry: &Registry, source: &Bytes) -> Result<Library, ErrorText> {
     source::check_length(source)?;
     let name = source::library_name(source)?;
     let source = Bytes::copy_from_slice(source);
     let text = source.clone();
     let functions = check(registry, move || lua::check_library(&text)).await?;
-    let library = Library { name, digest: source::sha1_hex(&source), source, functions };
-    let add = |libraries: &mut Vec<Library>| {
-        if !replaces && libraries.iter().any(|other| other.name == library.name) {
-            return Err(format!("ERR Library '{}' already exists", quoted(&library.name)).into());
+    Ok(Library { name, digest: source::sha1_hex(&source), source, functions })
+}
+
+/// Adds libraries in place of those with the same names. No two functions may have one name.
+fn add(libraries: &mut Vec<Library>, new: &[Library]) -> Result<(), ErrorText> {
+    let replaced: BTreeSet<&Bytes> = new.iter().map(|library| &library.name).collect();
+    libraries.retain(|library| !replaced.contains(&library.name));
+    libraries.extend_from_slice(new);
+    let mut names = BTreeSet::new();
+    let mut functions = libraries.iter().flat_map(|library| &library.functions);
+    match functions.find(|function| !names.insert(function.name.to_ascii_lowercase())) {
+        Some(Declared { name, .. }) => {
+            Err(format!("ERR Function {} already exists", quoted(name)).into())
         }
-        libraries.retain(|other| other.name != library.name);
-        for Declared { name, .. } in &library.functions {
-            if libraries.iter().any(|other| other.function(name).is_some()) {
-                return Err(format!("ERR Function {} already exists", quoted(name)).into());
-            }
-        }
-        libraries.push(library.clone());
-        Ok(())
-    };
-    change(registry, add).await?;
-    Ok(Value::Bulk(library.name))
+        None => Ok(()),
+    }
+}
+
+fn stats(catalog: &Catalog) -> Value {
+    let functions: usize = catalog.libraries.iter().map(|library| library.functions.len()).sum();
+    let counts = [("libraries_count", catalog.libraries.len()), ("functions_count", functions)];
+    let counts = counts.map(|(name, count)| (Value::bulk(name), Value::Integer(count as i64)));
+    Value::Map(vec![
+        (Value::bulk("running_script"), running::longest()),
+        (
+            Value::bulk("engines"),
+            Value::Map(vec![(Value::bulk("LUA"), Value::Map(counts.to_vec()))]),
+        ),
+    ])
 }
 
 async fn list(registry: &Registry, options: &[Bytes]) -> Result<Value, ErrorText> {

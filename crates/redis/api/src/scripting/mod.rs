@@ -17,5 +17,6 @@ mod catalog;
 pub(crate) mod functions;
 pub(crate) mod lua;
 pub(crate) mod registry;
+mod running;
 pub(crate) mod scripts;
 mod source;

@@ -81,7 +81,9 @@ fn excluded_by(operation: &Operation, words: &[Bytes]) -> Option<Class> {
         }
         (Local::Info, _) if info_text::asks_for(words, "keyspace") => Some(Class::Writes),
         (Local::Script, b"exists" | b"flush" | b"show") => Some(Class::ScriptCalls),
-        (Local::Function, b"delete" | b"flush" | b"load") => Some(Class::FunctionCalls),
+        (Local::Function, b"delete" | b"flush" | b"load" | b"restore") => {
+            Some(Class::FunctionCalls)
+        }
         _ => None,
     }
 }

@@ -167,12 +167,7 @@ impl<'a> Payload<'a> {
     /// # Errors
     /// [`Error::Version`] and [`Error::Checksum`] come before all others.
     pub fn open(bytes: &'a [u8]) -> Result<Self, Error> {
-        let (checked, checksum) = bytes.split_last_chunk().ok_or(Error::Checksum)?;
-        let (body, version) = checked.split_last_chunk().ok_or(Error::Checksum)?;
-        let version = known(u16::from_le_bytes(*version))?;
-        if crc64(0, checked) != u64::from_le_bytes(*checksum) {
-            return Err(Error::Checksum);
-        }
+        let (body, version) = unseal(bytes)?;
         let (&number, value) = body.split_first().ok_or(Error::Truncated)?;
         if let MODULE_1 | MODULE_2 = number {
             return Err(Error::Module(module_name(Input::new(value, 0).number()?)));
@@ -227,6 +222,38 @@ impl<'a> Payload<'a> {
         input.spans_above = self.spans_above;
         input
     }
+}
+
+/// The texts of the libraries in what `FUNCTION DUMP` has answered. Compressed ones may expand to `bytes_max` together.
+///
+/// # Errors
+/// [`Error::UnknownType`] if the payload holds something else; and see [`Error`].
+pub fn libraries(payload: &[u8], bytes_max: usize) -> Result<Vec<Bytes>, Error> {
+    let (body, _) = unseal(payload)?;
+    let mut input = Input::new(body, bytes_max);
+    input.expansion_left = bytes_max as u64;
+    let mut sources = Vec::new();
+    while input.offset < body.len() as u64 {
+        let source = match input.byte()? {
+            FUNCTIONS => input.string()?,
+            other => return Err(Error::UnknownType(other)),
+        };
+        // So the list takes no more memory than some times the payload.
+        if !source.starts_with(b"#!") {
+            return Err(Error::Damaged("a library does not name its engine"));
+        }
+        sources.push(source);
+    }
+    Ok(sources)
+}
+
+/// The body and the version of a payload whose checksum is right.
+fn unseal(bytes: &[u8]) -> Result<(&[u8], u16), Error> {
+    let (checked, checksum) = bytes.split_last_chunk().ok_or(Error::Checksum)?;
+    let (body, version) = checked.split_last_chunk().ok_or(Error::Checksum)?;
+    let version = known(u16::from_le_bytes(*version))?;
+    let is_whole = crc64(0, checked) == u64::from_le_bytes(*checksum);
+    if is_whole { Ok((body, version)) } else { Err(Error::Checksum) }
 }
 
 fn known(version: u16) -> Result<u16, Error> {

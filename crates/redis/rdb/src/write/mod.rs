@@ -36,6 +36,16 @@ pub fn part(kind: Kind, elements: &[Element]) -> Vec<u8> {
     seal(bytes, VERSION_PLAIN)
 }
 
+/// What `FUNCTION DUMP` answers for the libraries with these texts.
+pub fn libraries<'a>(sources: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for source in sources {
+        bytes.push(FUNCTIONS);
+        put_string(&mut bytes, source);
+    }
+    seal(bytes, VERSION_PLAIN)
+}
+
 /// A payload of a type and a value, which get a version and a checksum.
 pub fn seal(mut bytes: Vec<u8>, version: u16) -> Vec<u8> {
     bytes.extend(version.to_le_bytes());

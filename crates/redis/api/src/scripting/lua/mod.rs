@@ -27,6 +27,7 @@ use quorate_redis::{Refusal, Reply};
 use values::encoded_error;
 
 use super::catalog::Declared;
+use super::running::Running;
 use crate::resp::value::ErrorText;
 use meter::Abort;
 use sandbox::Sandbox;
@@ -46,6 +47,7 @@ pub struct LuaEvaluator;
 impl Evaluator for LuaEvaluator {
     fn evaluate(&self, call: &Call, data: &mut dyn Data, time_max: Duration) -> Evaluation {
         let began = Instant::now();
+        let _running = Running::begin(call);
         // The bindings panic where they can't go on, for example without room for a reference. No script may stop the node.
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             let sandbox = SANDBOX.take().map_or_else(Sandbox::new, Ok);

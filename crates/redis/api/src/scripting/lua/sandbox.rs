@@ -46,15 +46,15 @@ pub(super) struct Sandbox {
     xpcall: Function,
     note_place: Function,
     place: Rc<RefCell<Option<String>>>,
-    random: libraries::Random,
+    libraries: libraries::State,
 }
 
 impl Sandbox {
     pub(super) fn new() -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
         let meter = Rc::new(Meter::new());
-        let random = libraries::Random::default();
-        let globals = libraries::all(&lua, &meter, &random)?;
+        let libraries = libraries::State::default();
+        let globals = libraries::all(&lua, &meter, &libraries)?;
         let redis = globals.raw_get("redis")?;
         let shared = meter.clone();
         let caught = lua.create_function(move |lua, error| errors::caught(lua, &shared, error))?;
@@ -85,7 +85,7 @@ impl Sandbox {
             xpcall,
             note_place,
             place,
-            random,
+            libraries,
         })
     }
 
@@ -149,7 +149,7 @@ impl Sandbox {
 
     fn reply(&self, call: &Call, data: &mut dyn Data) -> mlua::Result<Bytes> {
         self.meter.check()?;
-        self.random.reset();
+        self.libraries.reset();
         let body = match self.body(call)? {
             Ok(body) => body,
             Err(error) if error == source::TOO_MANY_JUMPS => {

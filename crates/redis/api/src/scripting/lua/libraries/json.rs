@@ -1,14 +1,17 @@
 //! `cjson`: JSON with the conventions of Lua CJSON. Strings are bytes, and need not be UTF-8.
 
+use std::rc::Rc;
+
 use mlua::{Lua, LuaString, Table, Value};
 
+use super::json_settings::{self, NotFinite, Settings, SharedSettings};
 use super::library::{Library, check_length, type_name};
 use crate::scripting::lua::errors::raised;
 use crate::scripting::lua::meter::Meter;
-use crate::scripting::lua::values::{DEPTH_MAX, number, shape};
+use crate::scripting::lua::values::{DEPTH_MAX, number, number_text, shape};
 
-/// How many digits of a number are written.
-const DIGITS: usize = 14;
+/// A table is an array, also if it is empty, if this field of its metatable is true.
+const ARRAY_MARK: &str = "__is_cjson_array";
 /// Bytes that have a short escape, each with the letter for it.
 const ESCAPES: [(u8, u8); 8] = [
     (b'"', b'"'),
@@ -21,23 +24,39 @@ const ESCAPES: [(u8, u8); 8] = [
     (b'\t', b't'),
 ];
 
-pub(super) fn fill(json: &Library) -> mlua::Result<()> {
+pub(super) fn fill(json: &Library, shared: &SharedSettings) -> mlua::Result<()> {
     json.table.raw_set("null", Value::NULL)?;
-    json.add("encode", |lua, meter, value: Value| {
-        let mut encoder = Encoder { lua, meter, into: Vec::new() };
+    json.table.raw_set("_NAME", "cjson")?;
+    json.table.raw_set("_VERSION", "2.1.0")?;
+    let settings = shared.clone();
+    json.add("encode", move |lua, meter, value: Value| {
+        let mut encoder = Encoder { lua, meter, settings: settings.get(), into: Vec::new() };
         encoder.value(&value, 0)?;
         lua.create_string(encoder.into)
     })?;
-    json.add("decode", |lua, meter, text: LuaString| {
-        let mut decoder = Decoder { lua, meter, text: &text.as_bytes(), at: 0 };
+    let settings = shared.clone();
+    json.add("decode", move |lua, meter, text: LuaString| {
+        let settings = settings.get();
+        let mut decoder = Decoder { lua, meter, settings, text: &text.as_bytes(), at: 0 };
         let value = decoder.value(0)?;
         if decoder.peek().is_none() { Ok(value) } else { Err(decoder.expected("the end")) }
-    })
+    })?;
+    json.add("new", new)?;
+    json_settings::fill(json, shared)
+}
+
+/// `cjson.new`: a copy of the library with its own settings.
+fn new(lua: &Lua, meter: &Rc<Meter>, (): ()) -> mlua::Result<Table> {
+    meter.step(1024)?;
+    let copy = Library { lua, meter, table: lua.create_table()? };
+    fill(&copy, &SharedSettings::default())?;
+    Ok(copy.table)
 }
 
 struct Encoder<'a> {
     lua: &'a Lua,
     meter: &'a Meter,
+    settings: Settings,
     into: Vec<u8>,
 }
 
@@ -48,7 +67,7 @@ impl Encoder<'_> {
             Value::Nil | Value::LightUserData(_) => self.into.extend(b"null"),
             Value::Boolean(flag) => self.into.extend(flag.to_string().bytes()),
             Value::String(text) => self.string(&text.as_bytes())?,
-            Value::Table(_) if depth == DEPTH_MAX => {
+            Value::Table(_) if depth == DEPTH_MAX.min(self.settings.encode_depth_max) => {
                 let text = format!("Cannot serialise, excessive nesting ({})", depth + 1);
                 return Err(raised(self.lua, text));
             }
@@ -66,10 +85,12 @@ impl Encoder<'_> {
     }
 
     fn number(&self, value: &Value, why_not: &str) -> mlua::Result<String> {
-        match number(value) {
-            Some(number) if number.is_finite() => Ok(general(number)),
-            Some(_) => Err(self.refuse("number", "must not be NaN or Inf")),
-            None => Err(self.refuse(type_name(value), why_not)),
+        let number = number(value).ok_or_else(|| self.refuse(type_name(value), why_not))?;
+        match self.settings.not_finite {
+            _ if number.is_finite() => Ok(general(number, self.settings.digits)),
+            NotFinite::Refused => Err(self.refuse("number", "must not be NaN or Inf")),
+            NotFinite::Written => Ok(number_text(number)),
+            NotFinite::Null => Ok("null".into()),
         }
     }
 
@@ -90,13 +111,27 @@ impl Encoder<'_> {
         Ok(())
     }
 
+    /// The length of a table that is written as an array.
+    fn array_length(&self, table: &Table) -> mlua::Result<Option<usize>> {
+        if let Some(metatable) = table.metatable()
+            && metatable.raw_get::<bool>(ARRAY_MARK)?
+        {
+            return Ok(Some(table.raw_len()));
+        }
+        let (count, Some(length @ 1..)) = shape(table, self.meter)? else { return Ok(None) };
+        let Settings { converts_sparse, sparse_ratio, sparse_safe, .. } = self.settings;
+        match sparse_ratio > 0 && length > sparse_safe.max(sparse_ratio.saturating_mul(count)) {
+            false => Ok(Some(length)),
+            true if converts_sparse => Ok(None),
+            true => Err(self.refuse("table", "excessively sparse array")),
+        }
+    }
+
     fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
-        if let (count, Some(length @ 1..)) = shape(table, self.meter)? {
-            if length > 10 && length > 2 * count {
-                return Err(self.refuse("table", "excessively sparse array"));
-            }
+        if let Some(length) = self.array_length(table)? {
+            self.into.push(b'[');
             for place in 1..=length {
-                self.into.push(if place == 1 { b'[' } else { b',' });
+                self.into.extend((place > 1).then_some(b','));
                 self.value(&table.raw_get(place)?, depth)?;
             }
             self.into.push(b']');
@@ -123,17 +158,17 @@ impl Encoder<'_> {
     }
 }
 
-/// A finite number as `printf("%.14g")` writes it.
-fn general(number: f64) -> String {
+/// A finite number as `printf("%.*g")` writes it, with at least one digit.
+fn general(number: f64, precision: usize) -> String {
     let trimmed = |text: &str| match text.contains('.') {
         true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
         false => text.to_owned(),
     };
-    let text = format!("{:.*e}", DIGITS - 1, number);
+    let text = format!("{:.*e}", precision - 1, number);
     let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     match exponent.parse::<i32>().unwrap_or_default() {
-        exponent if (-4..DIGITS as i32).contains(&exponent) => {
-            trimmed(&format!("{:.*}", (DIGITS as i32 - 1 - exponent) as usize, number))
+        exponent if (-4..precision as i32).contains(&exponent) => {
+            trimmed(&format!("{:.*}", (precision as i32 - 1 - exponent) as usize, number))
         }
         exponent => format!("{}e{exponent:+03}", trimmed(digits)),
     }
@@ -142,6 +177,7 @@ fn general(number: f64) -> String {
 struct Decoder<'a> {
     lua: &'a Lua,
     meter: &'a Meter,
+    settings: Settings,
     text: &'a [u8],
     at: usize,
 }
@@ -169,7 +205,7 @@ impl Decoder<'_> {
     fn value(&mut self, depth: usize) -> mlua::Result<Value> {
         self.meter.step(8)?;
         match self.peek() {
-            Some(b'[' | b'{') if depth == DEPTH_MAX => {
+            Some(b'[' | b'{') if depth == DEPTH_MAX.min(self.settings.decode_depth_max) => {
                 let (depth, at) = (depth + 1, self.at + 1);
                 let text =
                     format!("Found too many nested data structures ({depth}) at character {at}");
@@ -181,21 +217,37 @@ impl Decoder<'_> {
             _ if self.eat(b"true") => Ok(Value::Boolean(true)),
             _ if self.eat(b"false") => Ok(Value::Boolean(false)),
             _ if self.eat(b"null") => Ok(Value::NULL),
-            _ => {
-                let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
-                let word =
-                    self.text[self.at..].split(|byte| !is_part(byte)).next().unwrap_or_default();
-                let number = str::from_utf8(word).ok().and_then(|word| word.parse().ok());
-                let number = number.ok_or_else(|| self.expected("value"))?;
-                self.at += word.len();
-                Ok(Value::Number(number))
-            }
+            _ => self.number().map(Value::Number),
         }
+    }
+
+    fn number(&mut self) -> mlua::Result<f64> {
+        let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
+        let word = self.text[self.at..].split(|byte| !is_part(byte)).next().unwrap_or_default();
+        let (sign, digits) = word.strip_prefix(b"-").map_or((1.0, word), |digits| (-1.0, digits));
+        let is_valid = match digits {
+            [b'0', next, ..] => !next.is_ascii_digit() && !next.eq_ignore_ascii_case(&b'x'),
+            _ => digits.first().is_some_and(u8::is_ascii_digit),
+        };
+        let text = |bytes| str::from_utf8(bytes).unwrap_or_default();
+        let number = match digits {
+            _ if !is_valid && !self.settings.decodes_invalid_numbers => None,
+            [b'0', b'x' | b'X', hex @ ..] => {
+                u128::from_str_radix(text(hex), 16).ok().map(|number| sign * number as f64)
+            }
+            _ => text(word).parse().ok(),
+        };
+        let number = number.ok_or_else(|| self.expected("value"))?;
+        self.at += word.len();
+        Ok(number)
     }
 
     /// The rest of an array or object.
     fn table(&mut self, end: &[u8], depth: usize) -> mlua::Result<Value> {
         let table = self.lua.create_table()?;
+        if end == b"]" && self.settings.marks_arrays {
+            table.set_metatable(Some(self.lua.create_table_from([(ARRAY_MARK, true)])?))?;
+        }
         let mut count = 0;
         while count > 0 || !self.eat(end) {
             count += 1;

@@ -2,6 +2,7 @@
 
 mod bit;
 mod json;
+mod json_settings;
 mod library;
 mod matcher;
 mod msgpack;
@@ -16,18 +17,29 @@ use mlua::{Lua, Table};
 
 use super::errors::raised;
 use super::meter::Meter;
+use json_settings::SharedSettings;
 use library::Library;
+
+/// What a script can change in the libraries.
+#[derive(Default)]
+pub(super) struct State {
+    random: Random,
+    json: SharedSettings,
+}
 
 /// The state of `math.random`. That of C would be shared by all scripts.
 #[derive(Clone, Default)]
-pub(super) struct Random(Rc<Cell<Option<u64>>>);
+struct Random(Rc<Cell<Option<u64>>>);
+
+impl State {
+    /// Undoes what the last script has changed. The next random number comes from a new seed.
+    pub(super) fn reset(&self) {
+        self.random.0.set(None);
+        self.json.take();
+    }
+}
 
 impl Random {
-    /// Has the next number come from a new seed.
-    pub(super) fn reset(&self) {
-        self.0.set(None);
-    }
-
     /// A number from 0 to below 1, by SplitMix64.
     fn next(&self) -> f64 {
         let seed = self.0.get().unwrap_or_else(|| getrandom::u64().unwrap_or_default());
@@ -60,17 +72,17 @@ impl Random {
 }
 
 /// All libraries by their names. `math` and `string` have only the functions that replace those of Lua.
-pub(super) fn all(lua: &Lua, meter: &Rc<Meter>, random: &Random) -> mlua::Result<Table> {
+pub(super) fn all(lua: &Lua, meter: &Rc<Meter>, state: &State) -> mlua::Result<Table> {
     let all = lua.create_table()?;
     let library = |name: &str| {
         let table = lua.create_table()?;
         all.raw_set(name, &table).map(|()| Library { lua, meter, table })
     };
     bit::fill(&library("bit")?)?;
-    json::fill(&library("cjson")?)?;
+    json::fill(&library("cjson")?, &state.json)?;
     msgpack::fill(&library("cmsgpack")?)?;
     packing::fill(&library("struct")?)?;
-    random.fill(&library("math")?)?;
+    state.random.fill(&library("math")?)?;
     redis::fill(&library("redis")?)?;
     strings::fill(&library("string")?)?;
     Ok(all)
