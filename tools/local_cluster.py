@@ -75,13 +75,13 @@ def node_modules_with(home, *packages):
     return home / "node_modules"
 
 
-def conda_program(name, program, version):
+def conda_program(name, program, version, *, searches_path=True):
     """The program on PATH, or else this version of conda-forge's package `program`, installed as `name` in the cache once."""
     home = CACHE / f"{name}-{version}"
     CACHE.mkdir(parents=True, exist_ok=True)
     with open(CACHE / f"{name}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        found = shutil.which(program) or shutil.which(program, path=home / "bin")
+        found = (searches_path and shutil.which(program)) or shutil.which(program, path=home / "bin")
         if found:
             return found
         if not shutil.which("micromamba"):

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from local_cluster import free_base_port
 from nodes import KAFKA_PORT_OFFSET, PORTS_PER_NODE, WITHIN_S, Node, ask, wait_until
-from servers import running, valkey
+from servers import redis_8, running, valkey
 from wire import Connection
 
 LOG_TAIL_CHARACTERS = 4000
@@ -87,6 +87,11 @@ class Cluster:
         """Starts a real Valkey to compare with, and returns its port."""
         port = free_base_port(1)
         return self.cleanup.enter_context(running(valkey(port, self.directory), port, self.directory / "valkey.log"))
+
+    def start_redis_8(self) -> int:
+        """The same for a real Redis 8."""
+        port = free_base_port(1)
+        return self.cleanup.enter_context(running(redis_8(port, self.directory), port, self.directory / "redis-8.log"))
 
     def close(self) -> None:
         """Ends all processes and prints the end of each log, which pytest shows if the test has failed."""

@@ -22,6 +22,7 @@ REDIS_AS_TOOL = "redis-check-rdb"
 VALKEY = "valkey-server"
 EXPORTER = "prometheus-redis-exporter"
 VALKEY_VERSION = "9.1.0"
+REDIS_8_VERSION = "8.8.0"
 READY_WITHIN_S = 60
 # As long as in Quorate, so that both refuse the same strings.
 STRING_BYTES_MAX = 16 << 20
@@ -134,6 +135,11 @@ def valkey_program() -> str:
 def valkey(port: int, directory: Path) -> list[str]:
     """The command of a real Valkey, with the options of `redis`."""
     return [valkey_program(), *redis(port, directory)[1:]]
+
+
+def redis_8(port: int, directory: Path) -> list[str]:
+    """The same for the Redis 8 of conda-forge. The Redis on PATH may be an older one."""
+    return [conda_program("redis-server", REDIS, REDIS_8_VERSION, searches_path=False), *redis(port, directory)[1:]]
 
 
 def redis(port: int, directory: Path) -> list[str]:

@@ -174,7 +174,7 @@ fn import(ImportArgs { file: path, check, choice, target }: ImportArgs) -> Resul
     if check {
         return Ok(());
     }
-    Ok(migrate::import(&file, target.connect(&choice)?, &choice)?)
+    Ok(migrate::import(&file, &contents, target.connect(&choice)?, &choice)?)
 }
 
 fn follow(args: FollowArgs) -> Result<(), CliError> {

@@ -68,7 +68,7 @@ mod transaction_size;
 mod walk;
 
 pub use answer::REDIS_VERSION;
-pub use commands::table::slot_of_imported;
+pub use commands::table::{keys_of, slot_of_imported};
 pub use keyspace::Keyspace;
 pub use port::Port;
 pub use scripting::lua::LuaEvaluator;

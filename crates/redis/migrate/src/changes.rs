@@ -6,21 +6,30 @@ use std::fmt;
 use std::time::Instant;
 
 use bytes::Bytes;
+use quorate_quoting::printable;
 use quorate_rdb::read::{Key, Payload};
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::database::Database;
 use quorate_redis::number::parse_integer;
+use quorate_terminal::print;
 
 use crate::deadlines::Held;
 use crate::error::MigrateError;
-use crate::link::Words;
-use crate::snapshot::{Choice, Loader, STRING_BYTES_MAX, load_library};
+use crate::keys::{self, KeyFinder, UsedKey};
+use crate::link::{Frame, Server, Words, words};
+use crate::skipped::{ADVICE, Line, Skipped};
+use crate::snapshot::{
+    Choice, Contents, Loader, STRING_BYTES_MAX, check_name, load_library, obstacle,
+};
 use crate::target::{Target, refused};
+use crate::{rewrite, shown};
 
 /// Applies the commands of a source.
 pub(crate) struct Changes<'a> {
     pub(crate) target: Target,
     pub(crate) held: Held,
+    pub(crate) skipped: Skipped,
+    finder: KeyFinder<'a>,
     choice: &'a Choice,
     began: Instant,
     /// The database that the source has selected.
@@ -37,12 +46,32 @@ pub(crate) struct Counts {
     other_databases: u64,
     messages: u64,
     scripts: u64,
+    /// Those on keys that are skipped, and those without a meaning here.
+    unsupported: u64,
 }
 
 impl<'a> Changes<'a> {
-    pub(crate) fn new(target: Target, choice: &'a Choice, began: Instant, selected: u64) -> Self {
-        let (held, counts) = (Held::default(), Counts::default());
-        Changes { target, held, choice, began, selected, transaction: None, counts }
+    /// Goes on from a snapshot with these contents.
+    pub(crate) fn new(
+        source: &'a Server,
+        target: Target,
+        choice: &'a Choice,
+        began: Instant,
+        contents: Contents,
+    ) -> Self {
+        let (held, counts, finder) = (Held::default(), Counts::default(), KeyFinder::new(source));
+        let (skipped, selected) = (contents.skipped, contents.selected);
+        Changes {
+            target,
+            held,
+            skipped,
+            finder,
+            choice,
+            began,
+            selected,
+            transaction: None,
+            counts,
+        }
     }
 
     /// Whether a transaction has arrived only in part.
@@ -71,8 +100,12 @@ impl<'a> Changes<'a> {
             || name == "copy" && command.iter().skip(3).any(names_database);
         match name.as_str() {
             "ping" | "replconf" => {}
+            // They change only how the source keeps a HyperLogLog.
+            "pfcount" | "pfdebug" => {}
             "select" => self.selected = number_at(&command, 1)?,
             "publish" | "spublish" => self.counts.messages += 1,
+            // They concern the ids by which Redis finds repeated entries, which are dropped.
+            "xcfgset" | "xidmprecord" => self.counts.unsupported += 1,
             "script" => self.counts.scripts += 1,
             "function" if self.choice.skip_functions => self.counts.scripts += 1,
             _ if spans_databases && self.choice.db.is_some() => {
@@ -88,8 +121,9 @@ impl<'a> Changes<'a> {
                     return Ok(());
                 };
                 self.target.database = database;
+                let unsupported = self.counts.unsupported;
                 self.change(&name, command)?;
-                self.counts.applied += 1;
+                self.counts.applied += u64::from(self.counts.unsupported == unsupported);
             }
         }
         Ok(())
@@ -98,9 +132,10 @@ impl<'a> Changes<'a> {
     /// Applies a command. One that treats each of its keys alone is split, since they may be in several slots.
     fn change(&mut self, name: &str, command: Words) -> Result<(), MigrateError> {
         match name {
-            "del" | "unlink" => command[1..]
-                .iter()
-                .try_for_each(|key| self.target.push(vec!["DEL".into(), key.clone()])),
+            "del" | "unlink" => command[1..].iter().try_for_each(|key| {
+                self.skipped.forget(self.target.database, key);
+                self.delete(key)
+            }),
             // The source sends a command with a condition only if that held.
             "mset" | "msetnx" => self.set_each(&command[1..], &[]),
             "msetex" => {
@@ -114,14 +149,25 @@ impl<'a> Changes<'a> {
             "flushall" | "flushdb" | "swapdb" if self.choice.replace => {
                 Err(refused(&command, "with --replace, it would affect keys of other origins"))
             }
-            "flushdb" => self.delete_keys(self.target.database),
+            "flushdb" => {
+                self.skipped.forget_all(self.target.database);
+                self.delete_keys(self.target.database)
+            }
             "flushall" => {
+                self.skipped = Skipped::default();
                 self.target.flush()?;
                 let mut databases =
                     self.target.sizes()?.into_keys().filter(|it| self.choice.writes_to(*it));
                 databases.try_for_each(|database| self.delete_keys(database))
             }
-            "swapdb" => self.target.ask_once(&command),
+            "swapdb" => {
+                self.target.ask_once(&command, &[])?;
+                let database = |place: usize| keys::database_named(command.get(place)?);
+                let (one, other) =
+                    database(1).zip(database(2)).ok_or_else(|| malformed(&command))?;
+                self.skipped.swap(one, other);
+                Ok(())
+            }
             "function" => self.function(command),
             _ => self.push(name, command),
         }
@@ -137,8 +183,78 @@ impl<'a> Changes<'a> {
 
     fn push(&mut self, name: &str, mut command: Words) -> Result<(), MigrateError> {
         let now_ms = self.now_ms();
+        rewrite::for_client(name, &mut command);
         self.held.command(name, &mut command, now_ms);
-        self.target.push(command)
+        let database = self.target.database;
+        if let [_, key, _, options @ ..] = &command[..]
+            && name == "set"
+            && !options.iter().any(|option| option.eq_ignore_ascii_case(b"keepttl"))
+        {
+            self.skipped.forget(database, key);
+        }
+        let keys = keys::known(name, &command, database).unwrap_or_default();
+        let slot = match keys.iter().find_map(|key| self.obstacle(key)) {
+            Some(why) => Err(why),
+            None => self.target.slot_of(&command),
+        };
+        match slot {
+            Ok(Some(slot)) => self.target.push_to(slot, command),
+            Ok(None) => self
+                .target
+                .ask_once(&command, &keys.into_iter().map(|key| key.name).collect::<Words>())?,
+            Err(why) => self.skip(&command, keys, &why)?,
+        }
+        Ok(())
+    }
+
+    /// Why no command on a key can be applied, if so.
+    fn obstacle(&self, key: &UsedKey) -> Option<String> {
+        let is_skipped = self.skipped.has(key.database, &key.name);
+        let skipped = is_skipped.then(|| format!("it uses the skipped key `{}`", shown(&key.name)));
+        skipped.or_else(|| check_name(&key.name).err().map(|error| error.to_string()))
+    }
+
+    /// Gives up the keys that a refused command writes. They are deleted, since they would differ from those of the source.
+    fn skip(
+        &mut self,
+        command: &Words,
+        mut keys: Vec<UsedKey>,
+        why: &str,
+    ) -> Result<(), MigrateError> {
+        let refusal = refused(command, why);
+        if !self.choice.skip_unsupported_keys {
+            return Err(MigrateError::NotDone(format!("{refusal}\n{ADVICE}")));
+        }
+        let selected = self.target.database;
+        if keys.is_empty() {
+            keys = self.finder.find(command, selected).map_err(|why| {
+                MigrateError::NotDone(format!(
+                    "{refusal}\nThe source does not name its keys: {}",
+                    printable(&why)
+                ))
+            })?;
+        }
+        if !keys.iter().any(|key| key.is_written) {
+            return Err(refusal);
+        }
+        let why = refusal.to_string();
+        for UsedKey { database, name, .. } in keys.iter().filter(|key| key.is_written) {
+            let line = Line { database: *database, key: name, why: &why };
+            if self.skipped.add(&line)? {
+                // A reader of the output that has gone is no reason to give the copy up.
+                let _ = print(&format!("skipped: {line}\n"));
+                self.target.database = *database;
+                self.delete(name)?;
+            }
+        }
+        self.target.database = selected;
+        self.counts.unsupported += 1;
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &Bytes) -> Result<(), MigrateError> {
+        // The cluster has no key with too long a name.
+        check_name(key).map_or(Ok(()), |()| self.target.push(vec!["DEL".into(), key.clone()]))
     }
 
     fn set_each(&mut self, pairs: &[Bytes], options: &[Bytes]) -> Result<(), MigrateError> {
@@ -154,19 +270,43 @@ impl<'a> Changes<'a> {
         let is_time = options.iter().any(|option| option.eq_ignore_ascii_case(b"absttl"));
         let (time, since) = (number_at(command, 2)?, if is_time { 0 } else { self.now_ms() });
         let deadline = (time > 0).then(|| time.saturating_add(since));
-        let payload = Payload::open(payload).map_err(|why| refused(command, &why.to_string()))?;
-        let payload = payload.with_spans_above(VALUE_BYTES_MAX);
+        let database = self.target.database;
+        self.skipped.forget(database, name);
+        let payload = match usable(name, payload) {
+            Ok(payload) => payload,
+            Err(why) => {
+                let key = UsedKey { database, name: name.clone(), is_written: true };
+                return self.skip(command, vec![key], &why);
+            }
+        };
         let key =
             Key { database: self.selected, name: name.clone(), kind: payload.kind(), deadline };
         let mut loader = Loader::new(&mut self.target, Some(&mut self.held));
         loader.value(&key, &mut |visit| payload.elements(STRING_BYTES_MAX, visit))
     }
 
-    /// Libraries belong to no slot, so only commands are applied whose repetition changes nothing.
+    /// Libraries belong to no slot, so each command is sent in a form whose repetition changes nothing.
     fn function(&mut self, command: Words) -> Result<(), MigrateError> {
-        match (command.get(1).map(|word| word.to_ascii_lowercase()).as_deref(), command.last()) {
-            (Some(b"load"), Some(code)) => load_library(&mut self.target, code.clone()),
-            _ => Err(refused(&command, "only LOAD is followed; --skip-functions skips all")),
+        let subcommand = command.get(1).map(|word| word.to_ascii_lowercase()).unwrap_or_default();
+        let flushes = subcommand == b"flush"
+            || command.get(3).is_some_and(|it| it.eq_ignore_ascii_case(b"flush"));
+        match (&subcommand[..], command.get(2..).unwrap_or_default()) {
+            (b"load", [.., code]) => load_library(&mut self.target, code.clone()),
+            _ if flushes && self.choice.replace => {
+                Err(refused(&command, "with --replace, it would affect libraries of other origins"))
+            }
+            (b"flush", _) => self.target.ask(command.clone()).map(drop),
+            (b"restore", [payload, ..]) => {
+                let policy = if flushes { "FLUSH" } else { "REPLACE" };
+                let request =
+                    [words(&["FUNCTION", "RESTORE"]), vec![payload.clone(), policy.into()]];
+                self.target.ask(request.concat()).map(drop)
+            }
+            (b"delete", _) => match self.target.ask_all(vec![command.clone()])?.remove(0) {
+                Frame::Error(why) if why != "ERR Library not found" => Err(refused(&command, &why)),
+                _ => Ok(()),
+            },
+            _ => Err(refused(&command, "it is not known; --skip-functions skips all")),
         }
     }
 
@@ -174,6 +314,14 @@ impl<'a> Changes<'a> {
     fn now_ms(&self) -> u64 {
         self.target.began_ms() + self.began.elapsed().as_millis() as u64
     }
+}
+
+/// The value in a payload, or why the cluster can't take it.
+fn usable<'a>(key: &Bytes, payload: &'a [u8]) -> Result<Payload<'a>, String> {
+    let payload =
+        Payload::open(payload).map_err(|why| why.to_string())?.with_spans_above(VALUE_BYTES_MAX);
+    let found = obstacle(key, |visit| payload.elements(STRING_BYTES_MAX, visit));
+    found.map_err(|why| why.to_string())?.map_or(Ok(payload), Err)
 }
 
 fn number_at(command: &Words, place: usize) -> Result<u64, MigrateError> {
@@ -187,11 +335,14 @@ fn malformed(command: &Words) -> MigrateError {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { applied, other_databases, messages, scripts } = self;
+        let Counts { applied, other_databases, messages, scripts, unsupported } = self;
         write!(
             f,
             "{applied} commands were applied; skipped: {other_databases} in other databases, "
         )?;
-        write!(f, "{messages} messages, {scripts} on scripts and functions")
+        write!(
+            f,
+            "{messages} messages, {scripts} on scripts and functions, {unsupported} unsupported"
+        )
     }
 }

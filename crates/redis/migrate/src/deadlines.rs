@@ -34,7 +34,8 @@ impl Held {
         hold(deadline)
     }
 
-    /// Holds the deadline in a command, if it has one. `name` is in lower case. Redis 6 sends times that count from now.
+    /// Holds the deadline in a command, if it has one. It was [rewritten](crate::rewrite) before.
+    /// `name` is in lower case. Redis 6 sends times that count from now.
     pub(crate) fn command(&mut self, name: &str, command: &mut Words, now_ms: u64) {
         let (unit, is_field) = match name {
             "set" => return self.options(command, 3, false, now_ms),
@@ -70,8 +71,7 @@ impl Held {
                 *option = "PXAT".into();
                 *value = number(if is_field { self.field(time) } else { self.key(time) });
             }
-            // The conditions IFEQ and the like are followed by a value.
-            place += if name.starts_with(b"if") { 2 } else { 1 };
+            place += 1;
         }
     }
 
@@ -171,7 +171,7 @@ mod tests {
     fn each_form_of_a_deadline_is_held() {
         for (sent, written, time) in [
             ("set k ex EX 2", "set k ex PXAT #", 3000),
-            ("set k v IFEQ px PXAT 7", "set k v IFEQ px PXAT #", 7),
+            ("set k px PXAT 7", "set k px PXAT #", 7),
             ("psetex k 5 v", "SET k v PXAT #", 1005),
             ("expireat k 9 GT", "PEXPIREAT k # GT", 9000),
             ("hexpire k 1 FIELDS 1 f", "HPEXPIREAT k # FIELDS 1 f", 2000),

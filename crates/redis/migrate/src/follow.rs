@@ -42,22 +42,27 @@ pub fn run(source: &Server, target: Target, choice: &Choice) -> Result<(), Migra
         });
         let copied = snapshot::check(&file, "the snapshot", choice).map(|contents| {
             let _ = print(&contents.to_string());
-            let mut changes = Changes::new(target, choice, began, contents.selected);
+            let mut changes = Changes::new(source, target, choice, began, contents);
             let applied = import(file, &mut changes, choice)
                 .and_then(|()| apply(&backlog, start, &mut changes, &progress));
-            (release(&mut changes, applied), changes.counts)
+            (release(&mut changes, applied), changes.counts, changes.skipped)
         });
         progress.is_over.store(true, SeqCst);
         let received = receiver.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        let (applied, counts) = copied?;
+        let (applied, counts, skipped) = copied?;
         let ended = applied.and_then(|()| received.map_err(lost));
         ended.map_err(|error| MigrateError::NotDone(format!("{error}\n{INCOMPLETE}")))?;
+        skipped.lines().try_for_each(|line| print(&format!("missing: {line}\n")))?;
         Ok(print(&format!("finished at offset {}: {counts}\n", progress.applied.load(SeqCst)))?)
     })
 }
 
 fn import(file: File, changes: &mut Changes, choice: &Choice) -> Result<(), MigrateError> {
-    let loaded = Loader::new(&mut changes.target, Some(&mut changes.held)).file(&file, choice)?;
+    let loaded = Loader::new(&mut changes.target, Some(&mut changes.held)).file(
+        &file,
+        choice,
+        &changes.skipped,
+    )?;
     // A reader of the output that has gone is no reason to give the copy up.
     let _ = print(&format!("{loaded}\n"));
     Ok(())

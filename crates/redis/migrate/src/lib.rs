@@ -5,6 +5,8 @@
 //! | `snapshot` | checks an RDB file, and turns its keys into commands |
 //! | `target` | has the cluster carry out each command exactly once |
 //! | `follow`, `changes` | import a running server's snapshot, and then apply its commands |
+//! | `rewrite` | turns the forms that only a replica takes into those of a client |
+//! | `skipped`, `keys` | list the keys that the cluster can't take, and find the commands that use them |
 //! | `source`, `backlog` | receive both as a replica does, and keep them on disk until they are applied |
 //! | `deadlines` | keeps keys from expiring here while the source decides on that |
 //! | `link` | a connection in RESP2 |
@@ -18,7 +20,10 @@ mod changes;
 mod deadlines;
 mod error;
 mod follow;
+mod keys;
 mod link;
+mod rewrite;
+mod skipped;
 mod snapshot;
 mod source;
 mod target;
@@ -49,11 +54,17 @@ pub fn connect(servers: Vec<Server>, choice: &Choice) -> Result<Target, MigrateE
 }
 
 /// Writes the keys of a file that has passed [`check`], and prints a summary. After an error, some keys may have been written.
-pub fn import(file: &File, mut target: Target, choice: &Choice) -> Result<(), MigrateError> {
-    let loaded = Loader::new(&mut target, None).file(file, choice).map_err(|error| {
-        let advice = "Some keys may have been written. Import the file again with --replace.";
-        MigrateError::NotDone(format!("{error}\n{advice}"))
-    })?;
+pub fn import(
+    file: &File,
+    contents: &Contents,
+    mut target: Target,
+    choice: &Choice,
+) -> Result<(), MigrateError> {
+    let loaded =
+        Loader::new(&mut target, None).file(file, choice, &contents.skipped).map_err(|error| {
+            let advice = "Some keys may have been written. Import the file again with --replace.";
+            MigrateError::NotDone(format!("{error}\n{advice}"))
+        })?;
     Ok(print(&format!("{loaded}\n"))?)
 }
 

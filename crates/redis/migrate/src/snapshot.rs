@@ -18,6 +18,7 @@ use crate::deadlines::Held;
 use crate::error::MigrateError;
 use crate::link::number;
 use crate::shown;
+use crate::skipped::{ADVICE, Line, Skipped};
 use crate::target::Target;
 
 /// The longest string that is read. It may be a node of a list or a stream, with several elements.
@@ -27,7 +28,7 @@ const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX - 4 * KEY_BYTES_MAX;
 /// The most elements and bytes of a part of a value, unless it has only one. Other clients of a shard wait for it.
 const PART_ELEMENTS: usize = 4096;
 const PART_BYTES: usize = 1 << 20;
-/// How many notes about a file are printed.
+/// How many notes about a file are printed, and how many keys that stop it.
 const NOTES_MAX: usize = 20;
 
 /// What is taken from the source.
@@ -45,6 +46,10 @@ pub struct Choice {
     /// Skip libraries of functions
     #[arg(long)]
     pub(crate) skip_functions: bool,
+
+    /// Skip and list the keys that the cluster can't take, such as those of modules [default: such a key is an error]
+    #[arg(long)]
+    pub(crate) skip_unsupported_keys: bool,
 }
 
 /// What a file holds.
@@ -56,6 +61,7 @@ pub struct Contents {
     other_keys: u64,
     libraries: u64,
     notes: Vec<String>,
+    pub(crate) skipped: Skipped,
     /// The database of the commands that follow the file, until one is selected.
     pub(crate) selected: u64,
 }
@@ -67,6 +73,7 @@ pub(crate) struct Loaded {
     expired: u64,
     libraries: u64,
     repeated: u64,
+    skipped: usize,
 }
 
 /// Writes values to the cluster.
@@ -110,12 +117,23 @@ pub fn check(file: &File, name: &str, choice: &Choice) -> Result<Contents, Migra
     let mut contents = Contents::default();
     loop {
         let noted = match reader.record() {
-            Ok(None) => return Ok(contents),
+            Ok(None) => break,
             Ok(Some(record)) => contents.add(record, &mut reader, choice),
+            Err(ref error @ quorate_rdb::Error::UnknownKey { ref key, .. }) => {
+                Err(MigrateError::NotDone(format!("key `{}`: {error}", shown(key))))
+            }
             Err(error) => Err(error.into()),
         };
         noted.map_err(|error| refuse(format!("at byte {}: {error}", reader.offset())))?;
     }
+    let count = contents.skipped.count();
+    if count > 0 && !choice.skip_unsupported_keys {
+        let lines = contents.skipped.lines().take(NOTES_MAX).map(|line| format!("{line}\n"));
+        let more = if count > NOTES_MAX { "…\n" } else { "" };
+        let lines: String = lines.collect();
+        return Err(refuse(format!("{count} keys can't be imported:\n{lines}{more}{ADVICE}")));
+    }
+    Ok(contents)
 }
 
 fn open(mut file: &File) -> Result<Reader<'_>, quorate_rdb::Error> {
@@ -132,14 +150,22 @@ impl Contents {
         choice: &Choice,
     ) -> Result<(), MigrateError> {
         match record {
-            Record::Key(key) if choice.destination(key.database)?.is_some() => {
-                let checked = check_name(&key.name).and_then(|()| reader.elements(&mut check_size));
-                let name = || shown(&key.name);
-                checked
-                    .map_err(|error| MigrateError::NotDone(format!("key `{}`: {error}", name())))?;
-                *self.keys.entry(key.kind).or_default() += 1;
+            Record::Key(Key { database, name, kind, .. }) => {
+                let Some(database) = self.destination(database, choice)? else { return Ok(()) };
+                let why = obstacle(&name, |visit| reader.elements(visit));
+                match why.map_err(|error| {
+                    MigrateError::NotDone(format!("key `{}`: {error}", shown(&name)))
+                })? {
+                    Some(why) => {
+                        self.skipped.add(&Line { database, key: &name, why: &why }).map(drop)?
+                    }
+                    None => *self.keys.entry(kind).or_default() += 1,
+                }
             }
-            Record::Key(_) => self.other_keys += 1,
+            Record::Foreign { database, name, what } => {
+                let Some(database) = self.destination(database, choice)? else { return Ok(()) };
+                self.skipped.add(&Line { database, key: &name, why: &format!("it has {what}") })?;
+            }
             Record::Library(_) => self.libraries += 1,
             Record::ModuleData(module) => {
                 self.note(format!("The data of the module {module} is skipped. It has no key."));
@@ -153,6 +179,15 @@ impl Contents {
             Record::Aux { .. } => {}
         }
         Ok(())
+    }
+
+    /// Where a key of a database goes. It is counted if it goes nowhere.
+    fn destination(
+        &mut self,
+        source: u64,
+        choice: &Choice,
+    ) -> Result<Option<Database>, MigrateError> {
+        choice.destination(source).inspect(|found| self.other_keys += u64::from(found.is_none()))
     }
 
     fn note(&mut self, note: String) {
@@ -169,7 +204,25 @@ fn no_such_database(number: u64) -> MigrateError {
     ))
 }
 
-fn check_name(name: &Bytes) -> Result<(), MigrateError> {
+/// Reads a value to its end, and returns why the cluster can't take it or its key, if so.
+pub(crate) fn obstacle(
+    key: &Bytes,
+    read: impl FnOnce(Visit<quorate_rdb::Error>) -> Result<(), quorate_rdb::Error>,
+) -> Result<Option<String>, quorate_rdb::Error> {
+    let mut first = check_name(key).err();
+    let read = read(&mut |element| {
+        first = first.take().or_else(|| check_size(element).err());
+        Ok(())
+    });
+    match read {
+        Err(error @ (quorate_rdb::Error::TooLong(_) | quorate_rdb::Error::Unsupported(_))) => {
+            Ok(Some(error.to_string()))
+        }
+        read => read.map(|()| first.map(|error| error.to_string())),
+    }
+}
+
+pub(crate) fn check_name(name: &Bytes) -> Result<(), MigrateError> {
     check_length("a key or name", name.len(), KEY_BYTES_MAX)
 }
 
@@ -203,7 +256,12 @@ impl<'a> Loader<'a> {
     }
 
     /// Writes what is in a file that was checked.
-    pub(crate) fn file(&mut self, file: &File, choice: &Choice) -> Result<Loaded, MigrateError> {
+    pub(crate) fn file(
+        &mut self,
+        file: &File,
+        choice: &Choice,
+        skipped: &Skipped,
+    ) -> Result<Loaded, MigrateError> {
         let mut reader = open(file)?;
         let mut loaded = Loaded::default();
         // The source that is followed may still give a key more time.
@@ -212,6 +270,9 @@ impl<'a> Loader<'a> {
             match record {
                 Record::Key(key) => {
                     let Some(database) = choice.destination(key.database)? else { continue };
+                    if skipped.has(database, &key.name) {
+                        continue;
+                    }
                     if key.deadline.is_some_and(|it| Some(it) <= gone_at) {
                         loaded.expired += 1;
                         continue;
@@ -228,7 +289,7 @@ impl<'a> Loader<'a> {
             }
         }
         self.target.flush()?;
-        Ok(Loaded { repeated: self.target.repeated, ..loaded })
+        Ok(Loaded { repeated: self.target.repeated, skipped: skipped.count(), ..loaded })
     }
 
     /// Replaces the value of a key by the elements that `read` visits.
@@ -340,14 +401,19 @@ impl fmt::Display for Contents {
         }
         let Contents { libraries, other_keys, .. } = self;
         writeln!(f, "; {libraries} libraries; {other_keys} keys of other databases are skipped")?;
-        self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))
+        self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))?;
+        self.skipped.lines().try_for_each(|line| writeln!(f, "skipped: {line}"))
     }
 }
 
 impl fmt::Display for Loaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Loaded { keys, expired, libraries, repeated } = self;
+        let Loaded { keys, expired, libraries, repeated, skipped } = self;
         write!(f, "imported: {keys} keys, {libraries} libraries; {expired} keys had expired; ")?;
-        write!(f, "{repeated} requests were repeated")
+        write!(f, "{repeated} requests were repeated")?;
+        if *skipped > 0 {
+            write!(f, "; {skipped} unsupported keys were skipped")?;
+        }
+        Ok(())
     }
 }

@@ -82,21 +82,31 @@ impl Target {
         self.run / 1000
     }
 
-    /// Adds a command to those that wait.
-    pub(crate) fn push(&mut self, command: Words) -> Result<(), MigrateError> {
-        let bytes = size(&command);
-        if bytes > COMMAND_BYTES_MAX
+    /// The slot of a command, or none if it needs several. The error says why the cluster would refuse it, whatever its data.
+    pub(crate) fn slot_of(&self, command: &[Bytes]) -> Result<Option<Slot>, String> {
+        if size(command) > COMMAND_BYTES_MAX
             || command.len() > COMMAND_WORDS_MAX
             || command.iter().any(|word| word.len() > VALUE_BYTES_MAX)
         {
-            return Err(refused(&command, "it is longer than a request may be"));
+            return Err("it is longer than a request may be".into());
         }
-        let slot = slot_of_imported(&qualified(self.database, &command))
-            .map_err(|why| refused(&command, &why))?;
-        self.queues.entry(slot).or_default().push_back((self.database, command));
-        self.queued_bytes += bytes;
-        self.queued_commands += 1;
+        slot_of_imported(&qualified(self.database, command))
+    }
+
+    /// Adds a command of one slot to those that wait.
+    pub(crate) fn push(&mut self, command: Words) -> Result<(), MigrateError> {
+        let slot =
+            self.slot_of(&command).and_then(|slot| slot.ok_or("it needs several slots".into()));
+        let slot = slot.map_err(|why| refused(&command, &why))?;
+        self.push_to(slot, command);
         Ok(())
+    }
+
+    /// The same for a command whose [slot](Target::slot_of) is known.
+    pub(crate) fn push_to(&mut self, slot: Slot, command: Words) {
+        self.queued_bytes += size(&command);
+        self.queues.entry(slot).or_default().push_back((self.database, command));
+        self.queued_commands += 1;
     }
 
     /// Whether enough commands wait.
@@ -162,18 +172,33 @@ impl Target {
         Ok(sizes)
     }
 
-    /// Sends a request that must not be repeated, after all commands that wait. Any failure is final.
-    pub(crate) fn ask_once(&mut self, request: &Words) -> Result<(), MigrateError> {
+    /// Sends a request that must not happen twice, after all commands that wait. It fails if the outcome stays unknown.
+    pub(crate) fn ask_once(&mut self, request: &Words, keys: &[Bytes]) -> Result<(), MigrateError> {
         self.flush()?;
-        // This replaces a connection that has failed unnoticed.
-        self.ask(words(&["DBSIZE"]))?;
-        let replies = self.try_once(Database::FIRST, std::slice::from_ref(request));
-        match replies.as_deref() {
-            Ok([Frame::Error(why)]) => Err(refused(request, why)),
-            Ok(_) => Ok(()),
-            Err(error) => {
-                self.link = None;
-                Err(refused(request, &format!("{error}; it may have happened")))
+        for key in keys {
+            self.counts.entry(Slot::of(key)).or_default();
+        }
+        let probe =
+            if keys.is_empty() { words(&["DBSIZE"]) } else { [&["EXISTS".into()], keys].concat() };
+        let began = Instant::now();
+        loop {
+            // This waits for the shards to have leaders, and replaces a connection that has failed unnoticed.
+            self.ask(probe.clone())?;
+            match self.try_once(self.database, std::slice::from_ref(request)).as_deref() {
+                Ok([Frame::Error(why)])
+                    if is_passing(why)
+                        && why.ends_with("did not happen")
+                        && !is_without_databases(why) =>
+                {
+                    self.prepare_retry(began, why)?;
+                    self.repeated += 1;
+                }
+                Ok([Frame::Error(why)]) => return Err(refused(request, why)),
+                Ok(_) => return Ok(()),
+                Err(error) => {
+                    self.link = None;
+                    return Err(refused(request, &format!("{error}; it may have happened")));
+                }
             }
         }
     }
@@ -360,7 +385,6 @@ fn is_passing(error: &str) -> bool {
 pub(crate) fn refused(command: &[Bytes], why: &str) -> MigrateError {
     let advice = match why.split(' ').next() {
         Some("MOVED") => "\nThis is the port for cluster clients. --to needs the one before it.",
-        Some("CROSSSLOT") => "\nGive these keys one {tag}; the program needs that here as well.",
         _ => "",
     };
     // The reason may repeat a word of the command.

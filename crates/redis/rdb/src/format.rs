@@ -32,6 +32,9 @@ pub(crate) const REDIS_HASH_EXPIRING: u8 = 24;
 pub(crate) const REDIS_HASH_EXPIRING_LISTPACK: u8 = 25;
 pub(crate) const REDIS_STREAM_4: u8 = 26;
 pub(crate) const REDIS_STREAM_5: u8 = 27;
+pub(crate) const REDIS_ARRAY: u8 = 28;
+/// The types of values have lower numbers, and the other records of a file have higher ones.
+pub(crate) const TYPES_END: u8 = 128;
 /// Some spans of a string. Only Quorate knows this encoding, and only in payloads.
 pub(crate) const STRING_SPANS: u8 = 200;
 

@@ -57,6 +57,14 @@ pub enum Error {
     /// A type or a record is not known.
     #[error("it has a value or record of type {0}, which is not known")]
     UnknownType(u8),
+    /// The type of a key in a file is not known, so the end of its value can't be found.
+    #[error("it has a value of type {number}, which is not known and can't be skipped")]
+    UnknownKey {
+        /// The key.
+        key: bytes::Bytes,
+        /// The number of the type.
+        number: u8,
+    },
     /// A value belongs to the module with this name.
     #[error("it has a value of the module type {0}, and there are no modules here")]
     Module(String),

@@ -177,15 +177,28 @@ fn a_length_is_not_believed() {
     let list = file(&[b"\x01\x01k", &huge[..]].concat());
     assert!(matches!(read(&list), Err(Error::Truncated)));
     let string = file(&[b"\x00\x01k", &huge[..]].concat());
-    assert!(matches!(read(&string), Err(Error::TooLong(_))));
+    assert!(matches!(read(&string), Err(Error::Truncated)));
     let mut unlimited = Reader::open(&string[..], usize::MAX).expect("it has a header");
     assert!(unlimited.record().is_ok() && matches!(unlimited.record(), Err(Error::Truncated)));
 }
 
 #[test]
-fn the_value_of_a_module_is_refused_by_name() {
-    let file = b"REDIS0009\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03";
-    assert!(matches!(read(file), Err(Error::Module(name)) if name == "ReJSON-RL"));
+fn the_reader_goes_on_behind_a_value_that_it_cannot_use() {
+    let module = b"\x07\x01m\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\x00";
+    // A list with a long element, a hash in a long listpack, a string, and a type that nobody knows.
+    let others = b"\x01\x01l\x02\x05aaaaa\x01b\x10\x01h\x05xxxxx\x00\x01s\x01v\x63\x01u";
+    let file = [&b"REDIS0009"[..], module, others].concat();
+    let mut reader = Reader::open(&file[..], 4).expect("it has a header");
+    let what = "a value of the module type ReJSON-RL".into();
+    assert_eq!(
+        reader.record().unwrap(),
+        Some(Record::Foreign { database: 0, name: "m".into(), what })
+    );
+    for (name, is_usable) in [("l", false), ("h", false), ("s", true)] {
+        assert!(matches!(reader.record(), Ok(Some(Record::Key(key))) if key.name == name));
+        assert_eq!(reader.elements(&mut |_| Ok::<(), Error>(())).is_ok(), is_usable);
+    }
+    assert!(matches!(reader.record(), Err(Error::UnknownKey { key, number: 99 }) if key == "u"));
 }
 
 #[test]

@@ -67,6 +67,14 @@ pub enum Operator {
     Xor,
     /// Not set in the one string.
     Not,
+    /// Set in the first string, and in no other.
+    OnlyFirst,
+    /// Set in any other string, and not in the first.
+    OnlyOthers,
+    /// Set in the first string, and in any other.
+    FirstAndAny,
+    /// Set in exactly one string.
+    One,
 }
 
 /// What is done with one integer in a string.

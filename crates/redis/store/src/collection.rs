@@ -344,6 +344,8 @@ pub enum Aggregate {
     Lowest,
     /// The highest counts.
     Highest,
+    /// They are ignored, and the weights of the sets are added.
+    Count,
 }
 
 /// What becomes of a combination.

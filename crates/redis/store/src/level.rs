@@ -7,10 +7,10 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use crate::all_keys::AllKeys;
-use crate::bitmap::{Access, Bitmap};
+use crate::bitmap::{Access, Bitmap, Operator};
 use crate::blocking::Block;
 use crate::cardinality::Cardinality;
-use crate::collection::{Collection, HashAction, ListAction, Named, SortedAction};
+use crate::collection::{Aggregate, Collection, HashAction, ListAction, Named, SortedAction};
 use crate::command::{Command, Kind, ONLY_LIVE};
 use crate::cross_shard::{CrossShard, Step};
 use crate::database::Database;
@@ -188,6 +188,9 @@ fn kind(kind: Kind) -> StoreLevel {
 
 fn collection(command: &Collection) -> StoreLevel {
     match command {
+        Collection::Combine(combine) if combine.aggregate == Aggregate::Count => {
+            StoreLevel::Counted
+        }
         Collection::Add { .. }
         | Collection::Draw { .. }
         | Collection::MoveMember { .. }
@@ -283,10 +286,13 @@ fn bitmap(command: &Bitmap) -> StoreLevel {
     let is_far = |access: &Access| access.offset / 8 >= crate::command::VALUE_BYTES_MAX as u64;
     match command {
         Bitmap::Fields { accesses, .. } if accesses.iter().any(is_far) => StoreLevel::CrossShard,
-        Bitmap::Fields { .. }
-        | Bitmap::Count { .. }
-        | Bitmap::Find { .. }
-        | Bitmap::Combine { .. } => StoreLevel::Extended,
+        Bitmap::Fields { .. } | Bitmap::Count { .. } | Bitmap::Find { .. } => StoreLevel::Extended,
+        Bitmap::Combine { operator, .. } => match operator {
+            Operator::And | Operator::Or | Operator::Xor | Operator::Not => StoreLevel::Extended,
+            Operator::OnlyFirst | Operator::OnlyOthers | Operator::FirstAndAny | Operator::One => {
+                StoreLevel::Counted
+            }
+        },
     }
 }
 
@@ -355,6 +361,7 @@ fn lock(command: &Lock) -> StoreLevel {
         | Lock::Fill { .. }
         | Lock::SetIfEqual { .. }
         | Lock::DeleteIfEqual { .. } => StoreLevel::Extended,
+        Lock::SetIf { .. } | Lock::DeleteIf { .. } | Lock::Digest { .. } => StoreLevel::Counted,
     }
 }
 
@@ -436,6 +443,9 @@ fn stream_entries(command: &Action) -> StoreLevel {
         | Action::Groups
         | Action::Trim(_) => StoreLevel::Extended,
         Action::Append { .. } | Action::Events { .. } => StoreLevel::Packed,
+        Action::Remove { .. } | Action::TrimReferenced { .. } | Action::AddAndTrim { .. } => {
+            StoreLevel::Counted
+        }
     }
 }
 
@@ -452,5 +462,6 @@ fn stream_group(command: &GroupAction) -> StoreLevel {
         | GroupAction::AddConsumer(_)
         | GroupAction::RemoveConsumer(_)
         | GroupAction::Acknowledge(_) => StoreLevel::Extended,
+        GroupAction::GiveBack { .. } => StoreLevel::Counted,
     }
 }

@@ -9,6 +9,8 @@ use crate::extended::Family;
 
 /// The longest name of a lock's owner, in bytes.
 pub const OWNER_BYTES_MAX: usize = 1024;
+/// The length of the digest of a string.
+pub const DIGEST_BYTES: usize = 16;
 
 /// A command on locks and leases.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,11 +103,66 @@ pub enum Lock {
         /// The value that it must have.
         expected: Bytes,
     },
+    /// As `SetIfEqual`, with any comparison.
+    SetIf {
+        /// The key of the string.
+        key: Bytes,
+        /// What must hold for it.
+        comparison: Comparison,
+        /// Its new value.
+        value: Bytes,
+        /// When it expires.
+        expiry: Expiry,
+        /// Whether to answer the string that was there.
+        gives_old: bool,
+    },
+    /// As `DeleteIfEqual`, with any comparison.
+    DeleteIf {
+        /// The key of the string.
+        key: Bytes,
+        /// What must hold for it.
+        comparison: Comparison,
+    },
+    /// Answers the digest of a string, or `Missing`.
+    Digest {
+        /// The key of the string.
+        key: Bytes,
+    },
+}
+
+/// A condition on a string. A missing string equals nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Comparison {
+    /// What the string is compared with.
+    pub expected: Bytes,
+    /// Whether its digest is compared instead. Capitals do not matter then.
+    pub is_digest: bool,
+    /// Whether the condition holds if they differ.
+    pub is_negated: bool,
+}
+
+impl Comparison {
+    pub(crate) fn equal_to(expected: &Bytes) -> Self {
+        Comparison { expected: expected.clone(), is_digest: false, is_negated: false }
+    }
+
+    pub(crate) fn holds_for(&self, string: Option<&Bytes>) -> bool {
+        let is_equal = string.is_some_and(|string| match self.is_digest {
+            true => digest(string).eq_ignore_ascii_case(&self.expected),
+            false => *string == self.expected,
+        });
+        is_equal != self.is_negated
+    }
+}
+
+/// The digest that Redis has for a string: XXH3 with 64 bits, in hexadecimal.
+pub(crate) fn digest(string: &[u8]) -> Bytes {
+    format!("{:0DIGEST_BYTES$x}", xxhash_rust::xxh3::xxh3_64(string)).into()
 }
 
 impl Family for Lock {
     fn is_read(&self) -> bool {
-        matches!(self, Lock::Holder { .. } | Lock::Peek { .. })
+        matches!(self, Lock::Holder { .. } | Lock::Peek { .. } | Lock::Digest { .. })
     }
 
     fn gives_values(&self) -> bool {
@@ -115,6 +172,7 @@ impl Family for Lock {
                 | Lock::Peek { .. }
                 | Lock::Lease { .. }
                 | Lock::SetIfEqual { gives_old: true, .. }
+                | Lock::SetIf { gives_old: true, .. }
         )
     }
 
@@ -126,6 +184,7 @@ impl Family for Lock {
                 | Lock::Lease { .. }
                 | Lock::Fill { .. }
                 | Lock::SetIfEqual { .. }
+                | Lock::SetIf { .. }
         )
     }
 
@@ -143,7 +202,10 @@ impl Family for Lock {
             | Lock::Lease { key, .. }
             | Lock::Fill { key, .. }
             | Lock::SetIfEqual { key, .. }
-            | Lock::DeleteIfEqual { key, .. } => visit(key),
+            | Lock::DeleteIfEqual { key, .. }
+            | Lock::SetIf { key, .. }
+            | Lock::DeleteIf { key, .. }
+            | Lock::Digest { key } => visit(key),
         }
     }
 
@@ -153,6 +215,8 @@ impl Family for Lock {
             Lock::SetFenced { value, .. } | Lock::Fill { value, .. } => value.len(),
             Lock::SetIfEqual { expected, value, .. } => expected.len() + value.len(),
             Lock::DeleteIfEqual { expected, .. } => expected.len(),
+            Lock::SetIf { comparison, value, .. } => comparison.expected.len() + value.len(),
+            Lock::DeleteIf { comparison, .. } => comparison.expected.len(),
             _ => 0,
         }
     }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, Command, FromArgMatches};
-use quorate_redis_migrate::{self as migrate, Choice, Server};
+use quorate_redis_migrate::{self as migrate, Choice, Contents, Server};
 use quorate_server::Config;
 use quorate_server::config::RedisConfig;
 use quorate_server::standalone::Standalone;
@@ -96,7 +96,7 @@ fn load(node: &Node, file: File, name: &str, print: &str) -> Result<StopAsked, C
     info!("loading {name}; clients are served after that");
     let no_flags = Choice::augment_args(Command::new("")).get_matches_from([""]);
     let choice = Choice::from_arg_matches(&no_flags).expect("each flag has a default");
-    migrate::check(&file, name, &choice).map_err(|error| {
+    let contents = migrate::check(&file, name, &choice).map_err(|error| {
         CliError::NotDone(format!(
             "{error} To load a part of it, move it elsewhere, start the server, and run `quorate redis import`"
         ))
@@ -109,7 +109,7 @@ fn load(node: &Node, file: File, name: &str, print: &str) -> Result<StopAsked, C
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, stop_asked.0.clone()).map_err(CliError::Runtime)?;
     }
-    if import(node, &dir, file, choice)? {
+    if import(node, &dir, file, contents, choice)? {
         let finish = || -> io::Result<()> {
             let mut loaded = File::create(dir.join(LOADED))?;
             loaded.write_all(print.as_bytes())?;
@@ -125,7 +125,13 @@ fn load(node: &Node, file: File, name: &str, print: &str) -> Result<StopAsked, C
 }
 
 /// Runs a node that no client can reach, and imports the file into it. Returns false if a signal has ended that.
-fn import(node: &Node, dir: &Path, file: File, choice: Choice) -> Result<bool, CliError> {
+fn import(
+    node: &Node,
+    dir: &Path,
+    file: File,
+    contents: Contents,
+    choice: Choice,
+) -> Result<bool, CliError> {
     let (events, mut received) = mpsc::unbounded_channel();
     let standalone = Standalone {
         settings: Vec::new(),
@@ -146,8 +152,8 @@ fn import(node: &Node, dir: &Path, file: File, choice: Choice) -> Result<bool, C
             received.blocking_recv()?;
             let server = Server::new(format!("unix://{LOADING_SOCKET}"), None, None);
             let target = server.and_then(|server| migrate::connect(vec![server], &choice));
-            let sent =
-                report.send(target.and_then(|target| migrate::import(&file, target, &choice)));
+            let sent = report
+                .send(target.and_then(|target| migrate::import(&file, &contents, target, &choice)));
             drop(done);
             sent.ok()
         });

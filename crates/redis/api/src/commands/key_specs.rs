@@ -148,14 +148,17 @@ impl Spec {
             "hexpire" | "hexpireat" | "hmset" | "hpersist" | "hpexpire" | "hpexpireat" | "hset" => {
                 same(UPDATES)
             }
-            "setrange" | "xack" | "xadd" | "xclaim" | "xsetid" | "xgroup|setid" => same(UPDATES),
+            "setrange" | "xack" | "xadd" | "xclaim" | "xnack" | "xsetid" | "xgroup|setid" => {
+                same(UPDATES)
+            }
 
             "del" | "delifeq" | "unlink" => same(&[Remove, Delete]),
             "hdel" | "lrem" | "ltrim" | "srem" | "xautoclaim" | "xdel" | "xtrim" | "zrem" => {
                 same(DELETES)
             }
             "zremrangebylex" | "zremrangebyrank" | "zremrangebyscore" => same(DELETES),
-            "xgroup|delconsumer" | "xgroup|destroy" => same(DELETES),
+            "delex" | "xdelex" | "xgroup|delconsumer" | "xgroup|destroy" => same(DELETES),
+            "xackdel" => same(&[ReadWrite, Update, Delete]),
             "blmpop" | "blpop" | "brpop" | "lmpop" | "lpop" | "rpop" | "getdel" | "hgetdel"
             | "spop" => same(TAKES),
             "bzmpop" | "bzpopmax" | "bzpopmin" | "zmpop" | "zpopmax" | "zpopmin" => same(TAKES),

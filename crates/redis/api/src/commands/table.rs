@@ -1,4 +1,4 @@
-//! The command table: the commands of Redis 7.0, some of Valkey's, and Quorate's own.
+//! The command table: the commands of Redis 7.0, some of Redis 8's and Valkey's, and Quorate's own.
 //!
 //! Sessions, scripts, imports, `COMMAND` and `docs/redis/commands.md` all use it. To add a command, add its entry and its parser.
 //! Subcommands are in `subcommands.rs`, and the flags of keys in `key_specs.rs`.
@@ -16,14 +16,13 @@ use quorate_redis::{Command, Slot, StoreLevel};
 
 use super::spec::{Category, Flag, Keys, Parser, Spec};
 use super::subcommands::Container;
-use crate::answer::CROSS_SLOT;
 use crate::operation::{Control, Keyed, Local, Operation};
 use crate::parse::stream::{entries, events, groups, reads};
 use crate::parse::words::{SYNTAX, quoted, wrong_arity};
 use crate::parse::{
-    bitmap, blocking, cardinality, databases, dump, field_expiry, geo, hashes, keys, lists, lock,
-    memory, message, object, ranges, rate_limit, sets, sort, sorted_sets, stateless, strings, task,
-    wait, walks,
+    bitmap, blocking, cardinality, comparisons, databases, dump, field_expiry, geo, hashes, keys,
+    lists, lock, memory, message, object, ranges, rate_limit, sets, sort, sorted_sets, stateless,
+    strings, task, wait, walks,
 };
 use crate::resp::value::ErrorText;
 
@@ -62,7 +61,9 @@ pub(super) static SPECS: &[Spec] = table! {
         "append" 3 [DenyOom Fast Write] First, Strings, Keyed(strings::append), "Appends to a string";
         "decr" 2 [DenyOom Fast Write] First, Strings, Keyed(strings::decr), "Subtracts 1";
         "decrby" 3 [DenyOom Fast Write] First, Strings, Keyed(strings::decrby), "Subtracts a number";
+        "delex" -2 [Fast Write] First, Strings, Keyed(comparisons::delex), "Deletes a key, or a string if a comparison holds";
         "delifeq" 3 [Fast Write] First, Extended, Keyed(lock::delifeq), "Deletes a string if it has some value";
+        "digest" 2 [Fast ReadOnly] First, Counted, Keyed(comparisons::digest), "Tells the XXH3 hash of a string";
         "get" 2 [Fast ReadOnly] First, Strings, Keyed(strings::get), "Reads a string";
         "getdel" 2 [Fast Write] First, Strings, Keyed(strings::getdel), "Reads a string and deletes it";
         "getex" -2 [Fast Write] First, Strings, Keyed(strings::get_and_expire), "Reads a string and sets when it expires";
@@ -412,15 +413,18 @@ pub(super) static SPECS: &[Spec] = table! {
     }
     Stream {
         "xack" -4 [Fast Write] First, Extended, Keyed(groups::acknowledge), "Acknowledges entries that a consumer has got";
+        "xackdel" -6 [Fast Write] First, Counted, Keyed(entries::xdelex), "Acknowledges entries and deletes them";
         "xadd" -5 [DenyOom Fast Write] First, Extended, Keyed(entries::xadd), "Adds an entry to a stream";
         "xautoclaim" -6 [Fast Write] First, Extended, Keyed(groups::auto_claim), "Gives idle pending entries to another consumer";
         "xclaim" -6 [Fast Write] First, Extended, Keyed(groups::claim), "Gives named pending entries to another consumer";
         "xdel" -3 [Fast Write] First, Extended, Keyed(entries::xdel), "Deletes entries of a stream";
+        "xdelex" -5 [Fast Write] First, Counted, Keyed(entries::xdelex), "Deletes entries, with regard to the consumer groups";
         "xgroup" -2 [Write] OfSubcommand, Extended, Keyed(groups::xgroup),
             "Creates, moves and deletes consumer groups and their consumers";
         "xinfo" -2 [ReadOnly] OfSubcommand, Extended, Keyed(entries::xinfo),
             "Describes a stream, its groups or their consumers";
         "xlen" 2 [Fast ReadOnly] First, Extended, Keyed(entries::xlen), "Counts the entries of a stream";
+        "xnack" -7 [Fast Write] First, Counted, Keyed(groups::give_back), "Lets any consumer claim pending entries immediately";
         "xpending" -3 [ReadOnly] First, Extended, Keyed(groups::pending), "Lists the entries that a group has not acknowledged";
         "xrange" -4 [ReadOnly] First, Extended, Keyed(entries::xrange), "Reads the entries between two ids";
         "xread" -4 [Blocking MovableKeys ReadOnly] Streams, Extended, Mixed(reads::read),
@@ -475,6 +479,11 @@ pub(crate) fn wrong_subcommand(request: &[Bytes]) -> ErrorText {
 
 /// A command within `IMPORT`. It is in database 0, unless `DB number` comes before it.
 fn imported(request: &[Bytes]) -> Result<Command, ErrorText> {
+    let command = imported_with_any_patterns(request)?;
+    sort::check_patterns(command.unwrapped().1).map(|()| command)
+}
+
+fn imported_with_any_patterns(request: &[Bytes]) -> Result<Command, ErrorText> {
     let (database, request) = match request {
         [db, number, rest @ ..] if db.eq_ignore_ascii_case(b"db") => {
             (databases::database(number)?, rest)
@@ -494,23 +503,33 @@ fn imported_command(request: &[Bytes]) -> Result<Command, ErrorText> {
         return Ok(Dump::Restore { key, payload, expiry: Expiry::Keep, existing }.into());
     }
     let refused = || ErrorText::from("ERR the command can't be a part of an import");
-    let spec = find(name).filter(|spec| spec.is_covered() && spec.name != "import");
-    let spec = spec.ok_or_else(refused)?;
+    let spec = find(name).ok_or("ERR unknown command")?;
+    if !spec.is_covered() || spec.name == "import" {
+        return Err(refused());
+    }
     if !spec.takes(request.len()) {
         return Err(wrong_arity(spec.name));
     }
     let Operation::Keyed(Keyed { command, .. }) = spec.parse(request)?.without_waiting() else {
         return Err(refused());
     };
-    sort::check_patterns(&command)?;
     if may_be_imported(&command) { Ok(command) } else { Err(refused()) }
 }
 
-/// The slot of a command that is to be sent within `IMPORT`.
+/// The slot of a command that is to be sent within `IMPORT`. None if it needs several, and must be sent by itself.
 ///
 /// # Errors
 /// The error with which a node would refuse it, whatever the data.
-pub fn slot_of_imported(request: &[Bytes]) -> Result<Slot, String> {
-    let command = imported(request)?;
-    command.slot().filter(|_| command.is_in_one_slot()).ok_or_else(|| CROSS_SLOT.into())
+pub fn slot_of_imported(request: &[Bytes]) -> Result<Option<Slot>, String> {
+    let command = imported_with_any_patterns(request)?;
+    let has_one_slot =
+        command.is_in_one_slot() && sort::check_patterns(command.unwrapped().1).is_ok();
+    Ok(command.slot().filter(|_| has_one_slot))
+}
+
+/// The keys of a request, each with whether it is written. None if the command is not known, or has a wrong number of words.
+pub fn keys_of(request: &[Bytes]) -> Option<Vec<(Bytes, bool)>> {
+    let spec =
+        find(request.first()?).filter(|spec| spec.is_covered() && spec.takes(request.len()))?;
+    Some(spec.key_uses(request).iter().map(|it| (it.key.clone(), it.needs_write())).collect())
 }

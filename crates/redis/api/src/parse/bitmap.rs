@@ -151,6 +151,16 @@ fn combine(request: &[Bytes]) -> Result<Bitmap, ErrorText> {
         b"xor" => Operator::Xor,
         b"not" if request.len() == 4 => Operator::Not,
         b"not" => return Err("ERR BITOP NOT must be called with a single source key.".into()),
+        name @ (b"diff" | b"diff1" | b"andor") if request.len() == 4 => {
+            let name = String::from_utf8_lossy(name).to_uppercase();
+            return Err(
+                format!("ERR BITOP {name} must be called with at least two source keys.").into()
+            );
+        }
+        b"diff" => Operator::OnlyFirst,
+        b"diff1" => Operator::OnlyOthers,
+        b"andor" => Operator::FirstAndAny,
+        b"one" => Operator::One,
         _ => return Err(SYNTAX),
     };
     Ok(Bitmap::Combine { operator, to: request[2].clone(), from: request[3..].to_vec() })

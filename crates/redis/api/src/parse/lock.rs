@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_redis::Reply;
-use quorate_redis::command::{Expiry, Set};
+use quorate_redis::command::Expiry;
 use quorate_redis::extended::Extended;
 use quorate_redis::lock::{Lock, OWNER_BYTES_MAX};
 
@@ -38,12 +38,6 @@ pub(crate) fn cache_set(request: &Request) -> Parsed {
 
 pub(crate) fn delifeq(request: &Request) -> Parsed {
     Ok(told(Lock::DeleteIfEqual { key: request.key(), expected: request.word(2) }, Form::Plain))
-}
-
-/// `SET` with the option `IFEQ`.
-pub(super) fn set_if_equal(set: Set, expected: Bytes) -> Keyed {
-    let Set { key, value, expiry, gives_old, .. } = set;
-    told(Lock::SetIfEqual { key, expected, value, expiry, gives_old }, Form::Plain)
 }
 
 /// `CACHE.GET`, and for how long it may wait.

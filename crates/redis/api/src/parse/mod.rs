@@ -3,6 +3,7 @@
 pub(crate) mod bitmap;
 pub(crate) mod blocking;
 pub(crate) mod cardinality;
+pub(crate) mod comparisons;
 pub(crate) mod databases;
 pub(crate) mod dump;
 mod expiry;

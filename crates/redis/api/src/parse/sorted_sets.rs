@@ -207,6 +207,7 @@ fn combine(name: &str, how: How, words: &[Bytes], then: Then) -> Result<Keyed, E
                     b"sum" => Aggregate::Sum,
                     b"min" => Aggregate::Lowest,
                     b"max" => Aggregate::Highest,
+                    b"count" => Aggregate::Count,
                     _ => return Err(SYNTAX),
                 };
                 others

@@ -5,6 +5,7 @@ use quorate_redis::Command;
 use quorate_redis::command::{Expiry, Set, SetCondition};
 use quorate_redis::number::{Decimal, DecimalError};
 
+use super::comparisons;
 use super::expiry::{ExpiryOption, Unit};
 use super::words::{Parsed, Request, SYNTAX, integer, wrong_arity};
 use crate::answer::Form;
@@ -89,13 +90,14 @@ fn plain_set(key: Bytes, value: Bytes) -> Set {
 pub(crate) fn set(request: &Request) -> Parsed {
     let mut set = plain_set(request[1].clone(), request[2].clone());
     let mut expiry = ExpiryOption::default();
-    let mut expected = None;
+    let mut comparison = None;
     let mut options = request[3..].iter();
     while let Some(option) = options.next() {
         match option.to_ascii_lowercase().as_slice() {
-            b"nx" | b"xx" | b"ifeq" if expected.is_some() => return Err(SYNTAX),
-            b"ifeq" if set.condition == SetCondition::Always => {
-                expected = Some(options.next().ok_or(SYNTAX)?.clone());
+            b"nx" | b"xx" | [b'i', b'f', ..] if comparison.is_some() => return Err(SYNTAX),
+            [b'i', b'f', ..] if set.condition == SetCondition::Always => {
+                let expected = options.next().ok_or(SYNTAX)?;
+                comparison = Some(comparisons::comparison(option, expected).ok_or(SYNTAX)?);
             }
             b"nx" if set.condition != SetCondition::Exists => set.condition = SetCondition::Missing,
             b"xx" if set.condition != SetCondition::Missing => set.condition = SetCondition::Exists,
@@ -105,10 +107,10 @@ pub(crate) fn set(request: &Request) -> Parsed {
         }
     }
     set.expiry = expiry.expiry("set", Expiry::Never, Expiry::Keep)?;
-    Ok(match expected {
-        Some(expected) => super::lock::set_if_equal(set, expected),
-        None => Keyed::plain(Command::Set(set)),
-    })
+    match comparison {
+        Some(comparison) => comparisons::set_if(set, comparison),
+        None => Ok(Keyed::plain(Command::Set(set))),
+    }
 }
 
 pub(crate) fn get_and_expire(request: &Request) -> Parsed {

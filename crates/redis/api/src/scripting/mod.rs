@@ -8,6 +8,7 @@
 //! | `calls.rs` | turns `EVAL`, `EVALSHA` and `FCALL` into a call for a shard |
 //! | `scripts.rs`, `functions.rs` | `SCRIPT` and `FUNCTION` |
 //! | `registry.rs`, `cache.rs`, `catalog.rs` | this node's copy of the registry |
+//! | `running.rs` | lists the calls of functions that run, for `FUNCTION STATS` |
 //! | `source.rs` | checks a text, and reads its first line |
 //! | `lua/` | the interpreter in its sandbox |
 

@@ -23,6 +23,9 @@ pub(super) struct Input<'a> {
     pub(super) offset: u64,
     /// The checksum of these, if one is kept.
     pub(super) checksum: Option<u64>,
+    /// Whether a value that can't be used is read to its end. Then `obstacle` gets the first reason.
+    pub(super) goes_on: bool,
+    pub(super) obstacle: Option<Error>,
 }
 
 /// What the first bytes of a string say.
@@ -48,7 +51,28 @@ impl<'a> Input<'a> {
             expansion_left: u64::MAX,
             offset: 0,
             checksum: None,
+            goes_on: false,
+            obstacle: None,
         }
+    }
+
+    /// Gives up the present value. It fails unless the input [goes on](Input::goes_on).
+    pub(super) fn give_up(&mut self, why: Error) -> Result<(), Error> {
+        if !self.goes_on {
+            return Err(why);
+        }
+        self.obstacle.get_or_insert(why);
+        Ok(())
+    }
+
+    fn skip(&mut self, mut length: u64) -> Result<(), Error> {
+        let mut room = vec![0; length.min(STEP_BYTES as u64) as usize];
+        while length > 0 {
+            let step = length.min(STEP_BYTES as u64);
+            self.fill(&mut room[..step as usize])?;
+            length -= step;
+        }
+        Ok(())
     }
 
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
@@ -105,6 +129,16 @@ impl<'a> Input<'a> {
         self.string_in(form)
     }
 
+    /// Skips a string of any length.
+    pub(super) fn skip_string(&mut self) -> Result<(), Error> {
+        match self.string_form()? {
+            StringForm::Plain { length: stored } | StringForm::Compressed { stored, .. } => {
+                self.skip(stored)
+            }
+            StringForm::Integer(_) => Ok(()),
+        }
+    }
+
     pub(super) fn string_form(&mut self) -> Result<StringForm, Error> {
         Ok(match self.head()? {
             Head::Length(length) => StringForm::Plain { length },
@@ -118,9 +152,16 @@ impl<'a> Input<'a> {
         })
     }
 
-    /// The string whose form was just read.
+    /// The string whose form was just read. It is empty if its length has made the input give up the value.
     pub(super) fn string_in(&mut self, form: StringForm) -> Result<Bytes, Error> {
         let bytes = match form {
+            StringForm::Plain { length: stored @ length }
+            | StringForm::Compressed { stored, length }
+                if length.max(stored) > self.string_bytes_max as u64 && self.goes_on =>
+            {
+                self.give_up(Error::TooLong(self.string_bytes_max))?;
+                self.skip(stored).map(|()| Vec::new())?
+            }
             StringForm::Plain { length } => self.bytes(length)?,
             StringForm::Integer(number) => number.to_string().into(),
             StringForm::Compressed { stored, length } => {

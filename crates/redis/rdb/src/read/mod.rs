@@ -39,6 +39,15 @@ pub enum Record {
     ModuleData(String),
     /// A key. [`Reader::elements`] reads its value.
     Key(Key),
+    /// A key whose type has no counterpart here. Its value is skipped.
+    Foreign {
+        /// The number of its database.
+        database: u64,
+        /// The key itself.
+        name: Bytes,
+        /// What its value is, as in "a value of the module type ReJSON-RL".
+        what: String,
+    },
 }
 
 /// A key in a file.
@@ -54,7 +63,8 @@ pub struct Key {
     pub deadline: Option<u64>,
 }
 
-/// Reads a file from its first byte to its last. After an error it must not be used.
+/// Reads a file from its first byte to its last. After an error it must not be used, unless that was
+/// [only about a value](Reader::elements).
 pub struct Reader<'a> {
     input: Input<'a>,
     version: u16,
@@ -94,7 +104,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// See [`Error`].
     pub fn record(&mut self) -> Result<Option<Record>, Error> {
-        self.elements(&mut |_| Ok::<(), Error>(()))?;
+        self.read_value(&mut |_| Ok::<(), Error>(()))?;
         let input = &mut self.input;
         let mut deadline = None;
         let number = loop {
@@ -120,12 +130,23 @@ impl<'a> Reader<'a> {
             SLOT_IMPORT_OR_KEY_META => {
                 return Err(Error::Unsupported("data that a module keeps with a key"));
             }
-            MODULE_1 | MODULE_2 => {
-                let _key = input.string()?;
-                return Err(Error::Module(module_name(input.number()?)));
+            MODULE_2 => {
+                let name = input.string()?;
+                let what = format!("a value of the module type {}", skip_module_data(input)?);
+                Record::Foreign { database: self.database, name, what }
+            }
+            REDIS_ARRAY if VERSIONS_REDIS_ONLY.contains(&self.version) => {
+                let name = input.string()?;
+                skip_array(input)?;
+                Record::Foreign { database: self.database, name, what: "an array".into() }
             }
             _ => {
-                let kind = self.unread.insert(Encoding::of(number, self.version)?).kind;
+                let encoding =
+                    Encoding::of(number, self.version).map_err(|error| match input.string() {
+                        Ok(key) if number < TYPES_END => Error::UnknownKey { key, number },
+                        _ => error,
+                    })?;
+                let kind = self.unread.insert(encoding).kind;
                 let deadline = deadline.map(|time| time.max(0) as u64);
                 Record::Key(Key { database: self.database, name: input.string()?, kind, deadline })
             }
@@ -135,9 +156,19 @@ impl<'a> Reader<'a> {
     /// Visits the elements of the key that was read last. Old servers wrote values without any.
     ///
     /// # Errors
-    /// See [`Error`]; and the first error of `visit`.
+    /// See [`Error`]; and the first error of `visit`. [`Error::TooLong`] and [`Error::Unsupported`] come only after the whole
+    /// value, so the next record can be read. The visited elements mean nothing then.
     pub fn elements<E: From<Error>>(&mut self, visit: Visit<E>) -> Result<(), E> {
-        self.unread.take().map_or(Ok(()), |encoding| encoding.read(&mut self.input, visit))
+        self.read_value(visit)?.map_or(Ok(()), |obstacle| Err(obstacle.into()))
+    }
+
+    /// Reads the value to its end, and returns why it can't be used, if so.
+    fn read_value<E: From<Error>>(&mut self, visit: Visit<E>) -> Result<Option<Error>, E> {
+        let Some(encoding) = self.unread.take() else { return Ok(None) };
+        self.input.goes_on = true;
+        let read = encoding.read(&mut self.input, visit);
+        self.input.goes_on = false;
+        read.map(|()| self.input.obstacle.take())
     }
 
     fn end(&mut self) -> Result<(), Error> {
@@ -270,10 +301,21 @@ fn skip_module_data(input: &mut Input) -> Result<String, Error> {
             1 | 2 => input.skip_numbers(1)?,
             3 => input.array::<4>().map(drop)?,
             4 => input.array::<8>().map(drop)?,
-            5 => input.string().map(drop)?,
+            5 => input.skip_string()?,
             _ => return Err(Error::Damaged("the data of a module has an unknown form")),
         }
     }
+}
+
+/// Skips an array of Redis 8.8: its length, the place of the next insertion if it has one, and each index, form and value.
+fn skip_array(input: &mut Input) -> Result<(), Error> {
+    let (length, has_next_place) = (input.number()?, input.number()? != 0);
+    input.skip_numbers(has_next_place.into())?;
+    (0..length).try_for_each(|_| match (input.number()?, input.number()?) {
+        (_, 0 | 3) => input.skip_string(),
+        (_, 1 | 2) => input.array::<8>().map(drop),
+        _ => Err(Error::Damaged("an element of an array has an unknown form")),
+    })
 }
 
 /// The name in the id of a module's type: nine letters of 6 bits, before 10 bits of its version.

@@ -5,8 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use super::Visit;
 use super::input::Input;
 use super::packed::{Form, Packed};
@@ -46,16 +44,27 @@ pub(super) fn read<E: From<Error>>(
 fn read_node<E: From<Error>>(input: &mut Input, seen: &mut Seen, visit: Visit<E>) -> Result<(), E> {
     let base = input.string()?[..].try_into().map(Id::from_be_bytes);
     let base = base.map_err(|_| Error::Damaged("the id of a stream's node has a wrong length"))?;
-    let mut node = Packed::open(Form::Listpack, input.string()?)?;
+    let bytes = input.string()?;
+    if input.obstacle.is_some() {
+        return Ok(());
+    }
+    let mut node = Packed::open(Form::Listpack, bytes)?;
     let (_live, _deleted) = (node.count()?, node.count()?);
-    let shared = (0..field_count(&mut node)?).map(|_| node.text());
+    let Some(count) = field_count(&mut node, input)? else { return Ok(()) };
+    let shared = (0..count).map(|_| node.text());
     let shared = shared.collect::<Result<Vec<_>, _>>()?;
     let _end_of_head = node.integer()?;
     while node.has_more() {
         let flags = node.integer()?;
         let ms = base.ms.wrapping_add_signed(node.integer()?);
         let id = Id { ms, sequence: base.sequence.wrapping_add_signed(node.integer()?) };
-        let fields = fields(&mut node, (flags & ENTRY_SAME_FIELDS != 0).then_some(&shared))?;
+        let fields: Result<Vec<_>, Error> = if flags & ENTRY_SAME_FIELDS != 0 {
+            shared.iter().map(|name| Ok((name.clone(), node.text()?))).collect()
+        } else {
+            let Some(count) = field_count(&mut node, input)? else { return Ok(()) };
+            (0..count).map(|_| Ok((node.text()?, node.text()?))).collect()
+        };
+        let fields = fields?;
         let _parts_of_entry = node.integer()?;
         if flags & ENTRY_DELETED != 0 {
             continue;
@@ -69,17 +78,13 @@ fn read_node<E: From<Error>>(input: &mut Input, seen: &mut Seen, visit: Visit<E>
     Ok(())
 }
 
-fn field_count(node: &mut Packed) -> Result<u64, Error> {
+/// None if the stream is given up.
+fn field_count(node: &mut Packed, input: &mut Input) -> Result<Option<u64>, Error> {
     match node.count()? {
-        count @ ..=FIELDS_MAX => Ok(count),
-        _ => Err(Error::Unsupported("an entry with more than 524288 fields")),
-    }
-}
-
-fn fields(node: &mut Packed, shared: Option<&[Bytes]>) -> Result<Vec<(Bytes, Bytes)>, Error> {
-    match shared {
-        Some(names) => names.iter().map(|name| Ok((name.clone(), node.text()?))).collect(),
-        None => (0..field_count(node)?).map(|_| Ok((node.text()?, node.text()?))).collect(),
+        count @ ..=FIELDS_MAX => Ok(Some(count)),
+        _ => input
+            .give_up(Error::Unsupported("an entry with more than 524288 fields"))
+            .map(|()| None),
     }
 }
 
@@ -91,7 +96,8 @@ fn counters(encoding: u8, input: &mut Input, seen: &Seen) -> Result<Element, Err
     } else {
         (Id::default(), length)
     };
-    if length != seen.count || seen.last_id > Some(last_id) || added < length {
+    let is_wrong = length != seen.count || seen.last_id > Some(last_id) || added < length;
+    if is_wrong && input.obstacle.is_none() {
         return Err(Error::Damaged("the counters of a stream do not fit its entries"));
     }
     Ok(Element::Counters { last_id, last_deleted_id, added })
@@ -106,20 +112,29 @@ fn read_group<E: From<Error>>(encoding: u8, input: &mut Input, visit: Visit<E>) 
     for _ in 0..input.number()? {
         pending.insert(Id::from_be_bytes(input.array()?), (input.time()?, input.number()?));
     }
+    let mut owned = |input: &mut Input| {
+        let id = Id::from_be_bytes(input.array()?);
+        let unknown = Error::Damaged("a consumer has an entry that is not pending");
+        let (delivered_at, deliveries) = pending.remove(&id).ok_or(unknown)?;
+        Ok::<_, Error>(Element::Pending { id, delivered_at, deliveries })
+    };
+    let mut has_nameless = false;
     for _ in 0..input.number()? {
         let (name, seen_at) = (input.string()?, input.time()?);
         let active_at = if encoding >= STREAM_3 { input.time()? } else { seen_at };
         let active_at = (active_at != NONE).then_some(active_at);
+        has_nameless |= name.is_empty();
         visit(Element::Consumer { name, seen_at, active_at })?;
-        for _ in 0..input.number()? {
-            let id = Id::from_be_bytes(input.array()?);
-            let unknown = Error::Damaged("a consumer has an entry that is not pending");
-            let (delivered_at, deliveries) = pending.remove(&id).ok_or(unknown)?;
-            visit(Element::Pending { id, delivered_at, deliveries })?;
-        }
+        (0..input.number()?).try_for_each(|_| visit(owned(input)?))?;
     }
-    if encoding >= REDIS_STREAM_5 && input.number()? > 0 {
-        return Err(Error::Unsupported("entries that were given back with XNACK").into());
+    // The consumer with the empty name gets the entries without an owner. Replicas read payloads, and old ones refuse these.
+    let given_back = if encoding >= REDIS_STREAM_5 { input.number()? } else { 0 };
+    if given_back > 0 {
+        if has_nameless || !input.goes_on {
+            input.give_up(Error::Unsupported("entries that were given back with XNACK"))?;
+        }
+        visit(Element::Consumer { name: Default::default(), seen_at: 0, active_at: None })?;
+        (0..given_back).try_for_each(|_| visit(owned(input)?))?;
     }
     if !pending.is_empty() {
         return Err(Error::Damaged("a pending entry has no consumer").into());

@@ -78,7 +78,11 @@ impl Encoding {
         input: &mut Input,
         visit: Visit<E>,
     ) -> Result<(), E> {
-        let mut packed = Packed::open(form, input.string()?)?;
+        let bytes = input.string()?;
+        if input.obstacle.is_some() {
+            return Ok(());
+        }
+        let mut packed = Packed::open(form, bytes)?;
         while packed.has_more() {
             visit(self.unpack(&mut packed)?)?;
         }

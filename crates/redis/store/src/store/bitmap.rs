@@ -147,6 +147,23 @@ impl<E: Engine> Store<E> {
             strings.push(string);
         }
         let length = strings.iter().map(StoredString::length).max().unwrap_or(0);
+        let result = match operator {
+            Operator::And | Operator::Or | Operator::Xor | Operator::Not => {
+                self.fold_bits(operator, &strings, length)?
+            }
+            _ => self.compare_bits(operator, &strings)?,
+        };
+        self.keep_bits(to, length, result)?;
+        Ok(Reply::Integer(length as i64))
+    }
+
+    /// The page records of a combination in which each string changes the result so far.
+    fn fold_bits(
+        &self,
+        operator: Operator,
+        strings: &[StoredString],
+        length: usize,
+    ) -> Outcome<BTreeMap<usize, Bytes>> {
         let mut result = if operator == Operator::Not { ones(length)? } else { BTreeMap::new() };
         for (place, string) in strings.iter().enumerate() {
             // An intersection keeps only the pages that this string has too.
@@ -163,8 +180,39 @@ impl<E: Engine> Store<E> {
                 result.extend(combined.map(|record| (offset, record)));
             }
         }
-        self.keep_bits(to, length, result)?;
-        Ok(Reply::Integer(length as i64))
+        Ok(result)
+    }
+
+    /// The page records of a combination of two halves: the first string, and the union of the others. For `One`, the halves
+    /// are the bits that any string has, and those that several have.
+    fn compare_bits(
+        &self,
+        operator: Operator,
+        strings: &[StoredString],
+    ) -> Outcome<BTreeMap<usize, Bytes>> {
+        let combined = |operator: Operator, one: &Bytes, other: &Bytes| -> Outcome<Bytes> {
+            let page = operator.combine(one.clone(), other.clone())?;
+            Ok(page_record::encode(&page, self.rules()).unwrap_or_default())
+        };
+        let mut halves = BTreeMap::<usize, (Bytes, Bytes)>::new();
+        for (place, string) in strings.iter().enumerate() {
+            for source in self.source_records(string)? {
+                let (offset, record) = source?;
+                let (first, second) = halves.entry(offset).or_default();
+                if operator == Operator::One {
+                    *second =
+                        combined(Operator::Or, second, &combined(Operator::And, first, &record)?)?;
+                }
+                let half = if operator == Operator::One || place == 0 { first } else { second };
+                *half = combined(Operator::Or, half, &record)?;
+            }
+        }
+        let mut result = BTreeMap::new();
+        for (offset, (first, second)) in halves {
+            let record = combined(operator, &first, &second)?;
+            result.extend((!record.is_empty()).then_some((offset, record)));
+        }
+        Ok(result)
     }
 
     /// Refuses a combination of too many bytes before any is held in memory.
@@ -202,9 +250,11 @@ impl Operator {
         let mut page = page_record::decode_full(Some(one))?;
         let pairs = page.iter_mut().zip(page_record::decode_full(Some(other))?);
         match self {
-            Operator::And => pairs.for_each(|(into, byte)| *into &= byte),
+            Operator::And | Operator::FirstAndAny => pairs.for_each(|(into, byte)| *into &= byte),
             Operator::Or => pairs.for_each(|(into, byte)| *into |= byte),
             Operator::Xor | Operator::Not => pairs.for_each(|(into, byte)| *into ^= byte),
+            Operator::OnlyFirst | Operator::One => pairs.for_each(|(into, byte)| *into &= !byte),
+            Operator::OnlyOthers => pairs.for_each(|(into, byte)| *into = !*into & byte),
         }
         Ok(page)
     }

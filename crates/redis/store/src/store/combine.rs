@@ -21,12 +21,14 @@ const LOOKS_MAX: u64 = 4 * ELEMENTS_MAX;
 struct Source {
     set: Elements,
     weight: Score,
+    /// Else each member counts as 1.
+    has_scores: bool,
 }
 
 impl Source {
     /// What a member's record says of its score.
     fn score(&self, record: &[u8]) -> Outcome<Score> {
-        let score = if self.set.kind == Kind::Set { Score::ONE } else { score_in(record)? };
+        let score = if self.has_scores { score_in(record)? } else { Score::ONE };
         // Zero times infinity is no number, and counts as 0.
         Ok(Score::new(score.get() * self.weight.get()).unwrap_or_default())
     }
@@ -36,7 +38,9 @@ impl Aggregate {
     fn of(self, one: Score, other: Score) -> Score {
         match self {
             // The sum of both infinities is no number, and counts as 0.
-            Aggregate::Sum => Score::new(one.get() + other.get()).unwrap_or_default(),
+            Aggregate::Sum | Aggregate::Count => {
+                Score::new(one.get() + other.get()).unwrap_or_default()
+            }
             Aggregate::Lowest => one.min(other),
             Aggregate::Highest => one.max(other),
         }
@@ -92,7 +96,9 @@ impl<E: Engine> Store<E> {
         let mut sources = Vec::with_capacity(combine.keys.len());
         for (place, key) in combine.keys.iter().enumerate() {
             let weight = combine.weights.get(place).copied().unwrap_or(Score::ONE);
-            sources.push(Source { set: self.source(now, combine.kind, key)?, weight });
+            let set = self.source(now, combine.kind, key)?;
+            let has_scores = set.kind != Kind::Set && combine.aggregate != Aggregate::Count;
+            sources.push(Source { set, weight, has_scores });
         }
         let Some(first) = sources.first() else { return Ok(Vec::new()) };
         match combine.how {

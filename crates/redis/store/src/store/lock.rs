@@ -12,7 +12,7 @@ use super::elements::Outcome;
 use super::strings::string;
 use super::value::Value;
 use crate::command::{Expiry, Set, SetCondition, UnixMillis};
-use crate::lock::{Lock, OWNER_BYTES_MAX};
+use crate::lock::{Comparison, Lock, OWNER_BYTES_MAX, digest};
 use crate::number::parse_integer;
 use crate::reply::{Refusal, Reply};
 
@@ -64,6 +64,9 @@ impl<E: Engine> Store<E> {
                 Reply::List([Reply::Value(held.owner)].into_iter().chain(numbers).collect())
             })),
             Lock::Peek { key } => self.peek(now, key),
+            Lock::Digest { key } => Ok(self
+                .whole_string(now, key)?
+                .map_or(Reply::Missing, |string| Reply::Value(digest(&string)))),
             _ => Err(Refusal::Unsupported.into()),
         }
     }
@@ -71,18 +74,22 @@ impl<E: Engine> Store<E> {
     pub(super) fn change_lock(&mut self, command: &Lock) -> Outcome {
         let now = self.meta.now;
         let is_done = match command {
-            Lock::Holder { .. } | Lock::Peek { .. } => return Err(Refusal::Unsupported.into()),
+            Lock::Holder { .. } | Lock::Peek { .. } | Lock::Digest { .. } => {
+                return Err(Refusal::Unsupported.into());
+            }
             Lock::Acquire { key, owner, ms } => return self.acquire(key, owner, *ms),
             Lock::Lease { key, ms } => return self.lease(key, *ms),
             Lock::SetIfEqual { key, expected, value, expiry, gives_old } => {
-                let old = self.whole_string(now, key)?;
-                let is_equal = old.as_ref() == Some(expected);
-                self.set_if(is_equal, key, value, *expiry)?;
-                return Ok(match old {
-                    Some(old) if *gives_old => Reply::Value(old),
-                    _ if is_equal => Reply::Done,
-                    _ => Reply::Missing,
-                });
+                return self.compare_and_set(
+                    key,
+                    &Comparison::equal_to(expected),
+                    value,
+                    *expiry,
+                    *gives_old,
+                );
+            }
+            Lock::SetIf { key, comparison, value, expiry, gives_old } => {
+                return self.compare_and_set(key, comparison, value, *expiry, *gives_old);
             }
             Lock::Extend { key, token, ms } => {
                 let held = self.held(now, key)?.filter(|held| held.token == *token);
@@ -98,8 +105,29 @@ impl<E: Engine> Store<E> {
             Lock::DeleteIfEqual { key, expected } => {
                 self.delete_if(self.whole_string(now, key)?.as_ref() == Some(expected), key)?
             }
+            Lock::DeleteIf { key, comparison } => {
+                let old = self.whole_string(now, key)?;
+                self.delete_if(old.is_some() && comparison.holds_for(old.as_ref()), key)?
+            }
         };
         Ok(Reply::Integer(i64::from(is_done)))
+    }
+
+    fn compare_and_set(
+        &mut self,
+        key: &Bytes,
+        comparison: &Comparison,
+        value: &Bytes,
+        expiry: Expiry,
+        gives_old: bool,
+    ) -> Outcome {
+        let old = self.whole_string(self.meta.now, key)?;
+        let is_set = self.set_if(comparison.holds_for(old.as_ref()), key, value, expiry)?;
+        Ok(match old {
+            Some(old) if gives_old => Reply::Value(old),
+            _ if is_set && !gives_old => Reply::Done,
+            _ => Reply::Missing,
+        })
     }
 
     /// The string under a key, also if it is a bitmap in pages.

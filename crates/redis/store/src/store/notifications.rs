@@ -163,7 +163,8 @@ impl Change {
             Extended::Lock(
                 Lock::SetFenced { expiry, .. }
                 | Lock::Fill { expiry, .. }
-                | Lock::SetIfEqual { expiry, .. },
+                | Lock::SetIfEqual { expiry, .. }
+                | Lock::SetIf { expiry, .. },
             ) => self.set(*expiry),
             // Locks and rate limits are strings.
             Extended::Lock(_) | Extended::RateLimit(_) => self.or_deleted(SET),
@@ -196,12 +197,16 @@ impl Change {
         };
         match command {
             Stream::Entries { action, .. } => match action {
-                Action::Add { .. } if length(&self.after) > length(&self.before) => &["xadd"],
-                Action::Add { .. } => &["xadd", "xtrim"],
+                Action::Add { .. } | Action::AddAndTrim { .. }
+                    if length(&self.after) > length(&self.before) =>
+                {
+                    &["xadd"]
+                }
+                Action::Add { .. } | Action::AddAndTrim { .. } => &["xadd", "xtrim"],
                 Action::Append { .. } => &["xadd"],
                 Action::SetId { .. } => &["xsetid"],
                 _ if length(&self.after) == length(&self.before) => &[],
-                Action::Delete { .. } => &["xdel"],
+                Action::Delete { .. } | Action::Remove { .. } => &["xdel"],
                 _ => &["xtrim"],
             },
             Stream::Group { action, .. } => match action {

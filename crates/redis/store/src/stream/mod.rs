@@ -143,6 +143,47 @@ pub enum Action {
         /// How many at most.
         count: u64,
     },
+    /// Deletes entries. Answers for each id 1 if it was deleted, 2 if a group still refers to it, and -1 if it was not found.
+    Remove {
+        /// Their ids.
+        ids: Vec<Id>,
+        /// What becomes of entries that groups refer to.
+        references: References,
+        /// A group that acknowledges them first. An id that is not pending there counts as not found.
+        group: Option<Bytes>,
+    },
+    /// As [`Action::Trim`]. It passes over the entries that may not go.
+    TrimReferenced {
+        /// What is removed.
+        trim: Trim,
+        /// What becomes of entries that groups refer to.
+        references: References,
+    },
+    /// As [`Action::Add`], with the trim of [`Action::TrimReferenced`].
+    AddAndTrim {
+        /// The id of the entry.
+        id: NewId,
+        /// Its names and values.
+        fields: Vec<(Bytes, Bytes)>,
+        /// What is removed afterwards.
+        trim: Trim,
+        /// What becomes of entries that groups refer to.
+        references: References,
+        /// Whether a missing stream is created.
+        creates: bool,
+    },
+}
+
+/// What a removal does with an entry that a consumer group refers to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum References {
+    /// The entry goes, and its id stays pending.
+    #[default]
+    Keep,
+    /// The entry goes, and is not pending any more.
+    Delete,
+    /// The entry stays until all groups have read and acknowledged it.
+    Respect,
 }
 
 /// What is done with one consumer group.
@@ -201,6 +242,18 @@ pub enum GroupAction {
     },
     /// Answers for each consumer its name, its pending entries, and the milliseconds since it was seen and since it was active.
     Consumers,
+    /// Lets any consumer claim pending entries immediately, and answers how many. Meanwhile the consumer with the empty name has
+    /// them, as if they were delivered at time 0.
+    GiveBack {
+        /// Their ids.
+        ids: Vec<Id>,
+        /// Their new number of deliveries, if it is given.
+        deliveries: Option<u64>,
+        /// Without such a number: whether their last delivery does not count.
+        undoes_delivery: bool,
+        /// Whether entries that are not pending become so.
+        is_forced: bool,
+    },
 }
 
 /// The id of a new entry.
@@ -392,6 +445,9 @@ impl Family for Stream {
                     | Action::Delete { .. }
                     | Action::Trim(_)
                     | Action::SetId { .. }
+                    | Action::Remove { .. }
+                    | Action::TrimReferenced { .. }
+                    | Action::AddAndTrim { .. }
             ),
             Stream::Group { action, .. } => matches!(
                 action,
@@ -418,11 +474,13 @@ impl Family for Stream {
     fn takes_room(&self) -> bool {
         matches!(
             self,
-            Stream::Entries { action: Action::Add { .. } | Action::Append { .. }, .. }
-                | Stream::Group {
-                    action: GroupAction::Create { .. } | GroupAction::AddConsumer(_),
-                    ..
-                }
+            Stream::Entries {
+                action: Action::Add { .. } | Action::AddAndTrim { .. } | Action::Append { .. },
+                ..
+            } | Stream::Group {
+                action: GroupAction::Create { .. } | GroupAction::AddConsumer(_),
+                ..
+            }
         )
     }
 
@@ -438,10 +496,14 @@ impl Family for Stream {
     fn bytes(&self) -> usize {
         let of_ids = |count: usize| count * size_of::<Id>();
         match self {
-            Stream::Entries { action: Action::Add { fields, .. }, .. } => {
-                fields.iter().map(|(name, value)| name.len() + value.len() + 2).sum()
-            }
+            Stream::Entries {
+                action: Action::Add { fields, .. } | Action::AddAndTrim { fields, .. },
+                ..
+            } => fields.iter().map(|(name, value)| name.len() + value.len() + 2).sum(),
             Stream::Entries { action: Action::Delete { ids }, .. } => of_ids(ids.len()),
+            Stream::Entries { action: Action::Remove { ids, group, .. }, .. } => {
+                of_ids(ids.len()) + group.as_ref().map_or(0, Bytes::len)
+            }
             Stream::Entries { action: Action::Append { stream, events, .. }, .. } => {
                 let bytes = |it: &Event| it.id.len() + it.kind.len() + it.data.len() + 3;
                 stream.len() + events.iter().map(bytes).sum::<usize>()
@@ -450,7 +512,9 @@ impl Family for Stream {
             Stream::Entries { .. } => 0,
             Stream::Group { group, action, .. } => {
                 let ids = match action {
-                    GroupAction::Acknowledge(ids) | GroupAction::Claim { ids, .. } => ids.len(),
+                    GroupAction::Acknowledge(ids)
+                    | GroupAction::Claim { ids, .. }
+                    | GroupAction::GiveBack { ids, .. } => ids.len(),
                     _ => 0,
                 };
                 group.len() + action.consumer().map_or(0, Bytes::len) + of_ids(ids)

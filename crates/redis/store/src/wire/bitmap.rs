@@ -19,6 +19,10 @@ variants!(Operator, "operator" {
     2 => Or {},
     3 => Xor {},
     4 => Not {},
+    5 => OnlyFirst {},
+    6 => OnlyOthers {},
+    7 => FirstAndAny {},
+    8 => One {},
 });
 
 variants!(Action, "action" {

@@ -272,6 +272,7 @@ variants!(Aggregate, "aggregate" {
     1 => Sum {},
     2 => Lowest {},
     3 => Highest {},
+    4 => Count {},
 });
 
 variants!(Then, "use of a combination" {

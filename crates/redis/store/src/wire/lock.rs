@@ -3,9 +3,9 @@
 use bytes::{BufMut, BytesMut};
 
 use super::WireError;
-use super::collection::{Field, variants};
+use super::collection::{Field, fields, variants};
 use super::token::Reader;
-use crate::lock::Lock;
+use crate::lock::{Comparison, Lock};
 
 variants!(Lock, "kind of command on a lock" {
     1 => Acquire { key, owner, ms },
@@ -18,4 +18,9 @@ variants!(Lock, "kind of command on a lock" {
     8 => Fill { key, token, value, expiry },
     9 => SetIfEqual { key, expected, value, expiry, gives_old },
     10 => DeleteIfEqual { key, expected },
+    11 => SetIf { key, comparison, value, expiry, gives_old },
+    12 => DeleteIf { key, comparison },
+    13 => Digest { key },
 });
+
+fields!(Comparison { expected, is_digest, is_negated });

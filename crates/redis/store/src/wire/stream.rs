@@ -6,7 +6,8 @@ use super::WireError;
 use super::collection::{Field, fields, variants};
 use super::token::Reader;
 use crate::stream::{
-    Action, Claim, ClaimOptions, Event, GroupAction, GroupPosition, Id, NewId, Start, Stream, Trim,
+    Action, Claim, ClaimOptions, Event, GroupAction, GroupPosition, Id, NewId, References, Start,
+    Stream, Trim,
 };
 
 variants!(Stream, "kind of command on a stream" {
@@ -28,7 +29,16 @@ variants!(Action, "action on a stream" {
     8 => Groups {},
     10 => Append { stream, expected, events },
     11 => Events { stream, from, count },
+    12 => Remove { ids, references, group },
+    13 => TrimReferenced { trim, references },
+    14 => AddAndTrim { id, fields, trim, references, creates },
     = 9 => Trim(trim),
+});
+
+variants!(References, "treatment of references" {
+    1 => Keep {},
+    2 => Delete {},
+    3 => Respect {},
 });
 
 variants!(GroupAction, "action on a consumer group" {
@@ -39,6 +49,7 @@ variants!(GroupAction, "action on a consumer group" {
     5 => Claim { claim, ids, options },
     6 => AutoClaim { claim, from, count },
     7 => Consumers {},
+    12 => GiveBack { ids, deliveries, undoes_delivery, is_forced },
     = 8 => Move(position),
     = 9 => AddConsumer(name),
     = 10 => RemoveConsumer(name),

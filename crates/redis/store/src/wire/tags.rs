@@ -75,6 +75,7 @@ const OPTIONS: &[(&str, Accepts)] = &[
     ("subsequence", accepts::<sort::Common>),
     ("lookup", accepts::<sort::Lookup>),
     ("stream-id", accepts::<stream::NewId>),
+    ("stream-references", accepts::<stream::References>),
     ("stream-start", accepts::<stream::Start>),
     ("task-start", accepts::<task::Start>),
     ("task-schedule", accepts::<task::Schedule>),

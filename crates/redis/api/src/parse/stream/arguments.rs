@@ -24,6 +24,11 @@ pub(super) fn ids(words: &[Bytes]) -> Result<Vec<Id>, ErrorText> {
     words.iter().map(|word| id(word)).collect()
 }
 
+/// The number behind `IDS`, if it is above 0.
+pub(super) fn id_count(text: &[u8]) -> Option<usize> {
+    usize::try_from(integer(text).ok()?).ok().filter(|count| *count > 0)
+}
+
 /// An id, or `-` or `+` for the lowest and the highest.
 pub(super) fn id_or_end(text: &[u8], sequence: u64) -> Result<Id, ErrorText> {
     match text {

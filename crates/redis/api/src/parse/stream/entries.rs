@@ -1,10 +1,10 @@
 //! Commands on the entries of a stream, and `XINFO`.
 
 use bytes::Bytes;
-use quorate_redis::stream::{Action, Id, NewId, Stream, Trim};
+use quorate_redis::stream::{Action, Id, NewId, References, Stream, Trim};
 
 use super::arguments::{
-    all_if_zero, id, ids, not_negative, range_end, range_start, told, unknown_subcommand,
+    all_if_zero, id, id_count, ids, not_negative, range_end, range_start, told, unknown_subcommand,
     wrong_options, wrong_subcommand_arity, zero_if_negative,
 };
 use super::{groups, replies};
@@ -34,6 +34,32 @@ pub(crate) fn xdel(request: &Request) -> Parsed {
     ids(&request[2..]).map(|ids| on_entries(request, Action::Delete { ids }))
 }
 
+/// `XDELEX key [KEEPREF | DELREF | ACKED] IDS count id …`, and `XACKDEL`, which has a group after its key.
+pub(crate) fn xdelex(request: &Request) -> Parsed {
+    let group = (request.name == "xackdel").then(|| request.word(2));
+    let mut words = &request[2 + usize::from(group.is_some())..];
+    let (mut references, mut named) = (None, None);
+    while let [option, rest @ ..] = words {
+        words = match (references_named(option), rest) {
+            (Some(named), _) if references.replace(named).is_none() => rest,
+            (None, [count, rest @ ..]) if option.eq_ignore_ascii_case(b"ids") => {
+                let count =
+                    id_count(count).ok_or("ERR Number of IDs must be a positive integer")?;
+                let mismatch = "ERR The `numids` parameter must match the number of arguments";
+                let (ids, rest) = rest.split_at_checked(count).ok_or(mismatch)?;
+                named = Some(ids);
+                rest
+            }
+            _ => return Err(SYNTAX),
+        };
+    }
+    let ids = ids(named.ok_or("ERR IDS option is required")?)?;
+    Ok(on_entries(
+        request,
+        Action::Remove { ids, references: references.unwrap_or_default(), group },
+    ))
+}
+
 pub(crate) fn xtrim(request: &Request) -> Parsed {
     Ok(on_entries(request, trim(request)?))
 }
@@ -50,17 +76,33 @@ fn on_entries(request: &Request, action: Action) -> Keyed {
     Keyed::plain(Stream::Entries { key: request.key(), action }.into())
 }
 
+fn references_named(word: &[u8]) -> Option<References> {
+    let names = [
+        ("keepref", References::Keep),
+        ("delref", References::Delete),
+        ("acked", References::Respect),
+    ];
+    names.into_iter().find(|(name, _)| word.eq_ignore_ascii_case(name.as_bytes())).map(|(_, it)| it)
+}
+
 /// The options of `XADD` and `XTRIM` that say what is removed.
 #[derive(Default)]
 struct TrimOptions {
     trim: Option<Trim>,
     is_approximate: bool,
     limit: Option<u64>,
+    references: Option<References>,
 }
 
 impl TrimOptions {
     /// Takes the option that some words begin with, and returns the words behind it. None if it is no such option.
     fn take<'a>(&mut self, words: &'a [Bytes]) -> Result<Option<&'a [Bytes]>, ErrorText> {
+        if let [option, rest @ ..] = words
+            && let (None, Some(references)) = (self.references, references_named(option))
+        {
+            self.references = Some(references);
+            return Ok(Some(rest));
+        }
         let [option, argument, rest @ ..] = words else { return Ok(None) };
         let option = option.to_ascii_lowercase();
         if option == b"limit" {
@@ -88,7 +130,7 @@ impl TrimOptions {
         Ok(Some(rest))
     }
 
-    fn finish(self, is_needed: bool) -> Result<Option<Trim>, ErrorText> {
+    fn finish(&self, is_needed: bool) -> Result<Option<Trim>, ErrorText> {
         let wrong = match (self.trim, self.limit) {
             (None, Some(1..)) => "LIMIT cannot be used without specifying a trimming strategy",
             (None, _) if is_needed => "XTRIM must be called with a trimming strategy",
@@ -115,6 +157,13 @@ fn add(request: &[Bytes]) -> Result<Action, ErrorText> {
                 creates = false;
                 rest
             }
+            (None, [option, ..])
+                if matches!(&option.to_ascii_lowercase()[..], b"idmp" | b"idmpauto") =>
+            {
+                return Err(
+                    "ERR IDMP and IDMPAUTO are refused: EVENT.APPEND adds each event once".into()
+                );
+            }
             (None, [id, strings @ ..]) => break (new_id(id)?, strings),
             (None, []) => break (NewId::Next, words),
         };
@@ -125,7 +174,10 @@ fn add(request: &[Bytes]) -> Result<Action, ErrorText> {
         return Err("ERR The ID specified in XADD must be greater than 0-0".into());
     }
     let fields = pairs.iter().map(|[name, value]| (name.clone(), value.clone())).collect();
-    Ok(Action::Add { id, fields, trim, creates })
+    Ok(match (trim, options.references.unwrap_or_default()) {
+        (None, _) | (_, References::Keep) => Action::Add { id, fields, trim, creates },
+        (Some(trim), references) => Action::AddAndTrim { id, fields, trim, references, creates },
+    })
 }
 
 fn new_id(text: &[u8]) -> Result<NewId, ErrorText> {
@@ -142,7 +194,11 @@ fn trim(request: &[Bytes]) -> Result<Action, ErrorText> {
     while !words.is_empty() {
         words = options.take(words)?.ok_or(SYNTAX)?;
     }
-    options.finish(true)?.map(Action::Trim).ok_or(SYNTAX)
+    let trim = options.finish(true)?.ok_or(SYNTAX)?;
+    Ok(match options.references.unwrap_or_default() {
+        References::Keep => Action::Trim(trim),
+        references => Action::TrimReferenced { trim, references },
+    })
 }
 
 fn range(request: &[Bytes], reversed: bool) -> Result<Keyed, ErrorText> {

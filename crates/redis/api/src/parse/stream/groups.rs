@@ -6,8 +6,8 @@ use quorate_redis::number::parse_integer;
 use quorate_redis::stream::{Claim, ClaimOptions, GroupAction, GroupPosition, Id, Stream};
 
 use super::arguments::{
-    id, id_or_end, ids, quoted, range_end, range_start, told, unknown_subcommand, wrong_options,
-    wrong_subcommand_arity, zero_if_negative,
+    id, id_count, id_or_end, ids, not_negative, quoted, range_end, range_start, told,
+    unknown_subcommand, wrong_options, wrong_subcommand_arity, zero_if_negative,
 };
 use super::replies;
 use crate::operation::Keyed;
@@ -145,6 +145,41 @@ pub(crate) fn auto_claim(request: &Request) -> Parsed {
         }
     }
     let action = GroupAction::AutoClaim { claim, from, count };
+    Ok(on_group(&request[1], &request[2], action, replies::of_group))
+}
+
+/// `XNACK key group SILENT | FAIL | FATAL IDS count id … [RETRYCOUNT count] [FORCE]`
+pub(crate) fn give_back(request: &Request) -> Parsed {
+    let (undoes_delivery, mut deliveries) = match request[3].to_ascii_lowercase().as_slice() {
+        b"silent" => (true, None),
+        b"fail" => (false, None),
+        b"fatal" => (false, Some(i64::MAX.unsigned_abs())),
+        _ => return Err("ERR mode must be SILENT, FAIL, or FATAL".into()),
+    };
+    let (mut named, mut is_forced, mut words) = (None, false, &request[4..]);
+    while let [option, rest @ ..] = words {
+        words = match (option.to_ascii_lowercase().as_slice(), rest) {
+            (b"ids", [count, rest @ ..]) => {
+                let count = id_count(count).ok_or("ERR numids must be a positive integer")?;
+                let (ids, rest) =
+                    rest.split_at_checked(count).ok_or("ERR number of IDs doesn't match numids")?;
+                named = Some(ids);
+                rest
+            }
+            (b"retrycount", [count, rest @ ..]) => {
+                deliveries =
+                    Some(not_negative(count, "ERR Invalid RETRYCOUNT value, must be >= 0")?);
+                rest
+            }
+            (b"force", _) => {
+                is_forced = true;
+                rest
+            }
+            _ => return Err(format!("ERR Unrecognized XNACK option {}", quoted(option)).into()),
+        };
+    }
+    let ids = ids(named.ok_or("ERR syntax error, expected IDS keyword")?)?;
+    let action = GroupAction::GiveBack { ids, deliveries, undoes_delivery, is_forced };
     Ok(on_group(&request[1], &request[2], action, replies::of_group))
 }
 

@@ -109,6 +109,9 @@ fn split<'a>(
                 options.skips_ack = true;
                 rest
             }
+            (b"claim", [_, ..]) if is_group => {
+                return Err("ERR the option CLAIM is refused: use XAUTOCLAIM".into());
+            }
             (b"streams", [_, ..]) if rest.len().is_multiple_of(2) => {
                 let (keys, ids) = rest.split_at(rest.len() / 2);
                 return Ok((options, keys, ids));

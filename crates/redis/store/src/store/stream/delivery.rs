@@ -288,6 +288,36 @@ impl<E: Engine> Store<E> {
         Ok(Reply::List(vec![id_reply(next), Reply::List(replies), deleted]))
     }
 
+    /// `XNACK`. `deliveries` turns the number of an entry's deliveries into the new one.
+    pub(super) fn give_back(
+        &mut self,
+        stream: &mut State,
+        group: &mut OpenGroup,
+        ids: &[Id],
+        is_forced: bool,
+        deliveries: impl Fn(u64) -> u64,
+    ) -> Outcome {
+        let (nobody, mut count) = (Bytes::new(), 0);
+        for id in ids {
+            let before = match self.load_pending(stream, &group.record, *id)? {
+                Some(pending) => pending.deliveries,
+                None if is_forced && self.load_entry(stream, *id)?.is_some() => 0,
+                None => continue,
+            };
+            if count == 0 {
+                self.see_consumer(stream, group, &nobody)?;
+            }
+            let pending = PendingRecord {
+                delivered_at: UnixMillis(0),
+                deliveries: deliveries(before),
+                consumer: nobody.clone(),
+            };
+            self.set_pending(stream, group, *id, &pending)?;
+            count += 1;
+        }
+        Ok(Reply::Integer(count))
+    }
+
     /// Makes an entry pending at a consumer, which has been active then.
     fn hand_over(
         &mut self,

@@ -9,11 +9,13 @@ use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
 use super::records::{Role, State, decode_number, encode_entry, encode_number};
+use super::references::NOT_FOUND;
 use super::{ById, at_most, first_id, id_reply, number_reply};
 use crate::command::UnixMillis;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::store::elements::Outcome;
+use crate::store::named::check_names;
 use crate::stream::{Action, Id, NewId, StreamRefusal, Trim};
 
 /// The most entries of a block.
@@ -28,10 +30,14 @@ struct Block {
 
 impl<E: Engine> Store<E> {
     pub(super) fn change_entries(&mut self, key: &Bytes, action: &Action) -> Outcome {
-        let creates = matches!(action, Action::Add { creates: true, .. });
+        let creates = matches!(
+            action,
+            Action::Add { creates: true, .. } | Action::AddAndTrim { creates: true, .. }
+        );
         let Some((open, mut stream)) = self.open_stream(key, creates)? else {
             return match action {
-                Action::Add { .. } => Ok(Reply::Missing),
+                Action::Add { .. } | Action::AddAndTrim { .. } => Ok(Reply::Missing),
+                Action::Remove { ids, .. } => Ok(Reply::List(vec![NOT_FOUND; ids.len()])),
                 Action::SetId { .. } => Err(Refusal::NoSuchKey.into()),
                 _ => Ok(Reply::Integer(0)),
             };
@@ -48,6 +54,24 @@ impl<E: Engine> Store<E> {
                     self.trim_entries(&mut stream, trim)?;
                 }
                 id_reply(id)
+            }
+            Action::AddAndTrim { id, fields, trim, references, .. } => {
+                let id = new_id(*id, stream.head.last_id, self.meta.now)?;
+                let referrers = self.referrers(&stream, *references, None)?;
+                self.append_entry(&mut stream, id, encode_entry(fields)?)?;
+                self.trim_referenced(&mut stream, trim, referrers)?;
+                id_reply(id)
+            }
+            Action::TrimReferenced { trim, references } => {
+                let referrers = self.referrers(&stream, *references, None)?;
+                number_reply(self.trim_referenced(&mut stream, trim, referrers)?)
+            }
+            Action::Remove { ids, references, group } => {
+                check_names(group)?;
+                match self.remove_by_id(&mut stream, ids, *references, group.as_ref())? {
+                    (reply, false) => return Ok(reply),
+                    (reply, true) => reply,
+                }
             }
             Action::Delete { ids } => number_reply(self.delete_entries(&mut stream, ids)?),
             Action::Trim(trim) => number_reply(self.trim_entries(&mut stream, trim)?),
@@ -123,7 +147,11 @@ impl<E: Engine> Store<E> {
         Ok(())
     }
 
-    fn delete_entries(&mut self, stream: &mut State, ids: &[Id]) -> Result<u64, EngineError> {
+    pub(super) fn delete_entries(
+        &mut self,
+        stream: &mut State,
+        ids: &[Id],
+    ) -> Result<u64, EngineError> {
         let before = stream.elements.length;
         for id in ids {
             if self.load_entry(stream, *id)?.is_some() {
@@ -138,7 +166,11 @@ impl<E: Engine> Store<E> {
     }
 
     /// Removes the oldest entries, and returns how many.
-    fn trim_entries(&mut self, stream: &mut State, trim: &Trim) -> Result<u64, EngineError> {
+    pub(super) fn trim_entries(
+        &mut self,
+        stream: &mut State,
+        trim: &Trim,
+    ) -> Result<u64, EngineError> {
         let most = stream.elements.length.saturating_sub(trim.length).min(trim.limit);
         let upto = trim.min_id.map_or(Some(Id::MAX), Id::previous);
         let Some(upto) = upto.filter(|upto| most > 0 && *upto >= stream.head.first_id) else {
@@ -177,7 +209,11 @@ impl<E: Engine> Store<E> {
     }
 
     /// Removes entries that exist, and are all in one block.
-    fn remove_entries(&mut self, stream: &mut State, ids: &[Id]) -> Result<(), EngineError> {
+    pub(super) fn remove_entries(
+        &mut self,
+        stream: &mut State,
+        ids: &[Id],
+    ) -> Result<(), EngineError> {
         let Some(first) = ids.first() else { return Ok(()) };
         let block = self.block_of(stream, *first)?;
         self.count_block(stream, block.end, block.entries.saturating_sub(ids.len() as u64));
@@ -188,7 +224,7 @@ impl<E: Engine> Store<E> {
         Ok(())
     }
 
-    fn find_first_entry(&self, stream: &mut State) -> Result<(), EngineError> {
+    pub(super) fn find_first_entry(&self, stream: &mut State) -> Result<(), EngineError> {
         let first = first_id(self.entries_between(stream, Id::ZERO, Id::MAX, false))?;
         stream.head.first_id = first.unwrap_or(Id::ZERO);
         Ok(())

@@ -17,13 +17,17 @@ use crate::stream::{GroupAction, GroupPosition, Id, StreamRefusal};
 
 /// A group that a command is changing.
 pub(super) struct OpenGroup {
-    name: Bytes,
+    pub(super) name: Bytes,
     pub(super) record: GroupRecord,
     /// The consumers that have changed. Each is written once, with the group.
     consumers: BTreeMap<Bytes, ConsumerRecord>,
 }
 
 impl OpenGroup {
+    pub(super) fn new(name: Bytes, record: GroupRecord) -> Self {
+        OpenGroup { name, record, consumers: BTreeMap::new() }
+    }
+
     /// A group that the stream does not have yet.
     pub(super) fn create(stream: &mut State, name: &Bytes, position: GroupPosition) -> Self {
         stream.head.groups += 1;
@@ -35,7 +39,7 @@ impl OpenGroup {
             pending: 0,
             pending_from: Id::MAX,
         };
-        OpenGroup { name: name.clone(), record, consumers: BTreeMap::new() }
+        OpenGroup::new(name.clone(), record)
     }
 
     /// Adds a consumer that the group does not have yet.
@@ -58,9 +62,9 @@ impl<E: Engine> Store<E> {
         let Some((open, mut stream)) = self.open_stream(key, creates)? else {
             return match action {
                 GroupAction::Acknowledge(_) => Ok(Reply::Integer(0)),
-                GroupAction::Claim { .. } | GroupAction::AutoClaim { .. } => {
-                    Ok(no_group(key, name))
-                }
+                GroupAction::Claim { .. }
+                | GroupAction::AutoClaim { .. }
+                | GroupAction::GiveBack { .. } => Ok(no_group(key, name)),
                 _ => Err(StreamRefusal::NoStream.into()),
             };
         };
@@ -132,6 +136,12 @@ impl<E: Engine> Store<E> {
             GroupAction::AutoClaim { claim, from, count } => {
                 self.claim_idle(stream, group, claim, *from, *count)
             }
+            GroupAction::GiveBack { ids, deliveries, undoes_delivery, is_forced } => {
+                let count = |before: u64| {
+                    deliveries.unwrap_or(before.saturating_sub((*undoes_delivery).into()))
+                };
+                self.give_back(stream, group, ids, *is_forced, count)
+            }
             _ => Err(Refusal::Unsupported.into()),
         }
     }
@@ -166,8 +176,7 @@ impl<E: Engine> Store<E> {
         stream: &State,
         name: &Bytes,
     ) -> Result<Option<OpenGroup>, EngineError> {
-        let open = |record| OpenGroup { name: name.clone(), record, consumers: BTreeMap::new() };
-        Ok(self.load_group(stream, name)?.map(open))
+        Ok(self.load_group(stream, name)?.map(|record| OpenGroup::new(name.clone(), record)))
     }
 
     /// Writes a group and its consumers that have changed.

@@ -6,6 +6,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `entries.rs` | adds, reads, deletes and trims entries |
+//! | `references.rs` | deletes and trims with regard to the groups that refer to an entry |
 //! | `events.rs` | appends and reads the events of an event log |
 //! | `groups.rs` | keeps groups, consumers and pending entries |
 //! | `delivery.rs` | gives entries to readers and consumers |
@@ -21,6 +22,7 @@ mod info;
 mod lag;
 mod parts;
 mod records;
+mod references;
 mod transfer;
 
 use std::ops::Bound;
