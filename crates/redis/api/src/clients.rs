@@ -40,6 +40,7 @@ pub(crate) struct Endpoints {
     pub(crate) address: String,
     pub(crate) local_address: String,
     pub(crate) is_unix: bool,
+    pub(crate) is_tls: bool,
     /// None for a session within the node, such as the console's.
     pub(crate) descriptor: Option<i32>,
 }
@@ -130,14 +131,15 @@ impl Endpoints {
             None => [(); 2].map(|()| format!("{}:0", escaped(socket_path))).into(),
         };
         let descriptor = Some(stream.tcp().as_raw_fd());
-        Endpoints { address, local_address, is_unix: local.is_none(), descriptor }
+        let is_tls = matches!(stream, Stream::Tls(_));
+        Endpoints { address, local_address, is_unix: local.is_none(), is_tls, descriptor }
     }
 }
 
 impl From<SocketAddr> for Endpoints {
     fn from(address: SocketAddr) -> Self {
         let (address, local_address) = (address.to_string(), String::new());
-        Endpoints { address, local_address, is_unix: false, descriptor: None }
+        Endpoints { address, local_address, is_unix: false, is_tls: false, descriptor: None }
     }
 }
 

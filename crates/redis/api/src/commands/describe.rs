@@ -7,7 +7,7 @@ use super::categories::AclCategory;
 use super::key_specs::{KeyFlags, KeyUse};
 use super::spec::{Category, Flag, Keys, Spec};
 use super::table::{self, SPECS};
-use crate::parse::words::{Parsed, SYNTAX, wrong_arity};
+use crate::parse::words::{Parsed, SYNTAX};
 use crate::resp::value::Value;
 
 /// Where the search for the keys of a key spec begins.
@@ -69,13 +69,7 @@ fn answer(request: &[Bytes]) -> Parsed<Value> {
             };
             Value::Array(keys(words)?.iter().map(pair).collect())
         }
-        (name @ (b"count" | b"getkeys" | b"getkeysandflags"), _) => {
-            return Err(wrong_arity(&format!("command|{}", String::from_utf8_lossy(name))));
-        }
-        _ => {
-            let name = String::from_utf8_lossy(&subcommand[..subcommand.len().min(128)]);
-            return Err(format!("ERR unknown subcommand '{name}'. Try COMMAND HELP.").into());
-        }
+        _ => return Err(table::wrong_subcommand(request)),
     })
 }
 

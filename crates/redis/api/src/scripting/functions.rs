@@ -14,8 +14,9 @@ use quorate_redis::{Reply, pattern, wire};
 use super::catalog::{Catalog, Declared, Library, decode};
 use super::registry::{Registry, ask_registry, check, kill};
 use super::{lua, running, source};
+use crate::commands::table::wrong_subcommand;
 use crate::mutex::lock;
-use crate::parse::words::{are_flush_options, quoted, wrong_arity};
+use crate::parse::words::{are_flush_options, quoted};
 use crate::resp::value::{ErrorText, Value};
 
 const CATALOG_BYTES_MAX: usize = 8 << 20;
@@ -102,18 +103,8 @@ pub(crate) async fn respond(registry: &Registry, request: &[Bytes]) -> Result<Va
         }
         ("restore", [payload]) => restore(registry, payload, b"append").await,
         ("restore", [payload, policy]) => restore(registry, payload, policy).await,
-        ("restore", [_, _, ..]) => {
-            let name = quoted(&request[1]);
-            Err(format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try FUNCTION HELP.").into())
-        }
         ("stats", []) => Ok(stats(&refresh(registry).await?)),
-        ("load" | "delete" | "kill" | "dump" | "restore" | "stats", _) => {
-            Err(wrong_arity(&format!("function|{subcommand}")))
-        }
-        _ => {
-            let name = quoted(&request[1]);
-            Err(format!("ERR unknown subcommand '{name}'. Try FUNCTION HELP.").into())
-        }
+        _ => Err(wrong_subcommand(request)),
     }
 }
 

@@ -26,7 +26,8 @@ pub(crate) fn respond(session: &Session, request: &[Bytes]) -> Result<Value, Wal
         (b"nodes", []) => Value::Text(nodes(&topology)),
         (b"slots", []) => Value::Array(slots(&topology)),
         (b"shards", []) => {
-            Value::Array(topology.shards().iter().map(|it| shard(&topology, it)).collect())
+            let is_tls = session.client.endpoints.is_tls;
+            Value::Array(topology.shards().iter().map(|it| shard(&topology, it, is_tls)).collect())
         }
         (b"countkeysinslot", [slot]) => match slot_of(slot) {
             Some(slot) => return Err(Walk::CountIn(slot)),
@@ -110,7 +111,8 @@ fn slots(topology: &Topology) -> Vec<Value> {
     leaders(topology).flat_map(of_member).collect()
 }
 
-fn shard(topology: &Topology, shard: &Shard) -> Value {
+/// All nodes have the same TLS, so a client that has come with it needs it for each of them.
+fn shard(topology: &Topology, shard: &Shard, is_tls: bool) -> Value {
     let bounds = shard.slots.iter().flat_map(|range| [range.first, range.last]);
     let bounds = bounds.map(|slot| Value::Integer(slot.number().into())).collect();
     let forwarder = shard.leader.iter().filter(|id| !shard.replicas.contains(id));
@@ -126,7 +128,14 @@ fn shard(topology: &Topology, shard: &Shard) -> Value {
             ("replication-offset", Value::Integer(0)),
             ("health", Value::bulk("online")),
         ];
-        Value::Map(pairs.into_iter().map(|(key, value)| (Value::bulk(key), value)).collect())
+        let tls_port = is_tls.then(|| ("tls-port", Value::Integer(member.cluster_port.into())));
+        Value::Map(
+            pairs
+                .into_iter()
+                .chain(tls_port)
+                .map(|(key, value)| (Value::bulk(key), value))
+                .collect(),
+        )
     });
     Value::Map(vec![
         (Value::bulk("slots"), Value::Array(bounds)),
