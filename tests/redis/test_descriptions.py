@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
-from contextlib import closing
+import ssl
+import subprocess
+from contextlib import closing, suppress
 
 import pytest
 from clusters import Cluster
@@ -160,3 +162,30 @@ def test_a_setting_of_cjson_ends_with_its_call(servers):
     assert ours.pipeline([with_setting, ("EVAL", third, 1, "key")]) == [b"0.33", b"0.33333333333333"]
     marked = "cjson.decode_array_with_array_mt(true) return cjson.encode(cjson.decode(ARGV[1]))"
     assert ours.ask("EVAL", marked, 0, "[[],{}]") == b"[[],{}]"
+
+
+@pytest.mark.full
+def test_cluster_shards_names_the_tls_port_over_tls(cluster):
+    def first_node(connection):
+        return fields(fields(connection.ask("CLUSTER", "SHARDS")[0])[b"nodes"][0])
+
+    (node,) = cluster.start()
+    assert b"tls-port" not in first_node(cluster.connect())
+    node.kill()
+    cert, key = str(cluster.directory / "cert"), str(cluster.directory / "key")
+    request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1"
+    more = ["-addext", "basicConstraints=critical,CA:FALSE", "-out", cert, "-keyout", key]
+    subprocess.run([*request.split(), *more], check=True, capture_output=True)
+    url = f"https://127.0.0.1:{node.port}"
+    node.flags |= {"--listen-client-urls": url, "--advertise-client-urls": url, "--cert-file": cert, "--key-file": key}
+    node.start()
+
+    def is_named():
+        with suppress(OSError, IndexError, TypeError), closing(Connection(node.redis_port + 1)) as connection:
+            connection.file.close()
+            connection.socket = ssl.create_default_context(cafile=cert).wrap_socket(connection.socket, server_hostname="127.0.0.1")
+            connection.file = connection.socket.makefile("rb")
+            return first_node(connection).get(b"tls-port") == node.redis_port + 1
+        return False
+
+    cluster.until("the TLS port is named", is_named)

@@ -146,9 +146,10 @@ def test_an_odd_key_is_named_and_can_be_skipped(cluster):
         ours.ask("FLUSHALL")
         with following(cluster, port, SKIP) as ended:
             send(source, requests("SADD odd 1; SUNIONSTORE overwritten odd; SADD overwritten 2; DEL healed; SADD healed 1; INCR fine"))
+            send(source, requests("SORT healed BY od* STORE sorted"))
             send(source, [("APPEND", LONG_KEY, 1), ("DEL", LONG_KEY), ("MOVE", "odd", 1), ("SELECT", 1), ("SADD", "odd", 2)])
         assert ended[0] == 0, ended[1]
-        assert re.findall("missing: key (.*?):", ended[1]) == ["`odd`", "`overwritten`", "`odd` in database 1"]
+        assert re.findall("missing: key (.*?):", ended[1]) == ["`odd`", "`overwritten`", "`sorted`", "`odd` in database 1"]
         assert contents(ours) == {b"fine": (-1, b"2"), b"healed": (-1, [b"1"])}
         assert ours.pipeline([("SELECT", 1), ("DBSIZE",)])[1] == 0
 

@@ -169,6 +169,11 @@ impl<'a> Changes<'a> {
                 Ok(())
             }
             "function" => self.function(command),
+            // A script may write keys that it does not name, so it can't be skipped either.
+            "eval" | "evalsha" => Err(refused(
+                &command,
+                "only the effects of scripts are followed; Redis 7 sends no others",
+            )),
             _ => self.push(name, command),
         }
     }
@@ -193,7 +198,8 @@ impl<'a> Changes<'a> {
             self.skipped.forget(database, key);
         }
         let keys = keys::known(name, &command, database).unwrap_or_default();
-        let slot = match keys.iter().find_map(|key| self.obstacle(key)) {
+        let obstacle = keys.iter().find_map(|key| self.obstacle(key));
+        let slot = match obstacle.or_else(|| self.obstacle_in_patterns(name, &command)) {
             Some(why) => Err(why),
             None => self.target.slot_of(&command),
         };
@@ -212,6 +218,16 @@ impl<'a> Changes<'a> {
         let is_skipped = self.skipped.has(key.database, &key.name);
         let skipped = is_skipped.then(|| format!("it uses the skipped key `{}`", shown(&key.name)));
         skipped.or_else(|| check_name(&key.name).err().map(|error| error.to_string()))
+    }
+
+    /// The same for the keys that the patterns of `SORT` may name.
+    fn obstacle_in_patterns(&self, name: &str, command: &Words) -> Option<String> {
+        let patterns = command.get(2..).filter(|_| name == "sort")?.iter();
+        let mut prefixes =
+            patterns.filter_map(|it| Some(&it[..it.iter().position(|byte| *byte == b'*')?]));
+        let is_skipped =
+            prefixes.any(|prefix| self.skipped.has_prefix(self.target.database, prefix));
+        is_skipped.then(|| "a pattern may name a skipped key".into())
     }
 
     /// Gives up the keys that a refused command writes. They are deleted, since they would differ from those of the source.

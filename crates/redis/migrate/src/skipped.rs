@@ -53,6 +53,14 @@ impl Skipped {
         self.keys.get(&database).is_some_and(|keys| keys.contains_key(key))
     }
 
+    pub(crate) fn has_prefix(&self, database: Database, prefix: &[u8]) -> bool {
+        let next = self
+            .keys
+            .get(&database)
+            .and_then(|keys| keys.range(Bytes::copy_from_slice(prefix)..).next());
+        next.is_some_and(|(key, _)| key.starts_with(prefix))
+    }
+
     /// Takes a key off the list, because the source has deleted or replaced it.
     pub(crate) fn forget(&mut self, database: Database, key: &[u8]) {
         if let Some(why) = self.keys.get_mut(&database).and_then(|keys| keys.remove(key)) {
