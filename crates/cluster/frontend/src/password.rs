@@ -6,7 +6,7 @@
 //! The runtime's threads for blocking work are not used, because they have a low priority. On a busy machine a login would
 //! take seconds there, and etcdctl gives up after two.
 //!
-//! A password that was found right is [remembered](memory), so each user costs one hash. Checks that need a hash wait in
+//! A password that was found right is remembered, so each user costs one hash. Checks that need a hash wait in
 //! three queues: of the client's address and the user, of the user, and of the node. A flood of wrong passwords thus takes
 //! one place in the queues of others.
 

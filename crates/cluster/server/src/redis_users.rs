@@ -45,7 +45,21 @@ pub(crate) fn acl(
 ) -> Arc<Acl> {
     let users = NodeUsers { cache, passwords: Passwords::new(config.bcrypt_cost) };
     let configured = if serves_redis { config.redis_users.clone() } else { Configured::default() };
-    Arc::new(Acl::new(Arc::new(RedisUsers { users, node, barrier }), configured))
+    let acl = Arc::new(Acl::new(Arc::new(RedisUsers { users, node, barrier }), configured));
+    if serves_redis {
+        tokio::spawn(log_earlier_users(acl.clone()));
+    }
+    acl
+}
+
+/// Redis would have no password after such a start, so its operator is told.
+async fn log_earlier_users(acl: Arc<Acl>) {
+    acl.changed(0).await;
+    if acl.has_earlier_users() {
+        tracing::info!(
+            "the Redis users and passwords of an earlier configuration stay in force; see ACL LIST"
+        );
+    }
 }
 
 /// Tries until the configured users are stored.

@@ -122,6 +122,11 @@ impl Acl {
         self.is_ready.load(Ordering::Acquire)
     }
 
+    /// Whether users of an earlier configuration are stored, though this node is configured with none.
+    pub fn has_earlier_users(&self) -> bool {
+        self.configured.is_empty() && self.table().redis().users.values().any(|it| it.is_configured)
+    }
+
     /// This node's copy of the users.
     pub(crate) fn table(&self) -> Arc<AuthTable> {
         self.store.table().unwrap_or_default()
