@@ -234,6 +234,11 @@ def test_rules_restrict_users_with_roles_and_give_nothing_outside_redis(cluster)
     for login in "eve:e", "ann:b":
         assert "authentication failed" in run(cluster, "get", "key", f"--user={login}", *at(node), code=1).stderr
 
+    run(cluster, "user", "add", "bob:b", f"--user=root:{long}", *at(node))
+    assert ask(cluster.connect(), "AUTH bob b") == WRONG
+    run(cluster, "user", "grant-role", "bob", "redis", f"--user=root:{long}", *at(node))
+    log_in(cluster, "bob b")
+
     assert ask(root, "ACL SETUSER ann resetkeys ~own") == OK
     assert [ask(ann, "GET other"), ask(log_in(cluster, "ann a"), "GET own")] == [NO_KEY, None]
     assert "has a role" in ask(root, "ACL DELUSER ann").text

@@ -35,6 +35,10 @@ impl Acl {
             return Ok(None);
         };
         let login = self.store.check_password(name, password, source).await?;
+        // A role that was granted a moment ago may be newer than the copy.
+        if login.is_some() && !self.permits(login.as_ref()) {
+            self.store.refresh().await?;
+        }
         Ok(login.filter(|login| self.permits(Some(login))))
     }
 
