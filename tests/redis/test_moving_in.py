@@ -9,7 +9,7 @@ import subprocess
 from contextlib import closing, contextmanager
 
 import pytest
-from clusters import FOUR_SHARDS
+from clusters import FOUR_SHARDS, Cluster
 from migration import assert_same, contents, library
 from nodes import WITHIN_S
 from wire import Connection, Error
@@ -62,6 +62,22 @@ FOREIGN = "ARSET array 0 a 5 1.5 9 7; ARINSERT array text; ARMSET array 3 x; ARR
 FOREIGN += "; ARDELRANGE array 20 30; VADD vectors VALUES 2 1 0 a; VADD vectors VALUES 2 0 1 b; VSETATTR vectors a {}; VREM vectors b"
 
 
+@pytest.fixture(scope="module")
+def shared(binary, tmp_path_factory):
+    with closing(Cluster(binary, tmp_path_factory.mktemp("moving-in"))) as cluster:
+        cluster.start(1, FOUR_SHARDS)
+        yield cluster
+
+
+@pytest.fixture
+def cluster(shared, tmp_path):
+    """The module's cluster without keys and libraries. The sources of a test get their own directory."""
+    send(shared.connect(), requests("FLUSHALL; FUNCTION FLUSH"))
+    with closing(Cluster(shared.binary, tmp_path)) as own:
+        own.nodes = shared.nodes
+        yield own
+
+
 def requests(text):
     return [shlex.split(request) for request in re.split("[;\n]", text.strip())]
 
@@ -109,7 +125,6 @@ def following(cluster, port, *options):
 
 @pytest.mark.parametrize("name", ["valkey", pytest.param("redis_8", marks=pytest.mark.full)])
 def test_every_write_command_arrives(cluster, name):
-    cluster.start(1, FOUR_SHARDS)
     port = getattr(cluster, f"start_{name}")()
     own, not_tried = VALKEY if name == "valkey" else REDIS_8
     with closing(Connection(port)) as source:
@@ -131,7 +146,6 @@ def test_every_write_command_arrives(cluster, name):
 
 
 def test_an_odd_key_is_named_and_can_be_skipped(cluster):
-    cluster.start()
     port, ours = cluster.start_valkey(), cluster.connect()
     with closing(Connection(port)) as source:
         send(source, [("FLUSHALL",), ("SET", LONG_KEY, 1), ("SADD", "odd", LONG_KEY), ("SADD", "healed", LONG_KEY)])
@@ -156,7 +170,6 @@ def test_an_odd_key_is_named_and_can_be_skipped(cluster):
 
 @pytest.mark.full
 def test_the_types_of_redis_8_are_skipped_and_its_streams_arrive(cluster):
-    cluster.start()
     port, ours = cluster.start_redis_8(), cluster.connect()
     with closing(Connection(port)) as source:
         send(source, requests(f"FLUSHALL; {FOREIGN}; XADD s 1 f v; XGROUP CREATE s g $; XNACK s g FAIL IDS 1 1 FORCE RETRYCOUNT 4"))
