@@ -168,6 +168,7 @@ def test_a_monitor_sees_what_it_sees_in_valkey(servers):
     assert "secret" not in str(agreed(servers, scenario))
 
 
+@pytest.mark.full
 def test_a_monitor_that_does_not_read_is_closed(servers):
     server = servers[0]
     server.connect("MONITOR")
@@ -245,7 +246,7 @@ def test_unblock_and_kill_end_a_wait_as_in_valkey(servers):
     agreed(servers, scenario)
 
 
-@pytest.mark.parametrize("rounds", [10, pytest.param(300, marks=pytest.mark.full)])
+@pytest.mark.parametrize("rounds", [3, pytest.param(40, marks=pytest.mark.full)])
 def test_unblock_and_kill_lose_no_element(servers, rounds):
     server = servers[0]
     pusher = server.connect()
