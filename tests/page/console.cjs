@@ -9,20 +9,17 @@ const FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-b
 /** Long enough for a machine that is busy with other work. */
 const WITHIN_MS = Number(process.env.CONSOLE_WITHIN_MS ?? 120_000);
 
-let browser, page;
-let faults = [];
+/** One tab serves all tests, because a new one takes a new process. */
+let page;
+const faults = [];
 
 const textsOf = (selector) => page.locator(selector).allInnerTexts();
 
 const ACTIONS = {
-  /** Opens a new tab. Its requests to the `unreachable` addresses fail, and those to the `hanging` ones get no answer. */
+  /** Loads a page afresh. Its requests to the `unreachable` addresses fail, and those to the `hanging` ones get no answer. */
   async open(url, unreachable, hanging) {
-    await page?.close();
-    page = await browser.newPage({ viewport: { width: 1366, height: 768 } });
-    page.setDefaultTimeout(WITHIN_MS);
-    page.on("pageerror", (error) => faults.push(error.stack));
-    page.on("dialog", (dialog) => faults.push("a script of a user ran") && dialog.dismiss());
-    page.on("console", (message) => message.text().includes("Content Security Policy") && faults.push(message.text()));
+    await page.goto("about:blank");
+    await page.unrouteAll({ behavior: "ignoreErrors" });
     for (const address of unreachable) await page.route(address, (route) => route.abort());
     for (const address of hanging) await page.route(address, () => {});
     // For work on the page without a build.
@@ -41,7 +38,8 @@ const ACTIONS = {
     });
   },
   texts: textsOf,
-  click: (selector) => page.locator(selector).first().click(),
+  // A real click waits for several frames, which take long without a graphics card.
+  click: (selector) => page.locator(`${selector}:visible:not(:disabled)`).first().dispatchEvent("click"),
   fill: (selector, text) => page.fill(selector, text),
   evaluate: (expression) => page.evaluate(expression),
   async resize(width, height, colorScheme) {
@@ -50,18 +48,21 @@ const ACTIONS = {
     await page.evaluate(() => new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve))));
   },
   picture: async (path) => void await page.screenshot({ path, fullPage: true }),
-  /** Closes the tab, and returns what has gone wrong in pages since the last call. */
+  /** Leaves the page, and returns what has gone wrong in pages since the last call. */
   async close() {
-    await page?.close();
-    const found = faults;
-    [page, faults] = [undefined, []];
-    return found;
+    await page.goto("about:blank");
+    return faults.splice(0);
   },
 };
 
 async function main() {
-  browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: FLAGS });
+  const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: FLAGS });
   try {
+    page = await browser.newPage({ viewport: { width: 1366, height: 768 } });
+    page.setDefaultTimeout(WITHIN_MS);
+    page.on("pageerror", (error) => faults.push(error.stack));
+    page.on("dialog", (dialog) => faults.push("a script of a user ran") && dialog.dismiss());
+    page.on("console", (message) => message.text().includes("Content Security Policy") && faults.push(message.text()));
     for await (const line of createInterface({ input: process.stdin })) {
       const [action, ...rest] = JSON.parse(line);
       console.log(JSON.stringify(await ACTIONS[action](...rest).then((result) => ({ result }), (error) => ({ error: error.message }))));

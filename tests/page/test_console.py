@@ -3,11 +3,13 @@
 import re
 import subprocess
 from contextlib import closing
+from itertools import permutations
 
 import pytest
 from clusters import Cluster, http
 from console_browser import Browser, b64, fill_topic, post, put, register
 from nodes import PatientConnection
+from wire import Error
 
 EVERYTHING = ("--redis", "--redis-shards", "2", "--consul")
 MARKUP = '<img src=x onerror=alert(1)><script>alert("2")</script>'
@@ -48,7 +50,7 @@ def has_three_replicas(node):
 
 def redis(node, *commands):
     with closing(PatientConnection(node.redis_port)) as connection:
-        return connection.ask_all(commands)
+        assert [reply for reply in connection.ask_all(commands) if isinstance(reply, Error)] == []
 
 
 def run(cluster, node, *commands):
@@ -175,8 +177,11 @@ def test_a_dead_shard_and_then_a_lost_majority(cluster, browser):
     redis(nodes[0], *[("SET", f"key{number}", "") for number in range(30)])
     put(cluster, nodes[0], {b"kept": b"readable"})
     by_id = {node.member_id(): node for node in nodes}
-    shard = nodes[0].shards()[0]
-    doomed = [by_id[member] for member in shard["members"]]
+    shard, *others = nodes[0].shards()
+    # The first two take the shard's majority with them, and one replica of another shard.
+    orders = permutations(shard["members"])
+    order = next(it for it in orders if any(len({*it[:2]} & {*other["members"]}) == 1 for other in others))
+    doomed = [by_id[member] for member in order]
     home, other = (node for node in nodes if node not in doomed)
     # This page must go on without the node that has served it.
     browser.open(doomed[0])
@@ -269,6 +274,25 @@ def test_a_user_sees_only_what_a_client_of_that_user_may_read(cluster, browser):
     browser.go("")
     browser.see("#verdict.bad", "needs attention.*Alarm on n1")
     browser.see(".events tr", r"alarm\s+Alarm on n1")
+
+
+def test_a_redis_password_and_an_acl_guard_the_redis_keys_and_nothing_else(cluster, browser):
+    (node,) = cluster.start()
+    put(cluster, node, {b"etcd-key": b""})
+    acl = ("ACL", "SETUSER", "app", "on", f">{SECRET}", "~app:*", "+@read")
+    redis(node, ("MSET", "app:1", "own value", "other", "secret value"), acl, ("ACL", "SETUSER", "default", ">other"))
+    assert "NOAUTH" in str(post(node, "/console/api/redis/read", {"commands": [[b64(b"SCAN"), b64(b"0")]]}))
+    browser.open(node, "etcd")
+    browser.see(".keys", "etcd-key")
+    browser.go("redis")
+    browser.log_in("default", SECRET)
+    browser.see(".refusal", "WRONGPASS")
+    browser.log_in("app", SECRET)
+    browser.see(".keys tr", r"other\s+no permission")
+    browser.choose("app:1")
+    browser.see(".detail pre", "own value")
+    browser.choose("other")
+    browser.see(".detail .failure", "may not read.*NOPERM")
 
 
 @pytest.mark.parametrize(
