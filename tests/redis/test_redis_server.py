@@ -117,7 +117,7 @@ def test_passwords_and_users_outlast_a_rewrite_and_idle_clients_are_closed(clust
     client = server.start(file)
     assert client.ask("GET", "a").text.startswith("NOAUTH")
     assert client.pipeline([["AUTH", "first"], ["CONFIG", "SET", "requirepass", "a 'b"], ["CONFIG", "REWRITE"]]) == [OK] * 3
-    assert "first" not in file.read_text() and "user" not in file.read_text()
+    assert [line.split()[0] for line in file.read_text().splitlines()] == ["requirepass", "#", "bind", "dir", "port"]
     server.shut_down(client)
     client = server.start(file)
     assert client.ask("AUTH", "a 'b") == OK and settings(client)["requirepass"] == "a 'b"
@@ -227,6 +227,7 @@ def test_variables_make_a_cluster_of_such_servers(cluster):
     assert "QUORATE_LISTEN_PEER_URLS" in servers[0].run()[1]
 
 
+@pytest.mark.full
 def test_sentinels_agree_on_a_live_node_and_announce_the_next(cluster):
     def socket_of(index):
         return {"QUORATE_REDIS_SOCKET": str(cluster.directory / f"s{index}")}

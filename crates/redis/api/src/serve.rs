@@ -136,3 +136,31 @@ impl Drop for Open {
         self.service.clients.remove(self.id);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::memory::MemoryKeyspace;
+    use crate::settings::Setting;
+
+    #[tokio::test]
+    async fn protected_mode_tells_another_machine_why_it_is_refused() {
+        let keyspace = Arc::new(MemoryKeyspace::new(1, Vec::new()));
+        let service = Service::new(keyspace, None, crate::Config::default());
+        let address: SocketAddr = "192.0.2.1:1".parse().unwrap();
+        assert!(!service.is_protected_from(address.ip()) && service.is_open_to_all());
+        service.configure(&[Setting::ProtectedMode(true)]).await.unwrap();
+        assert!(service.is_protected_from(address.ip()) && !service.is_open_to_all());
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        client.write_all(b"PING\r\n").await.unwrap();
+        client.shutdown().await.unwrap();
+        deny(Stream::Plain(listener.accept().await.unwrap().0), address, &service).await;
+        let mut reply = String::new();
+        client.read_to_string(&mut reply).await.unwrap();
+        assert!(reply.starts_with("-DENIED ") && reply.lines().count() == 1, "{reply}");
+    }
+}
