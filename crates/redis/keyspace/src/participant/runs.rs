@@ -150,8 +150,10 @@ impl<E: Engine> Slots<E> {
         fork.see_subscribers(state.store.feed());
         let result = match refuse(state, id, run, &fork) {
             Ok(None) if matches!(admitted, Command::Transaction(_)) => {
-                match read_pipeline(state, id, run, &fork) {
-                    None => fork.run_briefly(admitted.commands()),
+                let commands = admitted.commands();
+                let read = run.is_divisible.then(|| read_pipeline(state, id, commands, &fork));
+                match read.flatten() {
+                    None => fork.run_briefly(commands),
                     replies => Ok(replies),
                 }
             }
@@ -193,15 +195,15 @@ impl<E: Engine> Slots<E> {
 fn read_pipeline<E: Engine>(
     state: &mut SlotState<E>,
     id: TransactionId,
-    run: &Run,
+    commands: &[Command],
     fork: &Fork,
 ) -> Option<Reply> {
     let locked = state.locks.get(id)?.footprint();
     let has_key = |command: &Command| command.as_message().is_none() && command.slot().is_some();
-    if !run.is_divisible || locked.writes || locked.is_whole || !run.commands.iter().all(has_key) {
+    if locked.writes || locked.is_whole || !commands.iter().all(has_key) {
         return None;
     }
-    state.store.read_locked(fork.now(), &run.commands)
+    state.store.read_locked(fork.now(), commands)
 }
 
 /// The reply to a run whose keys cannot be added to its lock, or whose watched keys have changed.
