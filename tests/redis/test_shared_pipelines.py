@@ -99,3 +99,14 @@ def test_a_pipeline_across_shards_tells_and_counts_accesses_as_single_commands_d
     # A frequency falls with time, so only a rise is certain.
     before = client.pipeline(questions)
     assert all(isinstance(frequency, int) for frequency in before)
+    client.ask("CLIENT", "NO-TOUCH", "on")
+    reads = [("GET", tag) for tag in TAGS * 25]
+    assert client.pipeline(reads) == [b"1"] * 100
+    assert client.pipeline([*reads, ("INCR", "other")]) == [b"1"] * 100 + [1]
+    assert client.pipeline([("MULTI",), *reads, ("EXEC",)])[-1] == [b"1"] * 100
+    assert client.ask("MGET", *TAGS * 25) == [b"1"] * 100
+    assert client.ask("SUNION", "{a}set", "{b}set") == []
+    assert all(now <= then for now, then in zip(client.pipeline(questions), before, strict=True))
+    client.ask("CLIENT", "NO-TOUCH", "off")
+    client.pipeline(reads * 5)
+    assert client.pipeline(questions) > before

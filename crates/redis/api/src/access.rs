@@ -109,7 +109,7 @@ impl Access {
 
     fn ask_shard(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
         match self.is_no_touch() {
-            true => no_touch::ask(&*self.keyspace, slot, command),
+            true => no_touch::ask(command, |command| self.keyspace.ask(slot, command)),
             false => self.keyspace.ask(slot, command),
         }
     }
@@ -160,7 +160,12 @@ impl Keyspace for Access {
     fn transact(&self, request: Command, site: ScriptSite) -> Asking<'_, Reply> {
         Box::pin(async move {
             self.admit(&request).await?;
-            self.keyspace.transact(request, site).await
+            let send = |request| self.keyspace.transact(request, site);
+            if self.is_no_touch() {
+                no_touch::ask(request, send).await
+            } else {
+                send(request).await
+            }
         })
     }
 

@@ -1,18 +1,21 @@
 //! `CLIENT NO-TOUCH`: reads that do not count as accesses for eviction.
 
-use quorate_redis::{Command, Reply, Slot};
+use quorate_redis::{Command, Reply};
 
-use crate::keyspace::{Asking, Keyspace, Unavailable};
+use crate::keyspace::{Asking, Unavailable};
 
-/// Asks a shard with [`Command::NO_TOUCH`] behind the commands, and takes its reply off again.
-pub(crate) fn ask(keyspace: &dyn Keyspace, slot: Slot, mut request: Command) -> Asking<'_, Reply> {
+/// Sends a request with [`Command::NO_TOUCH`] behind the commands, and takes its reply off again.
+pub(crate) fn ask<'a>(
+    mut request: Command,
+    send: impl FnOnce(Command) -> Asking<'a, Reply>,
+) -> Asking<'a, Reply> {
     let reads_keys = |command: &Command| {
         let mut has_keys = false;
         command.for_each_key(&mut |_| has_keys = true);
         has_keys && command.is_read() && command.as_block().is_none()
     };
     if !request.commands().iter().any(reads_keys) {
-        return keyspace.ask(slot, request);
+        return send(request);
     }
     let count = request.commands().len();
     let is_single = match &mut request {
@@ -27,8 +30,9 @@ pub(crate) fn ask(keyspace: &dyn Keyspace, slot: Slot, mut request: Command) -> 
             true
         }
     };
+    let sent = send(request);
     Box::pin(async move {
-        match keyspace.ask(slot, request).await? {
+        match sent.await? {
             Reply::List(replies) if is_single => replies.into_iter().next().ok_or_else(|| {
                 Unavailable::NotDone("the shard has not executed the command".into())
             }),

@@ -340,6 +340,10 @@ impl<'a, C: Cluster> Attempt<'a, C> {
         let (mut steps, mut tickets) = (Vec::new(), Vec::new());
         for (place, (participant, then)) in self.participants.iter_mut().zip(&runs).enumerate() {
             let Some(then) = *then else { continue };
+            if self.plan.is_no_touch && !participant.queued.is_empty() {
+                // No command has this ticket, so the reply is never taken.
+                participant.queued.push((Ticket::default(), Command::NO_TOUCH));
+            }
             let (of_run, commands): (Vec<_>, _) = take(&mut participant.queued).into_iter().unzip();
             participant.runs += 1;
             let run = Run {

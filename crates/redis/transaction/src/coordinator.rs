@@ -57,6 +57,8 @@ pub(crate) struct Plan {
     pub(crate) has_offer: bool,
     /// A batch with a script is not, since the script would see the refusal.
     pub(crate) is_divisible: bool,
+    /// Whether the request ends with [`Command::NO_TOUCH`]. Then each run does.
+    pub(crate) is_no_touch: bool,
     pub(crate) has_restarted: bool,
     pub(crate) author: u64,
     pub(crate) deadline: Duration,
@@ -157,6 +159,7 @@ impl Plan {
             has_offer: request.as_block().is_some(),
             is_divisible: request.parts().iter().filter(|it| !it.is_signature()).count() > 1
                 && !request.has_call(),
+            is_no_touch: request.commands().last() == Some(&Command::NO_TOUCH),
             has_restarted: false,
             author,
             deadline,

@@ -122,6 +122,7 @@ fn can_share(request: &Command) -> bool {
         && !request.is_read()
         && request.as_block().is_none()
         && !commands.first().is_some_and(Command::is_signature)
+        && commands.last() != Some(&Command::NO_TOUCH)
         && commands.len() <= COMMANDS_MAX
         && commands.iter().map(Command::bytes).sum::<usize>() <= BYTES_MAX
 }
