@@ -142,12 +142,14 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
+    use crate::keyspace::{Member, MemberId};
     use crate::memory::MemoryKeyspace;
     use crate::settings::Setting;
 
     #[tokio::test]
     async fn protected_mode_tells_another_machine_why_it_is_refused() {
-        let keyspace = Arc::new(MemoryKeyspace::new(1, Vec::new()));
+        let member = Member { id: MemberId(1), host: "127.0.0.1".into(), port: 1, cluster_port: 2 };
+        let keyspace = Arc::new(MemoryKeyspace::new(1, vec![member]));
         let service = Service::new(keyspace, None, crate::Config::default());
         let address: SocketAddr = "192.0.2.1:1".parse().unwrap();
         assert!(!service.is_protected_from(address.ip()) && service.is_open_to_all());
