@@ -75,5 +75,5 @@ export function markCurrent(row, address) {
   const list = $('catalogue'), link = $('rows').querySelector('[aria-current]');
   if (!link || link === before || !list.offsetParent || !location.hash || $('start-list').querySelector('[aria-current]')) return;
   const top = link.offsetTop - list.scrollTop;
-  if (top < 0 || top > list.clientHeight - link.offsetHeight) list.scrollTop = link.offsetTop - list.clientHeight / 2;
+  if (top < list.firstElementChild.offsetHeight || top > list.clientHeight - link.offsetHeight) list.scrollTop = link.offsetTop - list.clientHeight / 2;
 }
