@@ -106,6 +106,16 @@ impl<'a, P> Members<'a, P> {
         self.outside.has_answered
     }
 
+    /// Begins to check a claim that all correct nodes get somewhere. It is not met while all of them are down.
+    pub fn has_one_up(&self, claim: &str, is_correct: impl Fn(&P) -> bool) -> Result<(), Broken> {
+        let is_up = self.live().any(|(_, state)| is_correct(state));
+        checked_if(claim, || is_up);
+        if is_up || self.live().count() as u64 == self.count {
+            return Ok(());
+        }
+        Err(Broken::new(claim, "every correct node is down"))
+    }
+
     /// Checks a claim that every client is answered unless its node crashes. It goes by the clients, not by the nodes' queues.
     pub fn are_answered(&self, claim: &str) -> Result<(), Broken> {
         checked_if(claim, || self.has_answered());

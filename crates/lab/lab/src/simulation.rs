@@ -36,6 +36,8 @@ pub struct Ran {
     pub verdicts: Verdicts,
     /// The nodes that were still down when the claims of liveness first held.
     pub stayed_down: Vec<NodeId>,
+    /// The claims that held, and whose final check already ran on something while those nodes were down.
+    pub held_while_down: Vec<&'static str>,
     /// When a claim was found broken, or the end of the run, in virtual time.
     pub ended_at: Duration,
     /// When all had happened that was to happen, if it did.
@@ -83,6 +85,7 @@ pub(crate) fn run(
         has_patience: setup.patience_ms > 0,
         kept_down: Vec::new(),
         stayed_down: Vec::new(),
+        while_down: Checks::of_run(about.claims),
         broken: None,
         settled: None,
         measures: Vec::new(),
@@ -127,10 +130,12 @@ pub(crate) fn run(
         measures.push(("settled_ms", at.as_secs_f64() * 1e3));
     }
     let verdicts = Verdicts::new(&checks, result.as_ref().err(), NO_SUBJECT);
+    let held_while_down = verdicts.held().filter(|it| runner.while_down.has_checked(it)).collect();
     Ok(Ran {
         result,
         verdicts,
         stayed_down: runner.stayed_down,
+        held_while_down,
         ended_at,
         settled_at,
         counters: runner.counters,
@@ -207,6 +212,8 @@ struct Runner<'a> {
     kept_down: Vec<NodeId>,
     /// The nodes without which they have made it.
     stayed_down: Vec<NodeId>,
+    /// The checks that ran without them.
+    while_down: Checks,
     broken: Option<Broken>,
     /// When all had happened that was to happen, and how many messages that took.
     settled: Option<(Duration, u64)>,
@@ -300,7 +307,21 @@ impl Runner<'_> {
         if !self.tolerates(cluster, &self.kept_down) {
             self.kept_down.clear();
         } else if are_others_up && self.is_settled(cluster, self.deferred.len()) {
+            self.note_checks_while_down(cluster);
             self.stayed_down = std::mem::take(&mut self.kept_down);
+        }
+    }
+
+    /// Records which of the final checks have something to judge now. Some wait for the nodes that are down.
+    fn note_checks_while_down(&mut self, cluster: &Cluster<'_, AnyProtocol>) {
+        let mut checks = Checks::of_run(self.while_down.claims());
+        let is_met = checks.during(|| {
+            members(cluster, self.nodes, self.outside(), |members| {
+                self.harness.settled(members, &self.facts).is_ok()
+            })
+        });
+        if is_met {
+            self.while_down = checks;
         }
     }
 
@@ -413,6 +434,9 @@ impl Workload<AnyProtocol> for Runner<'_> {
             }
         }
         if self.settled.is_some() {
+            if !down.is_empty() {
+                self.note_checks_while_down(&cluster);
+            }
             self.stayed_down = down;
         } else if self.has_patience && !down.is_empty() {
             self.kept_down = down;

@@ -94,7 +94,7 @@ pub struct Count {
 pub struct Tally {
     /// The number of runs.
     pub runs: u64,
-    /// Those in which liveness was checked while nodes were still down.
+    /// Those in which nodes stayed down after the faults had ended.
     pub with_nodes_down: u64,
     /// A count for each claim, in the order of the row.
     pub counts: Vec<Count>,

@@ -243,8 +243,9 @@ fn as_text(row: &dyn Row, args: &RunArgs, setup: &Setup, ran: &Ran, held: u64) -
     let details =
         verdicts::as_text(&ran.verdicts) + &verdicts::warnings_as_text(&row.warnings(setup));
     details.lines().for_each(|detail| line(detail.to_owned()));
-    if !ran.stayed_down.is_empty() {
-        line(format!("  Liveness was checked with {} still down.", stayed_down(ran).join(", ")));
+    if !ran.held_while_down.is_empty() {
+        let (nodes, claims) = (stayed_down(ran).join(", "), ran.held_while_down.join(", "));
+        line(format!("  Checked with {nodes} still down: {claims}."));
     }
     for (name, value) in &ran.measures {
         line(format!("  {name:24} {}", number(*value)));
@@ -300,6 +301,7 @@ pub(super) fn as_json(row: &dyn Row, setup: &Setup, ran: &Ran) -> serde_json::Va
         "claims": verdicts::as_json(&ran.verdicts),
         "warnings": row.warnings(setup),
         "stayed_down": stayed_down(ran),
+        "held_while_down": ran.held_while_down,
         "boundary": ran.result.as_ref().err().and_then(|broken| boundary(row, setup, broken)),
         "broken": ran.result.as_ref().err().map(|broken| json!({ "claim": broken.claim, "what": broken.what })),
         "virtual_seconds": ran.ended_at.as_secs_f64(),

@@ -48,7 +48,7 @@ pub(super) fn tally_as_text(tally: &Tally) -> String {
     let mut text: String = tally.counts.iter().map(line).collect();
     if tally.with_nodes_down > 0 {
         let runs = tally.with_nodes_down;
-        text += &format!("  In {runs} runs, liveness was checked with nodes still down.\n");
+        text += &format!("  In {runs} runs, nodes stayed down after the faults.\n");
     }
     text
 }

@@ -152,10 +152,7 @@ fn everything(row: &dyn Row) {
     tally.counts.iter().for_each(|count| note(claim(count, tally.runs)));
     if row.tolerates_outages() {
         assert!(tally.with_nodes_down > 0, "{}: no run keeps a node down", about.name);
-        note(format!(
-            "liveness was checked with nodes still down in {} runs",
-            tally.with_nodes_down
-        ));
+        note(format!("nodes stayed down after the faults in {} runs", tally.with_nodes_down));
     }
     for scope in 1..=row.scopes().len() {
         note(explored(row, scope));

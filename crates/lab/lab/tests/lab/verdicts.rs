@@ -178,6 +178,35 @@ fn liveness_is_checked_before_a_tolerated_node_restarts() {
 }
 
 #[test]
+fn termination_does_not_hold_because_every_correct_node_is_down() {
+    let all = "crash:n1@1+900,crash:n2@1+900,crash:n3@1+900";
+    for (name, more) in [
+        ("tendermint", ",crash:n4@1+900"),
+        ("common_coin", ",crash:n4@1+900"),
+        ("ben_or", "&asks=n1@0,n2@0,n3@0"),
+    ] {
+        let ran = run(name, &format!("lasts=50&patience=0&crashes=0&faults={all}{more}"));
+        assert_ne!(ran.verdicts.of("termination"), Some(Verdict::Held), "{name}");
+    }
+}
+
+#[test]
+fn a_run_names_only_the_claims_that_it_checked_while_nodes_were_down() {
+    let down = "crashes=0&faults=crash:n2@0+60000";
+    assert_eq!(run("paxos", down).held_while_down, ["termination"]);
+    assert!(run("paxos", &format!("{down}&requests=0")).held_while_down.is_empty());
+    let ran = run("multi_primary", down);
+    assert_eq!(ran.verdicts.of("convergence"), Some(Verdict::Held));
+    assert_eq!(ran.held_while_down, ["termination"]);
+}
+
+#[test]
+fn a_master_averages_the_other_clocks_while_one_client_is_dead() {
+    let ran = run("clock_sync", "way=1&faults=crash:n3@0+60000");
+    assert_eq!((ran.result, ran.held_while_down), (Ok(()), vec!["convergence"]));
+}
+
+#[test]
 fn only_a_fault_outside_the_model_gives_a_warning() {
     for row in catalogue::rows() {
         for seed in 0..20 {
@@ -198,6 +227,9 @@ fn only_a_fault_outside_the_model_gives_a_warning() {
         ("bully_election", "delay=1-50", "may take 50 ms"),
         ("viewstamped_replication", "scenario=a_majority_forgets", "2 of 3 nodes are down"),
         ("tendermint", "scenario=amnesia", "less than a third"),
+        ("raft", "scenario=clocks_worse_than_trusted", "the lease allows 0 %"),
+        ("flexible_paxos", "scenario=rows_on_either_side", "need not meet"),
+        ("abd_register", "scenario=quorums_that_do_not_meet", "need not meet"),
     ] {
         let (row, setup) = setup(name, words);
         let warnings = row.warnings(&setup);

@@ -9,7 +9,7 @@
 //! does. A message that arrives between two ticks counts as arriving at the first, so all bounds are accurate to two ticks.
 //! Safety: after a client has set its clock by a server's, the two differ by at most half of the round trip, plus the drift
 //! since then.
-//! Liveness: all clocks come close to each other. Needs: messages that arrive, and with a master, every node up.
+//! Liveness: all clocks come close to each other. Needs: messages that arrive.
 //! Departures: clocks jump to the new time, where real ones are slewed so that they never go back; a server answers
 //! immediately, so two of NTP's four timestamps are the same.
 //! Omitted: crashes of the server, whose clock would have to go on meanwhile; Berkeley's exclusion of clocks that are far
@@ -131,6 +131,9 @@ const QUESTIONS_MAX: u64 = 1 << 32;
 /// How many samples the filter looks at: as many as the RFC's.
 const SAMPLES: usize = 8;
 
+/// After so many rounds without a word from a node, the master averages the other clocks without it.
+const MISSED_MAX: u8 = 3;
+
 /// A node whose clock is kept with those of others.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Clock {
@@ -146,6 +149,8 @@ pub struct Clock {
     applied: Option<Sample>,
     /// At the master: how far the clocks of the nodes that have answered are ahead of its own.
     ahead: BTreeMap<NodeId, Micros>,
+    /// At the master: how many rounds in a row each silent node has missed.
+    missed: BTreeMap<NodeId, u8>,
     /// The master's newest question.
     heard: u64,
     /// Whether the adjustment that follows it is still to come.
@@ -200,6 +205,7 @@ impl Clock {
         time: Micros,
         out: &mut Out<'_, Self>,
     ) {
+        self.missed.remove(&from);
         let Some(place) = self.unanswered.iter().position(|node| *node == from) else { return };
         if number != self.number {
             return;
@@ -211,7 +217,8 @@ impl Clock {
         match config.way {
             Way::Berkeley => {
                 self.ahead.insert(from, Micros(there - self.shows().0));
-                if self.unanswered.is_empty() {
+                if self.unanswered.iter().all(|node| self.missed.get(node) >= Some(&MISSED_MAX)) {
+                    self.unanswered.clear();
                     self.tell_the_average(config, out);
                 }
             }
@@ -280,6 +287,7 @@ impl Protocol for Clock {
             samples: Vec::new(),
             applied: None,
             ahead: BTreeMap::new(),
+            missed: BTreeMap::new(),
             heard: 0,
             awaits_adjustment: false,
             times_set: 0,
@@ -297,6 +305,10 @@ impl Protocol for Clock {
                 out.arm(Timer::Tick, config.tick.clone());
             }
             Input::Fire(Timer::Sync) => {
+                for node in self.unanswered.iter().filter(|_| config.way == Way::Berkeley) {
+                    let missed = self.missed.entry(*node).or_default();
+                    *missed = missed.saturating_add(1);
+                }
                 self.ask(config, out);
                 out.arm(Timer::Sync, config.every.clone());
             }

@@ -51,7 +51,8 @@ const listed = values => Object.entries(values).map(([name, value]) => `${spoken
 export function judge(row, run, scenario) {
   const { broken, warnings } = run;
   if (!broken) {
-    const down = run.stayed_down.length ? `Liveness was checked with ${run.stayed_down.join(', ')} still down.` : '';
+    const claims = run.held_while_down.map(name => spoken(name)).join(', ');
+    const down = claims && `Checked with ${run.stayed_down.join(', ')} still down: ${claims}.`;
     showUnbroken(row, run.claims, '', [down, listed(run.measures), listed(run.counters)].filter(Boolean).join('\n'), warnings);
     return;
   }

@@ -10,7 +10,7 @@ use quorate_protocols::bft::common_coin::{Bit, CommonCoin, Config, Message, Tact
 use quorate_sim::Rng;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::check::{checked, checked_if};
+use crate::check::checked_if;
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
@@ -314,7 +314,7 @@ impl Harness for Agreement {
     }
 
     fn settled(&self, members: &Members<'_, CommonCoin>, facts: &Facts) -> Result<(), Broken> {
-        checked("termination");
+        members.has_one_up("termination", |node| node.correct().is_some())?;
         let mut correct = members.live().filter_map(|(node, it)| Some((node, it.correct()?)));
         // A decision is judged once it is durable. A run must not end before that with two different ones.
         let is_open = |voter: &Voter| voter.decided().is_none() || voter.decided() != facts.decided;

@@ -82,7 +82,7 @@ impl Harness for Nakamoto {
                 "convergence",
                 "Once there are no more faults, the chain grows, and a moment comes when all correct nodes have the same.",
             ),
-            Claim::new(
+            Claim::unpromised(
                 "persistence",
                 "A confirmed block stays in the chain. This is only probable: the curves measure it, and only a run with persists=1 demands it.",
             ),

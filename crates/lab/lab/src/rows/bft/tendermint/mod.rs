@@ -282,7 +282,7 @@ impl Harness for OneHeight {
 
     fn settled(&self, members: &Members<'_, Tendermint>, facts: &Facts) -> Result<(), Broken> {
         applies("termination", !self.may_fork, FORKS_ALLOWED);
-        checked("termination");
+        members.has_one_up("termination", |node| node.validator().is_some())?;
         let undecided = validators(members).find(|(_, node)| node.decision().is_none());
         if let (Some((node, _)), false) = (undecided, self.may_fork) {
             return Err(Broken::new("termination", format!("{node} has not decided")));

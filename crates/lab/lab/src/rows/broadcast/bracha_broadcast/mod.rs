@@ -12,7 +12,9 @@ use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::check::{applies, checked_if};
 use crate::curve::{Curve, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates};
+use crate::harness::{
+    Answer, Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates,
+};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -275,6 +277,11 @@ impl Harness for Bracha {
             return Err(Broken::new("validity", what));
         }
         Ok(())
+    }
+
+    fn vouch(&self, answer: &Answer<'_, Self::Protocol>, _: &Self::Facts) -> Result<(), Broken> {
+        let is_delivered = answer.state.delivered() == Some(*answer.response);
+        answer.demand("validity", is_delivered || !self.is_correct(answer.node))
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -194,9 +194,9 @@ impl Harness for Synchronisation {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
-    /// The server is up, and has a client. A master waits for all.
+    /// The server is up, and has a client.
     const TOLERATES: Option<Tolerates<Self>> =
-        Some(|sync, down| sync.way != Way::Berkeley && down.spares(NodeId(1)) && down.spared() > 1);
+        Some(|_, down| down.spares(NodeId(1)) && down.spared() > 1);
 
     fn setup() -> Setup {
         Setup {

@@ -14,7 +14,7 @@ use super::{JUDGED, is_judged, others};
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::check::checked;
 use crate::curve::{Curve, Points, Series};
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -270,6 +270,11 @@ impl Harness for HybridClock {
         let what =
             format!("{moved} is at {stamp:?}, its clock at {own}, and no clock was past {all}");
         Err(Broken::new("close", what))
+    }
+
+    fn vouch(&self, answer: &Answer<'_, Hybrid>, _: &Self::Facts) -> Result<(), Broken> {
+        let is_of_an_event = answer.state.events().iter().any(|it| it.stamp == *answer.response);
+        answer.demand("clock_condition", is_of_an_event || !matches!(answer.request, Request::Tell))
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -10,7 +10,7 @@ use super::{JUDGED, is_judged, others};
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::check::checked_if;
 use crate::curve::{Curve, Points, Series};
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -161,6 +161,11 @@ impl Harness for VectorClock {
             }
         }
         Ok(())
+    }
+
+    fn vouch(&self, answer: &Answer<'_, Self::Protocol>, _: &Self::Facts) -> Result<(), Broken> {
+        let is_of_an_event = answer.state.events().iter().any(|it| it.vector == *answer.response);
+        answer.demand("clock_condition", is_of_an_event)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,7 +8,7 @@ use quorate_protocols::consensus::ben_or::{self, Bit, Phase, Remind, Tie};
 use quorate_protocols::consensus::flp::{Config, Scheduled, Timer};
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::check::{applies, checked, checked_if};
+use crate::check::{applies, checked_if};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
@@ -139,7 +139,7 @@ impl Vote {
         ) {
             return Ok(());
         }
-        checked("termination");
+        members.has_one_up("termination", |_| true)?;
         let votes = members.live().map(|(node, state)| (node, state.process()));
         let mut undecided =
             votes.filter(|(_, process)| process.round() > 0 && process.decided().is_none());

@@ -164,6 +164,19 @@ impl Harness for Flexible {
         Allowed { settings: &["", "phase_2=1", "nodes=9&grid=1"], ..Allowed::default() }
     }
 
+    /// Of counts, rows and columns, two quorums that do not meet are found by cutting the list of nodes in two.
+    fn excess(setup: &Setup) -> Option<String> {
+        let Flexible { nodes, quorums, .. } = Self::new(setup, LabMutants::default()).ok()?;
+        let parts_them = |last: &NodeId| {
+            quorums.phase_1.is_met(&nodes, |node| node <= last)
+                && quorums.phase_2.is_met(&nodes, |node| node > last)
+        };
+        nodes
+            .iter()
+            .any(parts_them)
+            .then(|| "the quorums of the two phases need not meet".to_owned())
+    }
+
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         let nodes: Vec<NodeId> = setup.ids().collect();
         let parameter = |name| setup.parameter(&Self::ABOUT, name) as usize;

@@ -82,6 +82,23 @@ impl Harness for Raft {
         Allowed { settings: &["", "nodes=5&spare=2", "bytes=1"], ..Allowed::default() }
     }
 
+    /// Only reads under a lease depend on clocks.
+    fn excess(setup: &Setup) -> Option<String> {
+        let trusted = u64::try_from(setup.parameter(&Self::ABOUT, "lease")).ok()?;
+        let off = setup.counts(&Self::ABOUT)("drift") + u64::from(setup.clocks);
+        if off > trusted {
+            return Some(format!(
+                "clocks are off by up to {off} %, and the lease allows {trusted} %"
+            ));
+        }
+        let jumps = setup
+            .all_faults()
+            .iter()
+            .any(|(_, it)| matches!(it, quorate_sim::Fault::ClockJump { .. }));
+        (jumps || !setup.fires.is_empty())
+            .then(|| "a clock jumps, and the lease trusts it".to_owned())
+    }
+
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         if setup.nodes > 9 {
             return Err(format!("nodes={}: this row shows up to 9 members", setup.nodes));

@@ -9,7 +9,7 @@ use quorate_explore::Bounds;
 use quorate_protocols::consensus::two_generals::{Config, Dawn, Deed, General};
 
 use crate::about::{About, Claim, Parameter, about};
-use crate::check::{checked, checked_if};
+use crate::check::checked_if;
 use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -109,7 +109,7 @@ impl Harness for TwoGenerals {
     }
 
     fn settled(&self, members: &Members<'_, General>, (): &()) -> Result<(), Broken> {
-        checked("attack");
+        members.has_one_up("attack", |_| true)?;
         match members.live().find(|(_, general)| general.deed() != Some(Deed::Attacks)) {
             Some((node, _)) => Err(Broken::new("attack", format!("{node} does not attack"))),
             None => Ok(()),

@@ -8,7 +8,7 @@ use quorate_protocols::coordination::ring_election::{self, Begin, Config};
 use quorate_sim::Rng;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::check::{checked, checked_if};
+use crate::check::checked_if;
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{
@@ -204,7 +204,7 @@ impl Harness for Ring {
     }
 
     fn settled(&self, members: &Members<'_, ring_election::Ring>, (): &()) -> Result<(), Broken> {
-        checked("everybody_knows");
+        members.has_one_up("everybody_knows", |_| true)?;
         match members.live().find(|(_, ring)| ring.leader().is_none()) {
             Some((node, _)) => {
                 Err(Broken::new("everybody_knows", format!("{node} knows of no leader")))

@@ -129,6 +129,12 @@ impl Harness for AbdRegister {
         Allowed { settings, ..Allowed::default() }
     }
 
+    fn excess(setup: &Setup) -> Option<String> {
+        let abd = Self::new(setup, LabMutants::default()).ok()?;
+        (abd.read_quorum + abd.write_quorum <= abd.nodes.len())
+            .then(|| "a read quorum need not meet a write quorum".to_owned())
+    }
+
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         let nodes: Vec<NodeId> = setup.ids().collect();
         let parameter = setup.counts(&Self::ABOUT);

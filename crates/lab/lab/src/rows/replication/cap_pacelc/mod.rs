@@ -237,7 +237,7 @@ impl Harness for CapPacelc {
         clients.are_answered().map_err(|broken| Broken::new("availability", broken.what))?;
         let version = |node| members.state(NodeId(node)).map(cap_pacelc::CapPacelc::version);
         let heals = applies("convergence", self.heals, "With heals=0 the network need not heal.");
-        checked_if("convergence", || members.has_answered());
+        checked_if("convergence", || members.has_answered() && members.kept_down().is_empty());
         match (version(1), version(2)) {
             _ if !heals || !members.kept_down().is_empty() => Ok(()),
             (Some(first), Some(second)) if first == second => Ok(()),

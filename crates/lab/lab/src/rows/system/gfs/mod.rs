@@ -11,7 +11,7 @@ use quorate_protocols::system::gfs::{
 };
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::check::{applies, checked, checked_if};
+use crate::check::{applies, checked_if};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
@@ -238,15 +238,13 @@ impl Harness for Gfs {
         if let Some(data) = facts.waiting.values().next() {
             return Err(Broken::new("at_least_once", format!("{data:?} is not appended")));
         }
-        checked("re_replication");
-        match (current(members).len(), self.config.replicas) {
-            // The master learns of a dead replica only when it grants the next lease.
-            (has, needs) if has < needs && members.kept_down().is_empty() => Err(Broken::new(
-                "re_replication",
-                format!("the chunk has {has} of {needs} replicas"),
-            )),
-            _ => Ok(()),
+        let (has, needs) = (current(members).len(), self.config.replicas);
+        checked_if("re_replication", || has >= needs);
+        // The master learns of a dead replica only when it grants the next lease.
+        if has >= needs || !members.kept_down().is_empty() {
+            return Ok(());
         }
+        Err(Broken::new("re_replication", format!("the chunk has {has} of {needs} replicas")))
     }
 
     fn scopes() -> Vec<Scope<Self>> {
