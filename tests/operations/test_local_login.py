@@ -1,4 +1,4 @@
-"""A node without a majority checks a password against its own copy of the users, for its state. A backup needs its key too."""
+"""A node without a majority checks a password against its own copy of the users, for its state and for a backup."""
 
 from __future__ import annotations
 
@@ -32,10 +32,6 @@ def start(cluster, count):
     return nodes
 
 
-def node_key(node):
-    return ["--node-key", f"{node.flags['--data-dir']}/backup-key"]
-
-
 def call(node, path, headers, **request):
     """The status and the answer; 0 if the node does not listen."""
     request = urllib.request.Request(f"http://127.0.0.1:{node.port}/v3/{path}", json.dumps(request).encode(), headers)
@@ -59,10 +55,7 @@ def test_a_lone_survivor_gives_its_state_and_a_backup_and_nothing_else(cluster):
     backup = cluster.directory / "backup"
     for user, refusal in ((NEW, "authentication failed"), ("--user=reader:secret", "permission denied")):
         assert refusal in run(cluster, "snapshot", "save", backup, "--salvage", user, *at(survivor), code=1).stderr
-    save = ["snapshot", "save", backup, "--salvage", OLD, *at(survivor)]
-    for wrong_key in [], ["--node-key", __file__]:
-        assert "whether the password was revoked" in run(cluster, *save, *wrong_key, code=1).stderr
-    assert "redis: 1 keys" in run(cluster, *save, *node_key(survivor)).stdout
+    assert "redis: 1 keys" in run(cluster, "snapshot", "save", backup, "--salvage", OLD, *at(survivor)).stdout
 
     _, login = call(survivor, "auth/authenticate", {"quorate-local-login": "true"}, name="root", password="old")
     token = {"token": login["token"]}
@@ -91,10 +84,8 @@ def test_an_old_password_gets_no_backup_from_members_that_know_the_new_one(clust
     stale.start()
     cluster.until("status answers", lambda: stale.command("status", OLD) is not None)
     save = ["snapshot", "save", cluster.directory / "backup", "--salvage"]
-    for node, login in (stale, OLD), (other, NEW):
-        assert "whether the password was revoked" in run(cluster, *save, login, *at(node), code=1).stderr
-    assert f"member {other.name} has newer users" in run(cluster, *save, OLD, *node_key(stale), *at(stale), code=1).stderr
-    run(cluster, *save, NEW, *node_key(other), *at(other))
+    assert f"member {other.name} has newer users" in run(cluster, *save, OLD, *at(stale), code=1).stderr
+    run(cluster, *save, NEW, *at(other))
     [node] = restore(cluster, cluster.directory / "backup", 1)
     assert "of etcd" in run(cluster, "get", "key", NEW, *at(node)).stdout
     assert cluster.connect(node).pipeline([("AUTH", "root", "new"), ("GET", "key")])[-1] == b"of redis"

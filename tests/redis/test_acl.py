@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from clusters import FOUR_SHARDS, Cluster, http
-from nodes import wait_until
+from nodes import free_port, wait_until
 from restoring import at, b64, etcd, restore, run
 from test_redis_server import Server
 from wire import Connection, Error, Push, Status
@@ -202,6 +202,22 @@ def test_a_redis_password_guards_backups_and_leaves_etcd_open(cluster):
         body, headers = json.dumps(read | {"login": login}).encode(), {"Content-Type": "application/json"}
         assert said in http(node, "/console/api/redis/read", body, headers)[1]
 
+    add = ["member", "add", "new", "--peer-urls", f"http://127.0.0.1:{free_port()}", "--learner"]
+    changes = f"member remove {node.name};member promote {node.name};shards recover --all;shards drain {node.name}"
+    for words in add, [*add[:-1], "--data-node"], *map(str.split, changes.split(";")):
+        assert "a Redis password guards the data" in run(cluster, *words, *at(node), code=1).stderr, words
+    assert ask(admin, "ACL SETUSER saver on >s ~* +sync +acl|list") == OK
+    saver = ["--redis-user=saver", "--redis-password=s"]
+    for proof in ["--redis-password=wrong"], saver:
+        assert "ACL SETUSER" in run(cluster, *add, *proof, *at(node), code=1).stderr
+    run(cluster, *save, *saver)
+    assert http(node, "/v3/cluster/member/remove", b'{"ID": 1}')[0] == 403
+    header = {"quorate-redis-login-bin": b64("default secret")}
+    assert "member not found" in http(node, "/v3/cluster/member/remove", b'{"ID": 1}', header)[1]
+    run(cluster, *add, "--redis-password=secret", *at(node))
+    for listed in "member", "shards":
+        run(cluster, listed, "list", *at(node))
+
     # Any etcd client can make itself root. That must not open the Redis data.
     for words in "user add root:mine", "user grant-role root root", "auth enable":
         run(cluster, *words.split(), *at(node))
@@ -216,6 +232,19 @@ def test_a_redis_password_guards_backups_and_leaves_etcd_open(cluster):
     client = cluster.connect()
     lines = "GET key", "AUTH root mine", "AUTH ann of-ann", "GET key", "GET other", "AUTH secret"
     assert [ask(client, line) for line in lines] == [NO_AUTH, WRONG, OK, b"value", NO_KEY, OK]
+
+
+@pytest.mark.full
+def test_a_lone_survivor_checks_the_redis_password_against_the_users_that_it_last_knew(cluster):
+    survivor, *lost = cluster.start(3, ["--redis", "--redis-shards", "1"])
+    assert ask(cluster.connect(), "CONFIG SET requirepass secret") == OK
+    for node in survivor, *lost:
+        node.kill()
+    survivor.start()
+    cluster.until("status answers", lambda: "no leader" in (survivor.command("status") or ""))
+    save = ["snapshot", "save", cluster.directory / "backup", "--salvage", *at(survivor)]
+    assert "a Redis password guards the data" in run(cluster, *save, code=1).stderr
+    run(cluster, *save, "--redis-password=secret")
 
 
 @pytest.mark.full

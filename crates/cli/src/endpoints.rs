@@ -40,6 +40,15 @@ pub(crate) struct EndpointArgs {
     #[arg(hide_env_values = true, help_heading = HEADING)]
     password: Option<String>,
 
+    /// The Redis password, if one is set; for backups, and for changes of members and shards
+    #[arg(long, value_name = "PASSWORD", env = "REDISCLI_AUTH", hide_short_help = true)]
+    #[arg(hide_env_values = true, help_heading = HEADING)]
+    redis_password: Option<String>,
+
+    /// The Redis user of --redis-password [default: default]
+    #[arg(long, value_name = "NAME", hide_short_help = true, help_heading = HEADING)]
+    redis_user: Option<String>,
+
     /// How long to wait for each node, in seconds [default: 5]
     #[arg(long, value_name = "SECONDS", help_heading = HEADING)]
     #[arg(value_parser = positive_seconds)]
@@ -221,6 +230,7 @@ pub(crate) struct Nodes {
     pub(crate) user: Option<Credentials>,
     /// Whether clients are made [with a local login](Client::with_local_login).
     has_local_login: bool,
+    redis_login: Option<Credentials>,
 }
 
 /// What a client of HTTP/2 offers in TLS.
@@ -248,6 +258,7 @@ impl Nodes {
             dialer,
             user,
             has_local_login: false,
+            redis_login: None,
         };
         nodes.endpoints = nodes.at(&nodes.names)?;
         Ok(nodes)
@@ -276,13 +287,17 @@ impl Nodes {
         endpoints: &[Endpoint],
         options: Options,
     ) -> Result<Client, ClientError> {
-        match &self.user {
+        let client = match &self.user {
             Some(user) if self.has_local_login => {
                 Client::with_local_login(endpoints, options, user.clone())
             }
             Some(user) => Client::for_user(endpoints, options, user.clone()),
             None => Client::new(endpoints, options),
-        }
+        }?;
+        Ok(match &self.redis_login {
+            Some(login) => client.with_redis_login(login),
+            None => client,
+        })
     }
 
     /// A client of members that the nodes have listed. If the nodes use TLS, a member without TLS never gets the password.
@@ -307,6 +322,7 @@ impl Nodes {
             dialer: self.dialer.clone(),
             user: self.user.clone(),
             has_local_login: self.has_local_login,
+            redis_login: self.redis_login.clone(),
         }
     }
 
@@ -394,10 +410,19 @@ impl EndpointArgs {
             dialer,
             user,
             has_local_login: false,
+            redis_login: self.redis_login(),
         };
         nodes.endpoints = nodes.at(&named)?;
         nodes.names = named;
         Ok(nodes)
+    }
+
+    /// The Redis user, if a flag or a variable names one or its password.
+    pub(crate) fn redis_login(&self) -> Option<Credentials> {
+        (self.redis_user.is_some() || self.redis_password.is_some()).then(|| Credentials {
+            name: self.redis_user.clone().unwrap_or_default(),
+            password: self.redis_password.clone().unwrap_or_default(),
+        })
     }
 
     /// The timeout, if a flag or a variable names one.

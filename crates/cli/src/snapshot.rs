@@ -54,18 +54,6 @@ struct SaveArgs {
     #[arg(long)]
     salvage: bool,
 
-    /// The Redis user of --redis-password
-    #[arg(long, value_name = "NAME", default_value = "default")]
-    redis_user: String,
-
-    /// The password, if one guards the Redis data (`requirepass`, or an ACL)
-    #[arg(long, value_name = "PASSWORD", env = "REDISCLI_AUTH", hide_env_values = true)]
-    redis_password: Option<String>,
-
-    /// The file `backup-key` in the node's data directory; a node without a majority asks for it if logins are required
-    #[arg(long, value_name = "FILE")]
-    node_key: Option<PathBuf>,
-
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -128,19 +116,9 @@ async fn save(client: &Client, args: &SaveArgs) -> Result<(), CliError> {
 
 /// Asks for all keyspaces, or for the only one that an etcd or an earlier version gives.
 async fn begin(client: &Client, args: &SaveArgs) -> Result<Snapshot, CliError> {
-    let read = |path: &PathBuf| {
-        std::fs::read_to_string(path).map_err(|error| CliError::File {
-            action: "read",
-            path: path.clone(),
-            error,
-        })
-    };
-    let request = SaveRequest {
-        salvage: args.salvage,
-        redis_user: args.redis_user.clone(),
-        redis_password: args.redis_password.clone().unwrap_or_default(),
-        node_key: args.node_key.as_ref().map(read).transpose()?.unwrap_or_default(),
-    };
+    let (redis_user, redis_password) =
+        args.endpoints.redis_login().map(|it| (it.name, it.password)).unwrap_or_default();
+    let request = SaveRequest { salvage: args.salvage, redis_user, redis_password };
     if let Some(snapshot) = client.backup_with(request).await? {
         return Ok(snapshot);
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
@@ -13,7 +14,7 @@ use crate::Endpoint;
 use crate::cache::writes::Caches;
 use crate::endpoint::ANSWER_BYTES_MAX;
 use crate::error::{ClientError, Outcome};
-use crate::login::{Connection, Credentials, Login, Token};
+use crate::login::{Connection, Credentials, Login, RedisLogin, Token};
 use crate::proto::backup::SaveRequest;
 use crate::proto::backup::backup_client::BackupClient;
 use crate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -103,7 +104,7 @@ struct Resilience {
 
 /// Speaks to a cluster through any of its nodes. Cheap to clone; clones share their connections.
 #[derive(Clone)]
-pub struct Client(Arc<Inner>, Option<Arc<Resilience>>);
+pub struct Client(Arc<Inner>, Option<Arc<Resilience>>, Option<RedisLogin>);
 
 impl Client {
     /// A client of these endpoints, the first of them preferred. Nothing is connected yet.
@@ -158,6 +159,7 @@ impl Client {
         Ok(Client(
             Arc::new(Inner { nodes, connect_timeout, timeout, preferred, login, caches }),
             None,
+            None,
         ))
     }
 
@@ -165,11 +167,19 @@ impl Client {
     /// endpoint, which is all that a client without a policy does.
     pub fn with_policy(&self, policy: Policy) -> Self {
         let gates = self.0.nodes.iter().map(|_| Gate::new(&policy)).collect();
-        Client(self.0.clone(), Some(Arc::new(Resilience { retries: Retries::new(policy), gates })))
+        let resilience = Resilience { retries: Retries::new(policy), gates };
+        Client(self.0.clone(), Some(Arc::new(resilience)), self.2.clone())
+    }
+
+    /// A client on the same connections that shows a Redis user when it changes members or shards. It must, if a Redis password
+    /// guards the data.
+    pub fn with_redis_login(&self, Credentials { name, password }: &Credentials) -> Self {
+        let login = MetadataValue::from_bytes(format!("{name} {password}").as_bytes());
+        Client(self.0.clone(), self.1.clone(), Some(Arc::new(login)))
     }
 
     pub(crate) fn without_policy(&self) -> Self {
-        Client(self.0.clone(), None)
+        Client(self.0.clone(), None, self.2.clone())
     }
 
     pub(crate) fn caches(&self) -> &Caches {
@@ -265,7 +275,7 @@ impl Client {
         self.backup_with(SaveRequest { salvage, ..SaveRequest::default() })
     }
 
-    /// As [`Client::backup`], with a Redis password or the key of a node without a majority.
+    /// As [`Client::backup`], with a Redis password.
     pub fn backup_with(
         &self,
         request: SaveRequest,
@@ -554,6 +564,7 @@ impl Client {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let node = &self.0.nodes[index];
+        let token = token.with_redis_login(self.2.clone());
         let operation = operation(Connection::new(node.channel.clone(), token));
         let outcome = match timeout {
             Some(timeout) => tokio::time::timeout(timeout, operation).await,

@@ -1,18 +1,36 @@
 //! Logs a client in: it exchanges a user's password for a token, and sends that with each later call.
 
 use std::fmt;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
-use tonic::metadata::{Ascii, MetadataValue};
+use tonic::metadata::{Ascii, Binary, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{GrpcMethod, Request, Response, Status};
 
 use crate::error::ClientError;
 use crate::locked;
 use crate::proto::etcdserverpb::auth_client::AuthClient;
 use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+
+/// The calls that a Redis password guards. No other call carries it.
+const GUARDED: [&str; 11] = [
+    "MemberAdd",
+    "MemberRemove",
+    "MemberUpdate",
+    "MemberPromote",
+    "Create",
+    "Split",
+    "Move",
+    "Configure",
+    "SetReplicas",
+    "AddDataNode",
+    "Recover",
+];
+
+/// The name of a Redis user, a space and its password.
+pub(crate) type RedisLogin = Arc<MetadataValue<Binary>>;
 
 /// A connection that adds the token to each call, if there is one.
 pub(crate) type Connection = InterceptedService<Channel, Token>;
@@ -34,12 +52,24 @@ impl fmt::Debug for Credentials {
 
 /// The token of a user. None if authentication is off, or the client does not log in.
 #[derive(Clone, Default)]
-pub(crate) struct Token(Option<MetadataValue<Ascii>>);
+pub(crate) struct Token(Option<MetadataValue<Ascii>>, Option<RedisLogin>);
+
+impl Token {
+    pub(crate) fn with_redis_login(self, login: Option<RedisLogin>) -> Self {
+        Token(self.0, login)
+    }
+}
 
 impl Interceptor for Token {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(token) = &self.0 {
             request.metadata_mut().insert("token", token.clone());
+        }
+        let is_guarded = |it: &GrpcMethod<'static>| GUARDED.contains(&it.method());
+        if let Some(login) = &self.1
+            && request.extensions().get().is_some_and(is_guarded)
+        {
+            request.metadata_mut().insert_bin("quorate-redis-login-bin", (**login).clone());
         }
         Ok(request)
     }
@@ -93,7 +123,7 @@ impl Login {
         answer: Result<AuthenticateResponse, ClientError>,
     ) -> Result<Token, ClientError> {
         let token = match answer {
-            Ok(answer) => Token(answer.token.parse().ok()),
+            Ok(answer) => Token(answer.token.parse().ok(), None),
             Err(ClientError::Refused { message, .. })
                 if message == "etcdserver: authentication is not enabled" =>
             {

@@ -3,8 +3,27 @@
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::Query;
 use quorate_node::error::Error;
+use quorate_runtime::Handle;
 
 use crate::node_client::NodeClient;
+
+/// Checks a client that changes members or shards, if a Redis password guards the data. An error says what to do.
+pub type RedisGuard = Handle<RedisLogin, Result<(), String>>;
+
+/// The Redis user that a client of another API has named. A text that the client has not given is empty.
+#[derive(Default)]
+pub struct RedisLogin {
+    /// `default` if empty.
+    pub user: String,
+    /// That user's password.
+    pub password: String,
+}
+
+impl std::fmt::Debug for RedisLogin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RedisLogin").field("user", &self.user).finish_non_exhaustive()
+    }
+}
 
 /// Who may call a method while authentication is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,36 +5,24 @@ use quorate_node::backup::Backup;
 use quorate_runtime::Handle;
 use tokio::sync::mpsc::Receiver;
 
+use crate::access::RedisLogin;
+
 /// Takes cuts. An error says why there is none, and what to do.
 pub type Backups = Handle<Order, Result<Cut, String>>;
 
-/// A client's request for a backup. A text that the client has not given is empty.
+/// A client's request for a backup.
+#[derive(Debug)]
 pub struct Order {
     /// What the backup is to hold.
     pub scope: Scope,
-    /// The Redis user that vouches for the client; `default` if empty.
-    pub redis_user: String,
-    /// That user's password.
-    pub redis_password: String,
-    /// Shows that the client can read the node's data directory.
-    pub node_key: String,
+    /// Needed if a Redis password guards the data.
+    pub redis_login: RedisLogin,
 }
 
 impl Order {
     /// A request with no other proof than the client's login to the etcd API.
     pub fn anonymous(scope: Scope) -> Self {
-        Order {
-            scope,
-            redis_user: String::new(),
-            redis_password: String::new(),
-            node_key: String::new(),
-        }
-    }
-}
-
-impl std::fmt::Debug for Order {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Order").field("scope", &self.scope).finish_non_exhaustive()
+        Order { scope, redis_login: RedisLogin::default() }
     }
 }
 

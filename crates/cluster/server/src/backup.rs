@@ -2,7 +2,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `access.rs` | decides who may have a backup |
+//! | `access.rs` | asks for the Redis password |
 //! | `appendix.rs` | the part of the file that is not etcd's |
 //! | `freeze.rs` | locks all Redis shards while their views are taken |
 //! | `kafka.rs` | takes the views of Kafka's coordinators before those of its partitions |
@@ -66,8 +66,7 @@ struct Taken {
 }
 
 /// Begins to take backups. It ends when all handles are dropped.
-pub(crate) fn start(views: Views, surveyor: Surveyor, guard: Guard) -> Backups {
-    let guard = Arc::new(guard);
+pub(crate) fn start(views: Views, surveyor: Surveyor, guard: Arc<Guard>) -> Backups {
     let (backups, mut asked) = Backups::channel();
     tokio::spawn(async move {
         while let Some(question) = asked.recv().await {
@@ -84,9 +83,9 @@ async fn serve(
     Question { request, mut answer, .. }: Question<Order, Result<Cut, String>>,
 ) {
     let admitted = async {
-        guard.admit(&views.node, &request).await?;
+        guard.admit_backup(&request).await?;
         let taken = take(&views, &surveyor, request.scope).await?;
-        guard.admit(&views.node, &request).await.map(|()| taken)
+        guard.admit_backup(&request).await.map(|()| taken)
     };
     let taken = tokio::select! {
         taken = admitted => taken,

@@ -346,7 +346,8 @@ async fn run(
     let users = (auth.clone(), barrier.clone());
     let acl =
         crate::redis_users::acl(&config, !ports.redis.is_empty(), client.clone(), users.clone());
-    let guard = crate::backup::Guard::new(acl.clone(), &config.data_dir);
+    let guard = crate::backup::Guard::new(acl.clone(), client.clone());
+    let redis_guard = guard.clone().serve_administration();
     let backups =
         crate::backup::start(membership.views.clone(), membership.surveyor.clone(), guard);
     let maintenance =
@@ -358,7 +359,7 @@ async fn run(
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
     let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier);
     let face = face.with_kafka(config.kafka.is_some()).with_spans(spans);
-    let face = face.with_vitals(vitals.clone()).with_backups(backups);
+    let face = face.with_vitals(vitals.clone()).with_backups(backups).with_redis_guard(redis_guard);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
     let agent = Agent::start(&client, me, config.consul);

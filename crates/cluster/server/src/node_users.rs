@@ -15,6 +15,16 @@ pub(crate) struct NodeUsers {
 }
 
 impl NodeUsers {
+    /// A login without a request to root, if the password is remembered. Under its lease the copy has every revocation, but it
+    /// may lack a role that was just granted.
+    pub(crate) fn recall(&self, user: &str, password: &str) -> Option<Login> {
+        let table = self.cache.has_lease().then(|| self.cache.table())??;
+        let is_right =
+            table.is_enabled() && self.passwords.remembers(password, table.password(user)?);
+        let (revision, credential) = (table.revision(), Credential::Cluster);
+        is_right.then(|| Login { user: user.to_owned(), revision, credential })
+    }
+
     /// A login, if this is the user's password. `source` is the client's host, or empty.
     pub(crate) async fn check(
         &self,
@@ -22,17 +32,6 @@ impl NodeUsers {
         password: String,
         source: &str,
     ) -> Result<Option<Login>, Error> {
-        // Under its lease the copy has every acknowledged change, so a remembered password needs no request to root.
-        if self.cache.has_lease()
-            && let Some(table) = self.cache.table().filter(|table| table.is_enabled())
-            && table.password(&user).is_some_and(|hash| self.passwords.remembers(&password, hash))
-        {
-            return Ok(Some(Login {
-                user,
-                revision: table.revision(),
-                credential: Credential::Cluster,
-            }));
-        }
         let read = self.cache.query(AuthQuery::Password(user.clone())).await?;
         let hash = match read.answer {
             AuthAnswer::Password(hash) => hash,

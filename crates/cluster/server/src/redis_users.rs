@@ -99,6 +99,9 @@ impl UserStore for RedisUsers {
         source: &'a str,
     ) -> Asking<'a, Option<Login>> {
         Box::pin(async {
+            if let Some(login) = self.users.recall(name, password) {
+                return Ok(Some(login));
+            }
             self.users.check(name.to_owned(), password.to_owned(), source).await.map_err(not_done)
         })
     }

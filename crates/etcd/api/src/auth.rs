@@ -102,6 +102,13 @@ impl Face {
         self.verdict(to.check(&self.node).await)
     }
 
+    /// Refuses a call that lacks the Redis password, if one guards the data.
+    pub(crate) async fn admit_to_redis_data(&self, metadata: &Metadata) -> Result<(), Error> {
+        let Some(guard) = &self.redis_guard else { return Ok(()) };
+        let verdict = guard.ask(metadata.redis_login()).await.map_err(|_| NodeError::Stopped)?;
+        verdict.map_err(Error::RedisGuard)
+    }
+
     /// What tokens are signed with; none while authentication is not enabled.
     async fn token_key(&self) -> Result<Option<TokenKey>, Error> {
         let query = || Query::Auth(AuthQuery::TokenKey);

@@ -25,6 +25,9 @@ pub enum Error {
     /// A backup cannot be taken, or finished.
     #[error("no backup: {0}")]
     Backup(String),
+    /// A Redis password guards the data that the call could give away or destroy.
+    #[error("{0}")]
+    RedisGuard(String),
     /// A sort order or target outside the closed set.
     #[error("etcdserver: invalid sort option")]
     InvalidSortOption,
@@ -160,6 +163,7 @@ impl Error {
             Error::MessageTooLarge { .. } | Error::AnswerTooLarge { .. } => Code::ResourceExhausted,
             Error::PasswordTooLong => Code::InvalidArgument,
             Error::Password(_) => Code::Internal,
+            Error::RedisGuard(_) => Code::PermissionDenied,
             Error::CannotSign | Error::Backup(_) => Code::FailedPrecondition,
             Error::Framing(_)
             | Error::BadCompression(_)

@@ -9,6 +9,7 @@ use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::grpc::GrpcMetrics;
 use quorate_core::{GroupId, NodeId};
+use quorate_frontend::access::RedisGuard;
 use quorate_frontend::backups::Backups;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::memory_budget::MemoryBudget;
@@ -156,6 +157,7 @@ pub struct Face {
     pub(crate) leading_node: NodeClient,
     clocks: Option<Clocks>,
     pub(crate) backups: Option<Backups>,
+    pub(crate) redis_guard: Option<RedisGuard>,
     pub(crate) auth_barrier: Option<AuthBarrier>,
     pub(crate) serves_kafka: bool,
     pub(crate) other_api: Option<Arc<dyn HttpApi>>,
@@ -226,6 +228,7 @@ impl Face {
             leading_node,
             clocks: None,
             backups: None,
+            redis_guard: None,
             auth_barrier: None,
             serves_kafka: false,
             other_api: None,
@@ -244,6 +247,11 @@ impl Face {
     /// The same, but backups can have all keyspaces.
     pub fn with_backups(self, backups: Backups) -> Self {
         Face { backups: Some(backups), ..self }
+    }
+
+    /// The same, but a change of members or shards may need a Redis password.
+    pub fn with_redis_guard(self, guard: RedisGuard) -> Self {
+        Face { redis_guard: Some(guard), ..self }
     }
 
     /// The same, but a change of users that affects open connections is answered only after the barrier.

@@ -247,7 +247,11 @@ where
     let _held = reserve_long_request(face, method, message.len())?;
     let subject = face.config.audit.then(|| audit::subject(method, &message));
     let again = is_unseen.then(|| message.clone());
-    let mut answer = carry_out(&caller, method, message).await;
+    let mut answer = if method.endangers_redis_data() {
+        boxed(|| carry_out_guarded(&caller, method, metadata, message)).await
+    } else {
+        carry_out(&caller, method, message).await
+    };
     if let Some(message) = again
         && answer.as_ref().is_err_and(Error::asks_for_user)
     {
@@ -291,6 +295,17 @@ async fn carry_out(face: &Arc<Face>, method: Method, message: Bytes) -> Result<P
         _ => return boxed(|| carry_out_rare(face, method, message)).await,
     };
     Ok(Payload::unary(framed?))
+}
+
+/// Carries out a call that may need a Redis password.
+async fn carry_out_guarded(
+    face: &Arc<Face>,
+    method: Method,
+    metadata: &Metadata,
+    message: Bytes,
+) -> Result<Payload, Error> {
+    face.admit_to_redis_data(metadata).await?;
+    carry_out(face, method, message).await
 }
 
 /// Carries out what is called less often than reads and writes.

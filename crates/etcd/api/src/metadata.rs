@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use http::{HeaderMap, HeaderValue};
+use quorate_frontend::access::RedisLogin;
 use quorate_frontend::spans::TRACEPARENT;
 
 use crate::compression::Encoding;
@@ -17,6 +20,8 @@ const TRACE_BYTES_MAX: usize = 256;
 const REQUIRES_LEADER: (&str, &str) = ("hasleader", "true");
 /// With this header a client that logs in accepts a [local login](crate::local_login).
 const ACCEPTS_LOCAL_LOGIN: &str = "quorate-local-login";
+/// The name of a Redis user, a space and its password, in base64.
+const REDIS_LOGIN: &str = "quorate-redis-login-bin";
 /// Names the compression method.
 const ENCODING: &str = "grpc-encoding";
 /// The prefix that clients of the JSON gateway may put before the names above, as in etcd.
@@ -33,6 +38,8 @@ pub(crate) struct Metadata {
     pub(crate) requires_leader: bool,
     /// Whether a node without a leader may check the password against its own copy of the users.
     pub(crate) accepts_local_login: bool,
+    /// See [`REDIS_LOGIN`].
+    pub(crate) redis_login: Option<HeaderValue>,
     /// How compressed messages are compressed.
     pub(crate) encoding: Encoding,
     /// The trace that the call belongs to.
@@ -45,23 +52,49 @@ impl Metadata {
         fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
         common_name: Option<Arc<str>>,
     ) -> Self {
-        const NAMES: [&str; 6] =
-            [TOKEN[0], TOKEN[1], REQUIRES_LEADER.0, ACCEPTS_LOCAL_LOGIN, ENCODING, TRACEPARENT];
+        const NAMES: [&str; 7] = [
+            TOKEN[0],
+            TOKEN[1],
+            REQUIRES_LEADER.0,
+            ACCEPTS_LOCAL_LOGIN,
+            ENCODING,
+            TRACEPARENT,
+            REDIS_LOGIN,
+        ];
         let mut values = [None; NAMES.len()];
         for (name, value) in fields {
             if let Some(place) = NAMES.iter().position(|known| known.as_bytes() == name) {
                 values[place].get_or_insert(value);
             }
         }
-        let [plain_token, authorization, requires_leader, local_login, encoding, trace] = values;
+        let [
+            plain_token,
+            authorization,
+            requires_leader,
+            local_login,
+            encoding,
+            trace,
+            redis_login,
+        ] = values;
         Metadata {
             token: plain_token.or(authorization).map(token),
             common_name,
             requires_leader: requires_leader == Some(REQUIRES_LEADER.1.as_bytes()),
             accepts_local_login: local_login.is_some(),
+            redis_login: redis_login.map(token),
             encoding: Encoding::named(encoding),
             trace: trace.and_then(traceparent),
         }
+    }
+
+    /// The Redis user that the call names. A header that cannot be read counts as none.
+    pub(crate) fn redis_login(&self) -> RedisLogin {
+        let read = |said: &HeaderValue| {
+            let bytes = STANDARD_NO_PAD.decode(said.to_str().ok()?.trim_end_matches('=')).ok()?;
+            let (user, password) = str::from_utf8(&bytes).ok()?.split_once(' ')?;
+            Some(RedisLogin { user: user.into(), password: password.into() })
+        };
+        self.redis_login.as_ref().and_then(read).unwrap_or_default()
     }
 
     /// As [`Metadata::of_fields`], from a map.

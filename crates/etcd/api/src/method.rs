@@ -213,6 +213,18 @@ impl Method {
         }
     }
 
+    /// Whether the call could give Redis data away or destroy it. A backup has a check of its own.
+    pub(crate) fn endangers_redis_data(self) -> bool {
+        match self {
+            Method::MemberAdd
+            | Method::MemberRemove
+            | Method::MemberUpdate
+            | Method::MemberPromote => true,
+            Method::Admin(command) => command.is_change() && command != Command::RangeSplit,
+            _ => false,
+        }
+    }
+
     /// Whether the call needs no user, and an invalid token does not matter: a client with an expired token calls
     /// `Authenticate` for a new one, and probes have no token.
     pub(crate) fn needs_no_user(self) -> bool {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_frontend::access::OpenTo;
+use quorate_frontend::access::{OpenTo, RedisLogin};
 use quorate_frontend::backups::{Cut, Order, Scope};
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_kv::error::Error as StoreError;
@@ -95,9 +95,9 @@ impl Face {
 
 /// A request for all keyspaces, as the server takes it.
 pub(crate) fn order(request: SaveRequest) -> Order {
-    let SaveRequest { salvage, redis_user, redis_password, node_key } = request;
+    let SaveRequest { salvage, redis_user, redis_password } = request;
     let scope = if salvage { Scope::Salvage } else { Scope::All };
-    Order { scope, redis_user, redis_password, node_key }
+    Order { scope, redis_login: RedisLogin { user: redis_user, password: redis_password } }
 }
 
 /// Waits for the server, and sends empty messages meanwhile. None if the client has left, or was sent the server's error.

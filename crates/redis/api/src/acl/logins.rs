@@ -12,6 +12,15 @@ use crate::keyspace::{Credential, LoggingIn, Login, Unavailable, Users, Waiting}
 
 const NOT_READY: &str = "the users of this node's configuration are not stored yet";
 
+/// What a client of the etcd API shows a Redis password for.
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    /// A backup has all keys, and the hashes of all passwords.
+    Backup,
+    /// A change of members or shards can do anything to the data. So can a user that may change the users.
+    Administration,
+}
+
 impl Acl {
     /// A login, if a user that is on has this name and password. `source` is the client's host.
     pub(crate) async fn authenticate(
@@ -42,16 +51,17 @@ impl Acl {
         Ok(login.filter(|login| self.permits(Some(login))))
     }
 
-    /// Whether a client that the etcd API admits to a backup must also show a Redis password.
-    pub fn guards_backups(table: &AuthTable) -> bool {
-        table.redis().is_guarded && !roles_apply(table)
-    }
-
-    /// Whether a Redis user has this password, and may read what a backup has: all keys, and the hashes of all passwords.
-    pub fn admits_backup(&self, table: &AuthTable, name: &str, password: &[u8]) -> bool {
+    /// Whether a client that the etcd API has admitted may go on. It needs no name or password unless one guards the data.
+    pub fn admits(&self, table: &AuthTable, name: &str, password: &[u8], purpose: Purpose) -> bool {
+        if !table.redis().is_guarded || roles_apply(table) {
+            return true;
+        }
         let login = redis_login(table, if name.is_empty() { DEFAULT } else { name }, password);
-        let reads_all = |it: Arc<Rights>| it.permits(&[b"sync"]) && it.permits(&[b"acl", b"list"]);
-        self.holds(table, &login) && self.rights_in(table, Some(&login)).is_none_or(reads_all)
+        let suffice = |it: Arc<Rights>| match purpose {
+            Purpose::Backup => it.permits(&[b"sync"]) && it.permits(&[b"acl", b"list"]),
+            Purpose::Administration => it.permits(&[b"acl", b"setuser", b"default"]),
+        };
+        self.holds(table, &login) && self.rights_in(table, Some(&login)).is_none_or(suffice)
     }
 
     /// What a connection with a valid login, or without one, may do. None if it may do everything.
