@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import shlex
+import socket
 from base64 import b64decode
 from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 from clusters import FOUR_SHARDS, Cluster, http
-from nodes import free_port, wait_until
+from nodes import wait_until
 from restoring import at, b64, etcd, restore, run
 from test_redis_server import Server
 from wire import Connection, Error, Push, Status
@@ -119,6 +120,10 @@ def test_a_user_without_the_key_is_refused_for_every_command(shared):
     assert checked > 200 and ask(shared.connect(), "DBSIZE") == 0
 
 
+def test_an_import_does_not_publish_on_a_channel_that_the_user_lacks(shared):
+    assert "part of an import" in ask(user(shared, "+@all ~*"), "IMPORT 1 0 3 SPUBLISH news text").text
+
+
 def test_a_broadcast_names_only_keys_that_the_user_may_read(shared):
     client, admin = user(shared, "+@all ~own* %W~blind"), shared.connect()
     client.pipeline([("HELLO", 3), ("CLIENT", "TRACKING", "ON", "BCAST")])
@@ -181,7 +186,14 @@ def test_a_login_ends_with_its_own_password_and_not_with_another(shared):
     assert any('user="u"' in line and "127.0.0.1:" in line for line in shared.nodes[0].log.read_text().splitlines())
 
 
-def test_a_redis_password_guards_backups_and_leaves_etcd_open(cluster):
+@pytest.fixture
+def closed_port():
+    with socket.socket() as held:
+        held.bind(("127.0.0.1", 0))
+        yield held.getsockname()[1]
+
+
+def test_a_redis_password_guards_backups_and_members_and_leaves_etcd_open(cluster, closed_port):
     [node] = cluster.start(1, ["--redis", *CHEAP_HASHES])
     admin, earlier = cluster.connect(), cluster.connect()
     for line in "SET key value", "ACL SETUSER ann on >of-ann +get ~key", "ACL SETUSER default >secret":
@@ -202,7 +214,7 @@ def test_a_redis_password_guards_backups_and_leaves_etcd_open(cluster):
         body, headers = json.dumps(read | {"login": login}).encode(), {"Content-Type": "application/json"}
         assert said in http(node, "/console/api/redis/read", body, headers)[1]
 
-    add = ["member", "add", "new", "--peer-urls", f"http://127.0.0.1:{free_port()}", "--learner"]
+    add = ["member", "add", "new", "--peer-urls", f"http://127.0.0.1:{closed_port}", "--learner"]
     changes = f"member remove {node.name};member promote {node.name};shards recover --all;shards drain {node.name}"
     for words in add, [*add[:-1], "--data-node"], *map(str.split, changes.split(";")):
         assert "a Redis password guards the data" in run(cluster, *words, *at(node), code=1).stderr, words

@@ -205,10 +205,13 @@ impl Selector {
     }
 
     pub(crate) fn key_rules(&self) -> Vec<Bytes> {
+        let last = self.keys.as_ref().and_then(|keys| keys.last()).map(|(pattern, _)| pattern);
         let rule = |(pattern, permissions): &(Bytes, u8)| {
             let prefix: &[u8] = match *permissions {
                 READ => b"%R~",
                 WRITE => b"%W~",
+                // No pattern may follow `~*`, so the rules could not be read back.
+                _ if pattern == "*" && Some(pattern) != last => b"%RW~",
                 _ => b"~",
             };
             Bytes::from([prefix, pattern].concat())

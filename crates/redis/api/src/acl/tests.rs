@@ -104,7 +104,12 @@ fn commands_that_name_no_key_but_use_any_need_all_keys() {
 #[test]
 fn a_user_is_the_same_after_it_was_stored() {
     let rules = "on >a %R~a* %W~b &c db=1,3 +@read -get +select|1 +config|get -cluster|meet (+set ~d) (resetdbs &*)";
-    for user in [user(rules), user("nopass allkeys allchannels allcommands"), user("off")] {
+    for user in [
+        user(rules),
+        user("nopass allkeys allchannels allcommands"),
+        user("off"),
+        user("%R~* %W~* ~a"),
+    ] {
         assert!(User::new(true).with(&user.rules(), true, Source::Store).unwrap() == user);
     }
 }

@@ -223,7 +223,7 @@ pub(crate) fn valid_name(name: &[u8]) -> Result<&str, &'static str> {
 }
 
 /// The hash that is stored of a password.
-pub fn sha256(bytes: &[u8]) -> [u8; 32] {
+pub(super) fn sha256(bytes: &[u8]) -> [u8; 32] {
     let mut copy = [0; 32];
     copy.copy_from_slice(digest(&SHA256, bytes).as_ref());
     copy

@@ -504,7 +504,8 @@ fn imported_command(request: &[Bytes]) -> Result<Command, ErrorText> {
     }
     let refused = || ErrorText::from("ERR the command can't be a part of an import");
     let spec = find(name).ok_or("ERR unknown command")?;
-    if !spec.is_covered() || spec.name == "import" {
+    // The rules of a user are checked for `IMPORT` as a whole, which names no channel.
+    if !spec.is_covered() || spec.name == "import" || spec.is(Flag::PubSub) {
         return Err(refused());
     }
     if !spec.takes(request.len()) {
