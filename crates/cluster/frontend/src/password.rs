@@ -6,7 +6,8 @@
 //! The runtime's threads for blocking work are not used, because they have a low priority. On a busy machine a login would
 //! take seconds there, and etcdctl gives up after two.
 //!
-//! A password that was found right is remembered, so each user costs one hash. Checks that need a hash wait in
+//! A password that was found right is remembered until a wrong one is shown for its user. Otherwise a client could guess at the
+//! speed of the network, because a right guess would be answered without bcrypt. Checks that need a hash wait in
 //! three queues: of the client's address and the user, of the user, and of the node. A flood of wrong passwords thus takes
 //! one place in the queues of others.
 
@@ -55,6 +56,7 @@ pub struct Passwords {
     by_hash: Queues<String>,
     /// How long the last check with bcrypt took; 0 before the first.
     last_check_us: AtomicU64,
+    has_cheap_refusals: bool,
 }
 
 impl Passwords {
@@ -67,7 +69,13 @@ impl Passwords {
             by_source: Queues::default(),
             by_hash: Queues::default(),
             last_check_us: AtomicU64::new(0),
+            has_cheap_refusals: false,
         }
+    }
+
+    /// The same, but a wrong password leaves the right one remembered. Guesses then delay no login, and bcrypt does not slow them.
+    pub fn with_cheap_refusals(self) -> Self {
+        Passwords { has_cheap_refusals: true, ..self }
     }
 
     /// The hash of a password, as the store keeps it.
@@ -109,19 +117,17 @@ impl Passwords {
     ) -> Result<bool, PasswordError> {
         let hash = hash.map(|PasswordHash(hash)| hash).unwrap_or_default();
         let input = input(&password, &hash);
-        let known = || match hash.is_empty() {
-            true => (self.last_check_us.load(Ordering::Relaxed) > 0).then_some(false),
-            false => self.memory.recall(&hash, &input),
-        };
         let began = tokio::time::Instant::now();
-        if known().is_none() {
+        let mut known = self.recall(&hash, &input);
+        if known.is_none() {
             let _of_source = self.by_source.enter((source.to_owned(), hash.clone())).await;
             let _of_hash = self.by_hash.enter(hash.clone()).await;
-            if known().is_none() {
+            known = self.recall(&hash, &input);
+            if known.is_none() {
                 return self.verify(&input, &hash).await;
             }
         }
-        let is_right = known() == Some(true);
+        let is_right = known == Some(true);
         if !is_right {
             let usual = Duration::from_micros(self.last_check_us.load(Ordering::Relaxed));
             tokio::time::sleep_until(began + usual).await;
@@ -132,6 +138,19 @@ impl Passwords {
     /// Whether an earlier check has found this password right for this hash.
     pub fn remembers(&self, password: &str, PasswordHash(hash): &PasswordHash) -> bool {
         self.memory.recall(hash, &input(password, hash)) == Some(true)
+    }
+
+    /// Whether a password is right; none if bcrypt must decide.
+    fn recall(&self, hash: &str, input: &[u8]) -> Option<bool> {
+        let known = match hash.is_empty() {
+            true => (self.last_check_us.load(Ordering::Relaxed) > 0).then_some(false),
+            false => self.memory.recall(hash, input),
+        };
+        if known == Some(false) && !self.has_cheap_refusals {
+            self.memory.forget(hash);
+            return None;
+        }
+        known
     }
 
     async fn verify(&self, input: &[u8], hash: &str) -> Result<bool, PasswordError> {
@@ -244,8 +263,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn after_one_login_no_check_of_that_user_or_of_a_stranger_needs_bcrypt() {
+    async fn after_a_wrong_guess_the_next_one_waits_for_bcrypt() {
         let passwords = Passwords::new(CHEAP);
+        let hash = passwords.hash("right".into()).await.unwrap();
+        let check = |password: &str| passwords.check(password.into(), Some(hash.clone()), "");
+        assert_eq!(check("right").await, Ok(true));
+        passwords.turns.close();
+        assert_eq!(check("right").await, Ok(true));
+        assert_eq!(check("wrong").await, Err(PasswordError::Stopped));
+        assert_eq!(check("right").await, Err(PasswordError::Stopped));
+    }
+
+    #[tokio::test]
+    async fn after_one_login_no_cheap_refusal_of_that_user_or_of_a_stranger_needs_bcrypt() {
+        let passwords = Passwords::new(CHEAP).with_cheap_refusals();
         let hash = passwords.hash("right".into()).await.unwrap();
         let changed = passwords.hash("other".into()).await.unwrap();
         assert!(!passwords.remembers("right", &hash));

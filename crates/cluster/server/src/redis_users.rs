@@ -43,7 +43,8 @@ pub(crate) fn acl(
     node: NodeClient,
     (cache, barrier): (Arc<AuthCache>, AuthBarrier),
 ) -> Arc<Acl> {
-    let users = NodeUsers { cache, passwords: Passwords::new(config.bcrypt_cost) };
+    let users =
+        NodeUsers { cache, passwords: Passwords::new(config.bcrypt_cost).with_cheap_refusals() };
     let configured = if serves_redis { config.redis_users.clone() } else { Configured::default() };
     let acl = Arc::new(Acl::new(Arc::new(RedisUsers { users, node, barrier }), configured));
     if serves_redis {

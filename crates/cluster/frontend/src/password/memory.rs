@@ -29,6 +29,10 @@ impl Memory {
         Some(hmac::verify(self.key.as_ref()?, &salted(hash, password), tag.as_ref()).is_ok())
     }
 
+    pub(super) fn forget(&self, hash: &str) {
+        self.by_hash.lock().unwrap_or_else(PoisonError::into_inner).remove(hash);
+    }
+
     pub(super) fn keep(&self, hash: &str, password: &[u8]) {
         let Some(key) = &self.key else { return };
         let tag = hmac::sign(key, &salted(hash, password));
