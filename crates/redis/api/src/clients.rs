@@ -191,7 +191,9 @@ impl Clients {
     }
 
     pub(crate) fn remove(&self, id: u64) {
-        lock(&self.table).clients.remove(&id);
+        let removed = lock(&self.table).clients.remove(&id);
+        // A connection that has failed does not answer `CLIENT UNBLOCK`, whose client would wait forever.
+        removed.iter().for_each(|client| client.about().wait = Wait::None);
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<Arc<Client>> {
@@ -361,4 +363,22 @@ fn escaped(name: &str) -> String {
         _ => character.escape_debug().to_string(),
     };
     name.chars().map(escape).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn unblock_returns_when_the_blocked_connection_fails() {
+        let clients = Clients::new(Arc::default());
+        let client = clients.add(SocketAddr::from(([127, 0, 0, 1], 1)), None);
+        client.about().wait = Wait::Waiting;
+        let mut unblocking = Box::pin(client.unblock(false));
+        assert_eq!((&mut unblocking).now_or_never(), None);
+        clients.remove(client.id);
+        assert_eq!(unblocking.now_or_never(), Some(false));
+    }
 }

@@ -204,7 +204,9 @@ impl<'a> Commands<'a> {
 
     fn execute(&mut self, Keyed { mut command, form, .. }: Keyed) -> mlua::Result<Value> {
         command.adapt_to(self.data.level());
-        if (command.names_database() && command.level() > self.data.level())
+        // The table has the level of a command. That of a database or an option of Redis 8 may be higher.
+        let level = command.level();
+        if (level > self.data.level() && (command.names_database() || level >= StoreLevel::Counted))
             || command.restores_too_early(self.data.level())
         {
             return Err(self.meter.abort(Abort::BeforeUpgrade));
