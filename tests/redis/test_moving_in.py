@@ -88,15 +88,13 @@ def send(source, commands):
 
 
 def everything(server):
-    """The keys of the databases in use. The cached count of a HyperLogLog is left out, and so is the owner of what was given back."""
+    """The keys of the databases in use. The cached count of a HyperLogLog is left out."""
     found = {}
     for database in 3, 2, 0:
         server.ask("SELECT", database)
         for key, (deadline, value) in contents(server).items():
             if key in (b"p", b"q", b"merged"):
                 value = server.ask("PFCOUNT", key)
-            elif key == b"r8":
-                value = (*value[:2], [set(consumers) - {b""} for consumers in value[2]])
             found[b"%d %s" % (database, key)] = deadline, value
     return found, sorted(map(repr, server.ask("FUNCTION", "LIST", "WITHCODE")))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from contextlib import closing
 from random import Random
 
@@ -35,7 +36,12 @@ EXAMPLES = [
     ("XTRIM s MAXLEN 0 ACKED", 1),
     ("XADD s DELREF MAXLEN 3 7 f v", b"7-0"),
     ("XNACK s g FAIL IDS 2 4 5", 1),
-    ("XAUTOCLAIM s g d 3600000 0 JUSTID", [b"0-0", [b"5-0"], []]),
+    ("XPENDING s g", [1, b"5-0", b"5-0", []]),
+    ("XPENDING s g IDLE 9999999999999999 - + 9", [[b"5-0", b"", -1, 1]]),
+    ("XGROUP DELCONSUMER s g c", 0),
+    ("XGROUP DELCONSUMER s g ''", 0),
+    ("XINFO CONSUMERS s g", []),
+    ("XAUTOCLAIM s g d 9999999999999999 0 JUSTID", [b"0-0", [b"5-0"], []]),
 ]
 
 WRONG = """
@@ -49,8 +55,9 @@ XNACK s g X IDS 1 1; XNACK s g FAIL IDS 2 1; XNACK s g FAIL IDS 1 1 X; XNACK s g
 
 def check_examples(server):
     for request, expected in EXAMPLES:
-        reply = server.ask(*request.split())
+        reply = server.ask(*shlex.split(request))
         assert not isinstance(reply, Error) and expected in (None, reply), (request, reply)
+    assert server.ask("XINFO", "GROUPS", "s")[0][2:4] == [b"consumers", 1]
 
 
 def test_the_examples_have_the_replies_of_redis_8(cluster):

@@ -242,8 +242,8 @@ pub enum GroupAction {
     },
     /// Answers for each consumer its name, its pending entries, and the milliseconds since it was seen and since it was active.
     Consumers,
-    /// Lets any consumer claim pending entries immediately, and answers how many. Meanwhile the consumer with the empty name has
-    /// them, as if they were delivered at time 0.
+    /// Lets any consumer claim pending entries immediately, and answers how many. Meanwhile a hidden consumer with the empty name
+    /// has them, as if they were delivered at time 0.
     GiveBack {
         /// Their ids.
         ids: Vec<Id>,

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
 use super::groups::OpenGroup;
-use super::records::{PendingRecord, State};
+use super::records::{ConsumerRecord, PendingRecord, State};
 use super::{Budget, ById, at_most, first_id, id_reply, no_group};
 use crate::command::UnixMillis;
+use crate::level::StoreLevel;
 use crate::reply::Reply;
 use crate::store::Store;
 use crate::store::elements::{Failure, Outcome};
@@ -20,6 +21,8 @@ use crate::stream::{Claim, ClaimOptions, Id, Start};
 const LOOKS_PER_CLAIM: u64 = 10;
 /// The highest count of such a search that is used. Its client goes on at the id that it is told.
 const CLAIMS_MAX: u64 = 100_000;
+/// The time of an entry that was given back, and of the consumer that has it meanwhile.
+const NEVER_SEEN: UnixMillis = UnixMillis(0);
 
 /// A consumer that reads, and how.
 pub(super) struct Reader<'a> {
@@ -224,7 +227,9 @@ impl<E: Engine> Store<E> {
                 continue;
             };
             let before = match self.load_pending(stream, &group.record, *id)? {
-                Some(pending) if pending.idle_ms(now) >= claim.idle_ms_min => pending.deliveries,
+                Some(pending) if self.is_idle(&pending, now, claim.idle_ms_min) => {
+                    pending.deliveries
+                }
                 None if options.is_forced => 1,
                 _ => continue,
             };
@@ -264,7 +269,7 @@ impl<E: Engine> Store<E> {
             }
             match entry {
                 None => deleted.push(id),
-                Some(_) if pending.idle_ms(now) < claim.idle_ms_min => {}
+                Some(_) if !self.is_idle(&pending, now, claim.idle_ms_min) => {}
                 Some(record) => {
                     let Some(entry) = if_it_fits(claimed(claim, id, record, &mut budget))? else {
                         next = id;
@@ -304,11 +309,11 @@ impl<E: Engine> Store<E> {
                 None if is_forced && self.load_entry(stream, *id)?.is_some() => 0,
                 None => continue,
             };
-            if count == 0 {
-                self.see_consumer(stream, group, &nobody)?;
+            if count == 0 && self.load_consumer(stream, &group.record, &nobody)?.is_none() {
+                group.add_consumer(stream, &nobody, NEVER_SEEN);
             }
             let pending = PendingRecord {
-                delivered_at: UnixMillis(0),
+                delivered_at: NEVER_SEEN,
                 deliveries: deliveries(before),
                 consumer: nobody.clone(),
             };
@@ -316,6 +321,22 @@ impl<E: Engine> Store<E> {
             count += 1;
         }
         Ok(Reply::Integer(count))
+    }
+
+    /// Whether a consumer only holds the entries that were given back. Clients do not see it.
+    pub(super) fn is_hidden(&self, name: &[u8], consumer: &ConsumerRecord) -> bool {
+        name.is_empty() && consumer.seen_at == NEVER_SEEN && self.rules() >= StoreLevel::Counted
+    }
+
+    pub(super) fn is_given_back(&self, pending: &PendingRecord) -> bool {
+        pending.consumer.is_empty()
+            && pending.delivered_at == NEVER_SEEN
+            && self.rules() >= StoreLevel::Counted
+    }
+
+    /// Whether an entry has been idle for so long. One that was given back always has.
+    pub(super) fn is_idle(&self, pending: &PendingRecord, now: UnixMillis, idle_ms: u64) -> bool {
+        pending.idle_ms(now) >= idle_ms || self.is_given_back(pending)
     }
 
     /// Makes an entry pending at a consumer, which has been active then.

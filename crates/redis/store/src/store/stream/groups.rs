@@ -9,6 +9,7 @@ use super::records::{ConsumerRecord, GroupRecord, PendingRecord, State};
 use super::{ById, first_id, no_group, number_reply};
 use crate::collection::ELEMENTS_MAX;
 use crate::command::UnixMillis;
+use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::store::elements::Outcome;
@@ -147,7 +148,7 @@ impl<E: Engine> Store<E> {
     }
 
     fn remove_consumer(&mut self, stream: &State, group: &mut OpenGroup, name: &Bytes) -> Outcome {
-        let Some(consumer) = self.load_consumer(stream, &group.record, name)? else {
+        let Some(consumer) = self.visible_consumer(stream, &group.record, name)? else {
             return Ok(Reply::Integer(0));
         };
         if consumer.pending > ELEMENTS_MAX {
@@ -226,6 +227,38 @@ impl<E: Engine> Store<E> {
         name: &[u8],
     ) -> Result<Option<ConsumerRecord>, EngineError> {
         self.get(&stream.consumer_key(group, name))?.map(ConsumerRecord::decode).transpose()
+    }
+
+    /// A consumer, unless it is [hidden](Store::is_hidden).
+    pub(super) fn visible_consumer(
+        &self,
+        stream: &State,
+        group: &GroupRecord,
+        name: &[u8],
+    ) -> Result<Option<ConsumerRecord>, EngineError> {
+        Ok(self.load_consumer(stream, group, name)?.filter(|it| !self.is_hidden(name, it)))
+    }
+
+    /// The consumers of a group without the hidden one.
+    pub(super) fn visible_consumers(
+        &self,
+        stream: &State,
+        group: &GroupRecord,
+    ) -> impl Iterator<Item = Result<(Bytes, ConsumerRecord), EngineError>> + use<'_, E> {
+        let consumers = self.consumers_of(stream, group);
+        consumers.filter(move |it| !it.as_ref().is_ok_and(|(name, it)| self.is_hidden(name, it)))
+    }
+
+    /// Their number.
+    pub(super) fn count_visible_consumers(
+        &self,
+        stream: &State,
+        group: &GroupRecord,
+    ) -> Result<u64, EngineError> {
+        // Replicas of an earlier version must charge the same reads.
+        let has_hidden = self.rules() >= StoreLevel::Counted
+            && self.load_consumer(stream, group, &[])?.is_some_and(|it| self.is_hidden(&[], &it));
+        Ok(group.consumers.saturating_sub(has_hidden.into()))
     }
 
     /// Notes that a consumer is here now, and creates it if it is new. A command does this before it changes a consumer.

@@ -12,7 +12,7 @@ use crate::store::Store;
 use crate::store::elements::Outcome;
 use crate::stream::{Action, GroupAction, Id};
 
-/// Stands for a time that a consumer does not have.
+/// Stands for a time that a consumer or an entry does not have.
 const NEVER: Reply = Reply::Integer(-1);
 
 impl<E: Engine> Store<E> {
@@ -47,7 +47,8 @@ impl<E: Engine> Store<E> {
                 return list(self.groups_of(stream), |(name, group)| {
                     budget.spend(name.len())?;
                     let mut told = vec![Reply::Value(name)];
-                    told.extend([group.consumers, group.pending].map(number_reply));
+                    let consumers = self.count_visible_consumers(stream, &group)?;
+                    told.extend([consumers, group.pending].map(number_reply));
                     told.extend(progress(stream, &group));
                     Ok(Reply::List(told))
                 });
@@ -73,9 +74,9 @@ impl<E: Engine> Store<E> {
         let pending = self.pending_between(stream, group, Id::ZERO, Id::MAX, false);
         told.push(list(pending.take(at_most(count)), |(id, record)| {
             let pending = PendingRecord::decode(record)?;
-            pending_reply(id, pending.delivered_at.0, pending, budget)
+            pending_reply(id, number_reply(pending.delivered_at.0), pending, budget)
         })?);
-        told.push(list(self.consumers_of(stream, group), |(name, consumer)| {
+        told.push(list(self.visible_consumers(stream, group), |(name, consumer)| {
             budget.spend(name.len())?;
             let owned = self.pending_of(stream, group, &consumer, Id::ZERO, Id::MAX);
             let owned = list(owned.take(at_most(count)), |(id, _)| {
@@ -106,18 +107,20 @@ impl<E: Engine> Store<E> {
         let mut budget = Budget::of_reply();
         let since = |at: UnixMillis| number_reply(now.0.saturating_sub(at.0));
         match action {
-            GroupAction::Consumers => list(self.consumers_of(stream, group), |(name, consumer)| {
-                budget.spend(name.len())?;
-                let (seen, active) =
-                    (since(consumer.seen_at), consumer.active_at.map_or(NEVER, since));
-                let pending = number_reply(consumer.pending);
-                Ok(Reply::List(vec![Reply::Value(name), pending, seen, active]))
-            }),
+            GroupAction::Consumers => {
+                list(self.visible_consumers(stream, group), |(name, consumer)| {
+                    budget.spend(name.len())?;
+                    let (seen, active) =
+                        (since(consumer.seen_at), consumer.active_at.map_or(NEVER, since));
+                    let pending = number_reply(consumer.pending);
+                    Ok(Reply::List(vec![Reply::Value(name), pending, seen, active]))
+                })
+            }
             GroupAction::PendingSummary => self.pending_summary(stream, group),
             GroupAction::Pending { from, to, count, idle_ms_min, consumer } => {
                 let records = match consumer {
                     None => self.pending_between(stream, group, *from, *to, false),
-                    Some(name) => match self.load_consumer(stream, group, name)? {
+                    Some(name) => match self.visible_consumer(stream, group, name)? {
                         Some(consumer) => self.pending_of(stream, group, &consumer, *from, *to),
                         None => return Ok(Reply::List(Vec::new())),
                     },
@@ -135,8 +138,13 @@ impl<E: Engine> Store<E> {
                         Some(_) => self.known_pending(stream, group, id)?,
                         None => PendingRecord::decode(record)?,
                     };
-                    if pending.idle_ms(now) >= *idle_ms_min {
-                        told.push(pending_reply(id, pending.idle_ms(now), pending, &mut budget)?);
+                    if self.is_idle(&pending, now, *idle_ms_min) {
+                        let idle = if self.is_given_back(&pending) {
+                            NEVER
+                        } else {
+                            since(pending.delivered_at)
+                        };
+                        told.push(pending_reply(id, idle, pending, &mut budget)?);
                     }
                 }
                 Ok(Reply::List(told))
@@ -152,7 +160,7 @@ impl<E: Engine> Store<E> {
             told.push(end.map_or(Reply::Missing, id_reply));
         }
         let (mut owners, mut budget) = (Vec::new(), Budget::of_reply());
-        for consumer in self.consumers_of(stream, group) {
+        for consumer in self.visible_consumers(stream, group) {
             let (name, consumer) = consumer?;
             budget.spend(name.len())?;
             if consumer.pending > 0 {
@@ -172,9 +180,9 @@ fn progress(stream: &State, group: &GroupRecord) -> [Reply; 3] {
 }
 
 /// The id of a pending entry, its consumer, a time, and its deliveries.
-fn pending_reply(id: Id, ms: u64, pending: PendingRecord, budget: &mut Budget) -> Outcome {
+fn pending_reply(id: Id, ms: Reply, pending: PendingRecord, budget: &mut Budget) -> Outcome {
     budget.spend(pending.consumer.len())?;
-    let [ms, deliveries] = [ms, pending.deliveries].map(number_reply);
+    let deliveries = number_reply(pending.deliveries);
     Ok(Reply::List(vec![id_reply(id), Reply::Value(pending.consumer), ms, deliveries]))
 }
 
