@@ -166,6 +166,23 @@ def test_an_odd_key_is_named_and_can_be_skipped(cluster):
         assert ours.pipeline([("SELECT", 1), ("DBSIZE",)])[1] == 0
 
 
+def test_a_key_is_skipped_if_its_command_is_refused_when_it_runs(cluster):
+    port, ours = cluster.start_valkey(), cluster.connect()
+    # The commands of a transaction wait together, so the later ones are queued before the first is refused.
+    text = f"""
+    MULTI; INCR {{a}}n; HSET {{a}}odd f 1; HSET {{a}}odd {LONG_KEY} 1; INCR {{a}}n; HSET {{a}}odd g 1; COPY {{a}}odd {{a}}copy
+    SADD {{a}}healed {LONG_KEY}; DEL {{a}}healed; SADD {{a}}healed 1; SADD {{a}}set {LONG_KEY}; SET {{a}}set 1; COPY {{a}}odd far
+    INCR {{a}}n; SADD flushed {LONG_KEY}; SWAPDB 0 1; SWAPDB 0 1; EXEC; HSET {{a}}odd h 1; DEL flushed; INCR {{a}}n
+    """
+    with closing(Connection(port)) as source:
+        send(source, [("FLUSHALL",)])
+        with following(cluster, port, SKIP) as ended:
+            send(source, requests(text))
+        assert ended[0] == 0, ended[1]
+        assert re.findall("missing: key `(.*?)`", ended[1]) == ["far", "{a}copy", "{a}odd"]
+        assert contents(ours) == {b"{a}n": (-1, b"4"), b"{a}healed": (-1, [b"1"]), b"{a}set": (-1, b"1")}
+
+
 @pytest.mark.full
 def test_the_types_of_redis_8_are_skipped_and_its_streams_arrive(cluster):
     port, ours = cluster.start_redis_8(), cluster.connect()

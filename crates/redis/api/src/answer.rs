@@ -282,6 +282,20 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
     }
 }
 
+/// Whether an error says that a value or a part of it is too large for Quorate, whatever the state of the cluster.
+pub fn is_about_size(error: &str) -> bool {
+    let refusals = [
+        Refusal::ValueTooLong,
+        Refusal::NameTooLong,
+        Refusal::TooManyBytes,
+        Refusal::TooManyElements,
+        Refusal::TooLongToCopy,
+        Refusal::AnswerTooLong,
+        Refusal::Stream(StreamRefusal::EntryTooLong),
+    ];
+    refusals.map(|refusal| refused(refusal, Form::Plain)).contains(&error)
+}
+
 /// What a client is told of a transaction that a limit has aborted.
 pub(crate) fn aborted(refusal: Refusal) -> Value {
     if refusal == Refusal::OtherShard {

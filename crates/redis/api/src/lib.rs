@@ -67,7 +67,7 @@ pub mod settings;
 mod transaction_size;
 mod walk;
 
-pub use answer::REDIS_VERSION;
+pub use answer::{REDIS_VERSION, is_about_size};
 pub use commands::table::{keys_of, slot_of_imported};
 pub use keyspace::Keyspace;
 pub use port::Port;

@@ -21,7 +21,7 @@ use crate::skipped::{ADVICE, Line, Skipped};
 use crate::snapshot::{
     Choice, Contents, Loader, STRING_BYTES_MAX, check_name, load_library, obstacle,
 };
-use crate::target::{Target, refused};
+use crate::target::{Oversized, Target, refused};
 use crate::{rewrite, shown};
 
 /// Applies the commands of a source.
@@ -36,6 +36,8 @@ pub(crate) struct Changes<'a> {
     selected: u64,
     /// The commands after a `MULTI`, until its `EXEC` has arrived.
     transaction: Option<Vec<Words>>,
+    /// Whether a command waits in the target that may be refused for a size. Then `skipped` may lack keys.
+    is_unsettled: bool,
     pub(crate) counts: Counts,
 }
 
@@ -48,6 +50,8 @@ pub(crate) struct Counts {
     scripts: u64,
     /// Those on keys that are skipped, and those without a meaning here.
     unsupported: u64,
+    /// Those of `applied` that were skipped after all, when the cluster had refused them or an earlier one.
+    taken_back: u64,
 }
 
 impl<'a> Changes<'a> {
@@ -70,6 +74,7 @@ impl<'a> Changes<'a> {
             began,
             selected,
             transaction: None,
+            is_unsettled: false,
             counts,
         }
     }
@@ -91,6 +96,71 @@ impl<'a> Changes<'a> {
             (_, None) => return self.apply(command),
         }
         Ok(())
+    }
+
+    /// Returns when all commands that wait were applied or skipped.
+    pub(crate) fn flush(&mut self) -> Result<(), MigrateError> {
+        let selected = self.target.database;
+        loop {
+            let oversized = self.target.flush_what_fits()?;
+            if oversized.is_empty() {
+                (self.target.database, self.is_unsettled) = (selected, false);
+                return Ok(());
+            }
+            oversized.into_iter().try_for_each(|oversized| self.skip_oversized(oversized))?;
+        }
+    }
+
+    /// Skips a command that was refused when it ran, and the later ones of its slot that depend on it. The others wait again.
+    fn skip_oversized(
+        &mut self,
+        Oversized { why, commands }: Oversized,
+    ) -> Result<(), MigrateError> {
+        // The list of the run is ahead of these commands, so they must neither read it nor take keys off it.
+        let (mut lost, mut first) = (Skipped::default(), Some(why));
+        for (database, command) in commands {
+            let name = String::from_utf8_lossy(&command[0]).to_ascii_lowercase();
+            let keys = keys::known(&name, &command, database).unwrap_or_default();
+            self.target.database = database;
+            if let Some(key) = replaced_key(&name, &command) {
+                lost.forget(database, key);
+            }
+            let Some(why) =
+                first.take().or_else(|| obstacle_in(&lost, &name, &command, &keys, database))
+            else {
+                self.target.push(command)?;
+                continue;
+            };
+            let refusal = refused(&command, &why);
+            if !self.choice.skip_unsupported_keys {
+                return Err(MigrateError::NotDone(format!("{refusal}\n{ADVICE}")));
+            }
+            if !keys.iter().any(|key| key.is_written) {
+                return Err(refusal);
+            }
+            for UsedKey { database, name, .. } in keys.iter().filter(|key| key.is_written) {
+                lost.add(&Line { database: *database, key: name, why: &refusal.to_string() })?;
+                self.target.database = *database;
+                self.delete(name)?;
+            }
+            self.counts.taken_back += 1;
+        }
+        lost.lines().try_for_each(|line| self.list(&line).map(drop))
+    }
+
+    /// Completes the list of skipped keys, ahead of a command that does not wait in the queue of a slot.
+    fn settle(&mut self) -> Result<(), MigrateError> {
+        if self.is_unsettled && self.choice.skip_unsupported_keys { self.flush() } else { Ok(()) }
+    }
+
+    /// Adds a key to the list, and returns whether it is new.
+    fn list(&mut self, line: &Line) -> Result<bool, MigrateError> {
+        let is_new = self.skipped.add(line)?;
+        if is_new {
+            // A reader of the output that has gone is no reason to give the copy up.
+            let _ = print(&format!("skipped: {line}\n"));
+        }
+        Ok(is_new)
     }
 
     fn apply(&mut self, command: Words) -> Result<(), MigrateError> {
@@ -131,6 +201,9 @@ impl<'a> Changes<'a> {
 
     /// Applies a command. One that treats each of its keys alone is split, since they may be in several slots.
     fn change(&mut self, name: &str, command: Words) -> Result<(), MigrateError> {
+        if matches!(name, "restore" | "restore-asking" | "flushall" | "flushdb" | "swapdb") {
+            self.settle()?;
+        }
         match name {
             "del" | "unlink" => command[1..].iter().try_for_each(|key| {
                 self.skipped.forget(self.target.database, key);
@@ -161,7 +234,9 @@ impl<'a> Changes<'a> {
                 databases.try_for_each(|database| self.delete_keys(database))
             }
             "swapdb" => {
-                self.target.ask_once(&command, &[])?;
+                if let Some(why) = self.target.ask_once(&command, &[])? {
+                    return Err(refused(&command, &why));
+                }
                 let database = |place: usize| keys::database_named(command.get(place)?);
                 let (one, other) =
                     database(1).zip(database(2)).ok_or_else(|| malformed(&command))?;
@@ -191,43 +266,28 @@ impl<'a> Changes<'a> {
         rewrite::for_client(name, &mut command);
         self.held.command(name, &mut command, now_ms);
         let database = self.target.database;
-        if let [_, key, _, options @ ..] = &command[..]
-            && name == "set"
-            && !options.iter().any(|option| option.eq_ignore_ascii_case(b"keepttl"))
-        {
+        if let Some(key) = replaced_key(name, &command) {
             self.skipped.forget(database, key);
         }
         let keys = keys::known(name, &command, database).unwrap_or_default();
-        let obstacle = keys.iter().find_map(|key| self.obstacle(key));
-        let slot = match obstacle.or_else(|| self.obstacle_in_patterns(name, &command)) {
-            Some(why) => Err(why),
-            None => self.target.slot_of(&command),
-        };
-        match slot {
-            Ok(Some(slot)) => self.target.push_to(slot, command),
-            Ok(None) => self
-                .target
-                .ask_once(&command, &keys.into_iter().map(|key| key.name).collect::<Words>())?,
-            Err(why) => self.skip(&command, keys, &why)?,
+        let slot = self.target.slot_of(&command);
+        if slot == Ok(None) {
+            self.settle()?;
         }
-        Ok(())
-    }
-
-    /// Why no command on a key can be applied, if so.
-    fn obstacle(&self, key: &UsedKey) -> Option<String> {
-        let is_skipped = self.skipped.has(key.database, &key.name);
-        let skipped = is_skipped.then(|| format!("it uses the skipped key `{}`", shown(&key.name)));
-        skipped.or_else(|| check_name(&key.name).err().map(|error| error.to_string()))
-    }
-
-    /// The same for the keys that the patterns of `SORT` may name.
-    fn obstacle_in_patterns(&self, name: &str, command: &Words) -> Option<String> {
-        let patterns = command.get(2..).filter(|_| name == "sort")?.iter();
-        let mut prefixes =
-            patterns.filter_map(|it| Some(&it[..it.iter().position(|byte| *byte == b'*')?]));
-        let is_skipped =
-            prefixes.any(|prefix| self.skipped.has_prefix(self.target.database, prefix));
-        is_skipped.then(|| "a pattern may name a skipped key".into())
+        let why =
+            match obstacle_in(&self.skipped, name, &command, &keys, database).map_or(slot, Err) {
+                Ok(Some(slot)) => {
+                    self.is_unsettled = true;
+                    self.target.push_to(slot, command);
+                    return Ok(());
+                }
+                Ok(None) => {
+                    let names: Words = keys.iter().map(|key| key.name.clone()).collect();
+                    self.target.ask_once(&command, &names)?
+                }
+                Err(why) => Some(why),
+            };
+        why.map_or(Ok(()), |why| self.skip(&command, keys, &why))
     }
 
     /// Gives up the keys that a refused command writes. They are deleted, since they would differ from those of the source.
@@ -256,9 +316,7 @@ impl<'a> Changes<'a> {
         let why = refusal.to_string();
         for UsedKey { database, name, .. } in keys.iter().filter(|key| key.is_written) {
             let line = Line { database: *database, key: name, why: &why };
-            if self.skipped.add(&line)? {
-                // A reader of the output that has gone is no reason to give the copy up.
-                let _ = print(&format!("skipped: {line}\n"));
+            if self.list(&line)? {
                 self.target.database = *database;
                 self.delete(name)?;
             }
@@ -332,6 +390,37 @@ impl<'a> Changes<'a> {
     }
 }
 
+/// The key whose earlier value does not matter after a command that waits in the target.
+fn replaced_key<'a>(name: &str, command: &'a Words) -> Option<&'a Bytes> {
+    let keeps_deadline = |option: &Bytes| option.eq_ignore_ascii_case(b"keepttl");
+    match (name, &command[..]) {
+        ("del", [_, key]) => Some(key),
+        ("set", [_, key, _, options @ ..]) if !options.iter().any(keeps_deadline) => Some(key),
+        _ => None,
+    }
+}
+
+/// Why a command can't be applied because of its keys, or of those that the patterns of `SORT` may name.
+fn obstacle_in(
+    skipped: &Skipped,
+    name: &str,
+    command: &Words,
+    keys: &[UsedKey],
+    database: Database,
+) -> Option<String> {
+    let of_key = |key: &UsedKey| match skipped.has(key.database, &key.name) {
+        true => Some(format!("it uses the skipped key `{}`", shown(&key.name))),
+        false => check_name(&key.name).err().map(|error| error.to_string()),
+    };
+    keys.iter().find_map(of_key).or_else(|| {
+        let patterns = command.get(2..).filter(|_| name == "sort")?.iter();
+        let mut prefixes =
+            patterns.filter_map(|it| Some(&it[..it.iter().position(|byte| *byte == b'*')?]));
+        let is_skipped = prefixes.any(|prefix| skipped.has_prefix(database, prefix));
+        is_skipped.then(|| "a pattern may name a skipped key".into())
+    })
+}
+
 /// The value in a payload, or why the cluster can't take it.
 fn usable<'a>(key: &Bytes, payload: &'a [u8]) -> Result<Payload<'a>, String> {
     let payload =
@@ -351,7 +440,9 @@ fn malformed(command: &Words) -> MigrateError {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { applied, other_databases, messages, scripts, unsupported } = self;
+        let Counts { applied, other_databases, messages, scripts, unsupported, taken_back } = self;
+        let (applied, unsupported) =
+            (applied.saturating_sub(*taken_back), unsupported + taken_back);
         write!(
             f,
             "{applied} commands were applied; skipped: {other_databases} in other databases, "

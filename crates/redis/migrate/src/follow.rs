@@ -82,7 +82,7 @@ fn apply(
     loop {
         let is_idle = input.get_ref().buffer().is_empty() && backlog.is_empty();
         if is_ended || (!changes.is_in_transaction() && (is_idle || changes.target.is_full())) {
-            changes.target.flush()?;
+            changes.flush()?;
             progress.commands.store(changes.counts.applied, SeqCst);
             progress.applied.store(offset, SeqCst);
             progress.is_imported.store(true, SeqCst);

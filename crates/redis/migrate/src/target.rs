@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_api_redis::slot_of_imported;
+use quorate_api_redis::{is_about_size, slot_of_imported};
 use quorate_quoting as quoting;
 use quorate_redis::Slot;
 use quorate_redis::command::VALUE_BYTES_MAX;
@@ -47,6 +47,13 @@ pub struct Target {
     queued_commands: usize,
     /// How many requests were sent again.
     pub(crate) repeated: u64,
+}
+
+/// A command that the cluster has refused for the size of a value.
+pub(crate) struct Oversized {
+    pub(crate) why: String,
+    /// That command, and those of its slot that waited behind it. None of them has happened.
+    pub(crate) commands: VecDeque<(Database, Words)>,
 }
 
 impl Target {
@@ -122,15 +129,28 @@ impl Target {
 
     /// Returns when all commands were carried out.
     pub(crate) fn flush(&mut self) -> Result<(), MigrateError> {
+        match self.flush_what_fits()?.first() {
+            Some(Oversized { why, commands }) => Err(refused(&commands[0].1, why)),
+            None => Ok(()),
+        }
+    }
+
+    /// As [`Target::flush`], but a slot stops at a command that is refused for a size, and the others go on.
+    pub(crate) fn flush_what_fits(&mut self) -> Result<Vec<Oversized>, MigrateError> {
+        let mut oversized = Vec::new();
         while !self.queues.is_empty() {
             let slots: Vec<Slot> = self.queues.keys().copied().collect();
             let requests = slots.iter().map(|slot| self.request(*slot)).collect();
             for (slot, reply) in slots.into_iter().zip(self.ask_in(Database::FIRST, requests)?) {
-                self.take_count(slot, &reply)?;
+                oversized.extend(self.take_count(slot, &reply)?);
             }
         }
-        self.forget_queued();
-        Ok(())
+        if oversized.is_empty() {
+            self.forget_queued();
+        } else {
+            self.abandon();
+        }
+        Ok(oversized)
     }
 
     /// Gives up the commands that wait. Their numbers may be used up, so what follows is another import.
@@ -173,7 +193,12 @@ impl Target {
     }
 
     /// Sends a request that must not happen twice, after all commands that wait. It fails if the outcome stays unknown.
-    pub(crate) fn ask_once(&mut self, request: &Words, keys: &[Bytes]) -> Result<(), MigrateError> {
+    /// Returns the error if the request is refused for a size.
+    pub(crate) fn ask_once(
+        &mut self,
+        request: &Words,
+        keys: &[Bytes],
+    ) -> Result<Option<String>, MigrateError> {
         self.flush()?;
         for key in keys {
             self.counts.entry(Slot::of(key)).or_default();
@@ -193,8 +218,9 @@ impl Target {
                     self.prepare_retry(began, why)?;
                     self.repeated += 1;
                 }
+                Ok([Frame::Error(why)]) if is_about_size(why) => return Ok(Some(why.clone())),
                 Ok([Frame::Error(why)]) => return Err(refused(request, why)),
-                Ok(_) => return Ok(()),
+                Ok(_) => return Ok(None),
                 Err(error) => {
                     self.link = None;
                     return Err(refused(request, &format!("{error}; it may have happened")));
@@ -303,7 +329,7 @@ impl Target {
     }
 
     /// Takes the commands off a slot's queue that its reply counts.
-    fn take_count(&mut self, slot: Slot, reply: &Frame) -> Result<(), MigrateError> {
+    fn take_count(&mut self, slot: Slot, reply: &Frame) -> Result<Option<Oversized>, MigrateError> {
         let (count, refusal) = match reply {
             Frame::Integer(count) => (*count, None),
             Frame::Array(told) => match &told[..] {
@@ -326,11 +352,15 @@ impl Target {
         queue.drain(..done as usize);
         *known += done;
         match (queue.front(), refusal) {
+            (Some(_), Some(why)) if is_about_size(why) => {
+                let commands = self.queues.remove(&slot);
+                return Ok(commands.map(|commands| Oversized { why: why.clone(), commands }));
+            }
             (Some((_, command)), Some(why)) => return Err(refused(command, why)),
             (Some(_), None) => {}
             (None, _) => drop(self.queues.remove(&slot)),
         }
-        Ok(())
+        Ok(None)
     }
 }
 
