@@ -248,11 +248,11 @@ def test_a_redis_password_guards_backups_and_members_and_leaves_etcd_open(cluste
 
 @pytest.mark.full
 def test_a_lone_survivor_checks_the_redis_password_against_the_users_that_it_last_knew(cluster):
-    survivor, *lost = cluster.start(3, ["--redis", "--redis-shards", "1"])
+    # Of two members, each has all entries that are committed.
+    survivor, lost = cluster.start(2, ["--redis", "--redis-shards", "1"])
     assert ask(cluster.connect(), "CONFIG SET requirepass secret") == OK
-    for node in lost:
+    for node in lost, survivor:
         node.kill()
-    survivor.stop()
     survivor.start()
     cluster.until("status answers", lambda: "no leader" in (survivor.command("status") or ""))
     save = ["snapshot", "save", cluster.directory / "backup", "--salvage", *at(survivor)]

@@ -80,7 +80,14 @@ impl RedisUsers {
         while self.node.status().await?.level < REDIS_USERS && Instant::now() < deadline {
             sleep(RETRY_EVERY).await;
         }
-        self.node.command(Command::Auth(AuthCommand::Redis(Box::new(change)))).await.map(drop)
+        let propose =
+            |change| self.node.command(Command::Auth(AuthCommand::Redis(Box::new(change))));
+        let outdated = RedisChange { version: change.version, ..RedisChange::default() };
+        propose(change).await?;
+        // A log learns only with its next entry that this one is committed. Without one, a node that restarts alone after a
+        // crash would not know the password, and would give a backup to any client. The store refuses this entry.
+        drop(propose(outdated).await);
+        Ok(())
     }
 }
 
