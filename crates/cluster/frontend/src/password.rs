@@ -73,7 +73,7 @@ impl Passwords {
         }
     }
 
-    /// The same, but a wrong password leaves the right one remembered. Guesses then delay no login, and bcrypt does not slow them.
+    /// The same, but a wrong password leaves the right one remembered. Guesses then neither delay a login nor cost a hash.
     pub fn with_cheap_refusals(self) -> Self {
         Passwords { has_cheap_refusals: true, ..self }
     }
