@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from contextlib import closing
 from random import Random
@@ -9,6 +10,7 @@ from random import Random
 import pytest
 from clusters import FOUR_SHARDS
 from migration import value
+from nodes import ask
 from wire import Connection, Error, Status
 
 OK = Status("OK")
@@ -63,6 +65,38 @@ def check_examples(server):
 def test_the_examples_have_the_replies_of_redis_8(cluster):
     cluster.start(1, FOUR_SHARDS)
     check_examples(cluster.connect())
+
+
+@pytest.mark.full
+@pytest.mark.skipif("EARLIER_QUORATE" not in os.environ, reason="EARLIER_QUORATE is not set")
+def test_the_commands_and_the_count_of_expiring_keys_wait_for_the_end_of_an_upgrade(cluster):
+    newer, cluster.binary = cluster.binary, os.environ["EARLIER_QUORATE"]
+    first, second, last = cluster.start(3, FOUR_SHARDS)
+
+    def upgrade(node):
+        assert node.stop() == 0
+        node.program = newer
+        node.start()
+        cluster.until("the node serves", lambda: ask(node, "SET", "{a}k", "v") == OK)
+
+    keys = [("SET", f"expiring{number}", 1, "EX", 9000) for number in range(300)]
+    assert set(cluster.connect(first).pipeline(keys)) == {OK}
+    upgrade(first)
+    upgrade(second)
+    for request in ("SET {a}k w IFNE x", "DELEX {a}k IFNE x", "BITOP ONE {a}k {a}b", "XADD {a}s ACKED MAXLEN 1 1 f v"):
+        assert "all members are upgraded" in ask(first, *request.split()).text, request
+        for declared in (["{a}k"], ["{a}k", "b", "c", "d"]):
+            reply = ask(first, "EVAL", "return redis.call(unpack(ARGV))", len(declared), *declared, *request.split())
+            # A leader of the earlier release does not know the words.
+            assert any(part in reply.text for part in ("upgraded", "syntax error", "Unknown command", "Invalid stream ID")), reply
+    # These keys are in all shards, so an upgraded leader is likely to run one of the scripts.
+    for key in "abcd":
+        reply = ask(first, "EVAL", "return redis.call('SET', KEYS[1], 1, 'IFNE', 2)", 1, key)
+        assert "upgraded" in reply.text or "syntax error" in reply.text, reply
+    assert ask(first, "GET", "{a}k") == b"v"
+    upgrade(last)
+    cluster.until("the level has risen", lambda: ask(first, "SET", "{a}k", "w", "IFNE", "x") == OK)
+    cluster.until("the keys are counted", lambda: b"db0:keys=301,expires=300," in ask(first, "INFO", "keyspace"))
 
 
 def on_strings(random):
