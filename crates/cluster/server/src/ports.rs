@@ -192,12 +192,15 @@ fn cannot_listen(
     ServerError::Listen { whom, address: address.to_string(), source, advice }
 }
 
+/// A listener, and whether its clients use TLS.
+type Listening = (PortOrSocket, bool);
+
 /// Takes the ports and the socket of the Redis API.
 fn listen_for_redis(
     config: &RedisConfig,
     is_standalone: bool,
     files: &mut Vec<Bound>,
-) -> Result<Vec<(Port, (PortOrSocket, bool))>, ServerError> {
+) -> Result<Vec<(Port, Listening)>, ServerError> {
     let whom = "clients of the Redis API";
     let (port_flag, socket_flag) =
         if is_standalone { ("port", "unixsocket") } else { ("redis-port-offset", "redis-socket") };

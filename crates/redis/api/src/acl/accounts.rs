@@ -79,8 +79,11 @@ pub struct Acl {
     pub(super) password: Mutex<Option<Vec<u8>>>,
     /// Changes through one node take turns, so that they do not outdate each other.
     pub(super) changing: tokio::sync::Mutex<()>,
-    parsed: Mutex<HashMap<String, (Arc<RedisUser>, Arc<Account>)>>,
+    parsed: Mutex<HashMap<String, Parsed>>,
 }
+
+/// A stored user, and the account that its rules give.
+type Parsed = (Arc<RedisUser>, Arc<Account>);
 
 /// A user as connections need it.
 pub(crate) struct Account {
