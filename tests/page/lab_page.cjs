@@ -263,6 +263,9 @@ async function bugs(page, home) {
   await ran(page, "2 of 4 claims held");
   holds("a claim that was not checked has no tick", /Agreement[^]*Not checked/.test(await page.locator(".claim.unchecked").first().innerText()));
   holds("too many liars give a warning", (await page.locator("#verdict .warning").count()) === 1);
+  await show(page, `${home}#percolator`);
+  await ran(page, "of 6 claims held");
+  holds("the headline says why not all claims held", /The other claims were not checked/.test(await chip(page)));
 }
 
 async function settings(page, home) {

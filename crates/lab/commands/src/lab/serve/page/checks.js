@@ -5,6 +5,7 @@ import { read, words } from './setup.js';
 import { ask, spelt } from './source.js';
 
 const SEEDS = 1000;
+const REST_UNCHECKED = 'The other claims were not checked';
 
 /** The verdict beside the title, and in full below, with a warning for each fault outside the protocol's model. */
 export function showVerdict(kind, headline, text = '', warnings = []) {
@@ -12,7 +13,8 @@ export function showVerdict(kind, headline, text = '', warnings = []) {
   const mark = { held: '✓ ', broken: '✗ ' }[kind] ?? '';
   $('chip').textContent = mark + headline;
   const promise = kind === 'broken' ? 'That is a promise of the protocol' : 'A claim is a promise of the protocol';
-  const note = kind === 'expected' ? 'That is not promised here' : promise;
+  const usual = kind === 'expected' ? 'That is not promised here' : promise;
+  const note = text.startsWith(REST_UNCHECKED) ? REST_UNCHECKED : usual;
   if (kind) element('small', warnings.length ? '⚠ A fault is outside the protocol’s model' : note, $('chip'));
   $('verdict').replaceChildren();
   element('strong', headline, $('verdict'));
@@ -40,7 +42,7 @@ export function showClaims(row, verdicts) {
 function showUnbroken(row, verdicts, where, text, warnings) {
   const held = verdicts.filter(one => one.verdict === 'held').length;
   const some = held ? `${held} of ${verdicts.length} claims held` : 'No claim was checked';
-  const rest = held && held < verdicts.length ? 'The other claims were not checked.\n' : '';
+  const rest = held && held < verdicts.length ? `${REST_UNCHECKED}.\n` : '';
   showVerdict(held ? 'held' : 'unchecked', (held === verdicts.length ? 'Every claim held' : some) + where, rest + text, warnings);
   showClaims(row, verdicts);
 }
