@@ -1,13 +1,16 @@
 """The console in a real Chromium: a healthy cluster, its data, broken clusters, and users with few permissions."""
 
 import re
+import ssl
 import subprocess
 from contextlib import closing
+from http.client import HTTPSConnection
 from itertools import permutations
 
 import pytest
 from clusters import Cluster, http
 from console_browser import Browser, b64, fill_topic, post, put, register
+from local_cluster import free_base_port
 from nodes import PatientConnection
 from wire import Error
 
@@ -90,7 +93,7 @@ class TestHealthyCluster:
         first, _, third = healthy.nodes
         browser.open(first, unreachable=[f"http://127.0.0.1:{third.port}/**"], hanging=["**/v3/**"])
         browser.see(".members tr", r"n3.*n\d hears it, but this browser does not")
-        browser.see("#verdict.good", "All 3 members run")
+        browser.see("#verdict.good", "All 3 members run.*no report from n3")
 
     def test_etcd_keys_and_the_first_keys_of_shards_stay_text(self, healthy, browser):
         first, key = healthy.nodes[0], b"text/" + MARKUP.encode() + AWKWARD
@@ -165,7 +168,17 @@ class TestHealthyCluster:
         for call in ("redis/read", "etcd/keys", "kafka/topics", "kafka/groups", "services/list"):
             assert post(first, f"/console/api/{call}", {}, {"Origin": "https://other.example"})[0] == 403
             assert http(first, f"/console/api/{call}", b"{")[0] == 400
+        for host, status in [("other.example:80", 403), ("localhost:80", 200), ("10.0.0.1:80", 200), ("[::1]:80", 200)]:
+            same_origin = {"Host": host, "Origin": f"http://{host}"}
+            assert post(first, "/console/api/redis/read", {"commands": []}, same_origin)[0] == status, host
         assert post(first, "/console/api/nothing", {})[0] == post(first, "/console/api/no/thing", {})[0] == 404
+
+    def test_a_reply_with_very_many_elements_is_refused(self, healthy):
+        first = healthy.nodes[0]
+        redis(first, ("SELECT", 1), ("RPUSH", "long", *[""] * 250))
+        commands = [[b64(word) for word in it.split()] for it in [b"SELECT 1", *[b"LRANGE long 0 -1"] * 250]]
+        assert post(first, "/console/api/redis/read", {"commands": commands[:2]})[0] == 200
+        assert "too long" in post(first, "/console/api/redis/read", {"commands": commands})[1]["message"]
 
 
 def test_a_dead_shard_and_then_a_lost_majority(cluster, browser):
@@ -274,6 +287,34 @@ def test_a_user_sees_only_what_a_client_of_that_user_may_read(cluster, browser):
     browser.go("")
     browser.see("#verdict.bad", "needs attention.*Alarm on n1")
     browser.see(".events tr", r"alarm\s+Alarm on n1")
+
+
+def test_a_certificate_logs_in_the_page_of_a_member_and_no_other_page(cluster):
+    certificate, key, port = f"{cluster.directory}/root.crt", f"{cluster.directory}/root.key", free_base_port(1)
+    words = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=root -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run([*words.split(), "-out", certificate, "-keyout", key], check=True, capture_output=True)
+    url, plain = f"https://127.0.0.1:{port}", f"http://127.0.0.1:{port + 2}"
+    flags = {
+        "data-dir": cluster.directory / "data", "listen-client-urls": url, "advertise-client-urls": f"{url},{plain}",
+        "listen-peer-urls": f"http://127.0.0.1:{port + 1}", "initial-advertise-peer-urls": f"http://127.0.0.1:{port + 1}",
+        "cert-file": certificate, "key-file": key, "trusted-ca-file": certificate, "client-cert-auth": "true", "bcrypt-cost": 4,
+    }  # fmt: skip
+    node = cluster.cleanup.enter_context(subprocess.Popen([cluster.binary, "serve", *(f"--{it}={flags[it]}" for it in flags)]))
+    cluster.cleanup.callback(node.kill)
+    client = [cluster.binary, "--endpoints", url, "--cacert", certificate, "--cert", certificate, "--key", key]
+    for command in (f"user add root:{SECRET}", "user grant-role root root", "auth enable"):
+        cluster.until(command, lambda command=command: subprocess.run([*client, *command.split()], check=False).returncode == 0)
+    context = ssl.create_default_context(cafile=certificate)
+    context.load_cert_chain(certificate, key)
+
+    def status(call, origin):
+        with closing(HTTPSConnection("127.0.0.1", port, context=context)) as connection:
+            connection.request("POST", f"/console/api/{call}", "{}", {"Origin": origin, "Sec-Fetch-Site": "cross-site"})
+            return connection.getresponse().status
+
+    cluster.until("the member has published its URLs", lambda: status("report", url) == 200)
+    assert [status("report", origin) for origin in ("https://other.example", plain, "null")] == [400] * 3
+    assert status("etcd/keys", url) == 403
 
 
 def test_a_redis_password_and_an_acl_guard_the_redis_keys_and_nothing_else(cluster, browser):

@@ -6,6 +6,8 @@
 //! | `report`, `history` | what this node knows; they need what `/v3/maintenance/status` needs | as `--cors` says |
 //! | `etcd/keys` | a page of keys, as `/v3/kv/range` without its count | only if `--cors` names them |
 //! | `VIEW/CALL` | the data of another API | only if `--cors` names them, or the view allows it |
+//!
+//! The page asks all members. So the user's certificate logs in if the page comes from a member's client URL, too.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -63,6 +65,8 @@ struct Call<'a> {
     body: Bytes,
     caller: SocketAddr,
     is_from_other_origin: bool,
+    /// See [`pages::rebindable_host`].
+    rebindable_host: Option<&'a str>,
 }
 
 /// Answers a request whose path begins with [`console::PREFIX`].
@@ -77,6 +81,11 @@ where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
 {
     let name = head.uri.path().strip_prefix(console::PREFIX).unwrap_or_default();
+    let is_from_other_origin = pages::is_from_unlisted_origin(&face.config, head);
+    let common_name = match common_name {
+        Some(_) if is_from_other_origin && !is_from_member(face, head).await => None,
+        name => name,
+    };
     let metadata = Metadata::of(&head.headers, common_name);
     let mut response = if head.method != Verb::POST {
         let mut refusal = text(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only POST is allowed\n");
@@ -88,8 +97,9 @@ where
     } else {
         match other_api::read(face, body, BODY_BYTES_MAX).await {
             Ok(body) => {
-                let is_from_other_origin = pages::is_from_unlisted_origin(&face.config, head);
-                let call = Call { face, metadata, body, caller, is_from_other_origin };
+                let rebindable_host = pages::rebindable_host(&face.config, head);
+                let call =
+                    Call { face, metadata, body, caller, is_from_other_origin, rebindable_host };
                 match call.answer(console, name).await {
                     Ok(json) => text(StatusCode::OK, "application/json", json.to_string()),
                     Err(status) => gateway::refusal(&status),
@@ -138,11 +148,29 @@ impl Call<'_> {
             return keys(&face, console::parse(&self.body).map_err(status)?).await;
         }
         let view = view.ok_or_else(|| status(Refusal::UnknownCall))?;
+        if face.node.user().is_none() && !view.is_open_to_other_origins(call) {
+            self.refuse_rebinding().await?;
+        }
         let (call, body, user) = (call.to_owned(), self.body.clone(), face.node.user().cloned());
         tokio::select! {
             answer = view.answer(ViewRequest { call, body, user, caller: self.caller }) => answer.map_err(status),
             () = face.leaderless(), if view.needs_leader() => Err(Error::from(NodeError::NoLeader).into()),
         }
+    }
+
+    /// With DNS rebinding, the page of another site has the origin of this node. It has no login, and calls the node by its
+    /// own name.
+    async fn refuse_rebinding(&self) -> Result<(), Status> {
+        let Some(host) = self.rebindable_host else { return Ok(()) };
+        let is_host =
+            |url: &str| pages::plain_host(url).is_some_and(|it| it.eq_ignore_ascii_case(host));
+        if client_urls(self.face).await.iter().any(|url| is_host(url)) {
+            return Ok(());
+        }
+        Err(Status::permission_denied(format!(
+            "the node does not know the name {host}; open the console by an address or a client URL, or add \
+             the name to --host-whitelist"
+        )))
     }
 
     /// The check of a token waits for the leader, if the node has one. It begins again when that leader turns out to be gone.
@@ -154,6 +182,20 @@ impl Call<'_> {
             () = self.face.leaderless() => identify().await,
         }
     }
+}
+
+/// Whether the page that has sent a request was served by a member, over TLS.
+async fn is_from_member(face: &Face, head: &Parts) -> bool {
+    let origin = head.headers.get(header::ORIGIN).and_then(|it| it.to_str().ok());
+    let Some(origin) = origin.filter(|it| it.starts_with("https://")) else { return false };
+    client_urls(face).await.iter().any(|url| url.eq_ignore_ascii_case(origin))
+}
+
+/// The client URLs of all members, as this node knows them.
+async fn client_urls(face: &Face) -> Vec<String> {
+    let members = face.node.members(false).await.map(|it| it.members).unwrap_or_default();
+    let urls = members.iter().flat_map(|member| &member.info.client_urls);
+    urls.map(|url| url.trim_end_matches('/').to_owned()).collect()
 }
 
 /// A node without a leader reads its own copy, and says so.

@@ -12,6 +12,7 @@
 //! Departure: a request from a page whose origin `--cors` does not list is refused. etcd carries it out, and only prevents the
 //! page from reading the answer.
 
+use std::net::IpAddr;
 use std::ops::ControlFlow;
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -90,6 +91,21 @@ pub(crate) fn is_from_unlisted_origin(config: &FaceConfig, head: &Parts) -> bool
 pub(crate) fn named_origin(config: &FaceConfig, head: &Parts) -> Option<HeaderValue> {
     let origin = head.headers.get(header::ORIGIN);
     origin.filter(|origin| config.cors.iter().any(|known| **origin == *known)).cloned()
+}
+
+/// The host of the page that has sent a request, if another site may have pointed that name to this node. No site can do so
+/// with an address or a local name, nor in TLS.
+pub(crate) fn rebindable_host<'a>(config: &FaceConfig, head: &'a Parts) -> Option<&'a str> {
+    let name = plain_host(head.headers.get(header::ORIGIN)?.to_str().ok()?)?;
+    let is_local = !name.contains('.') || name.ends_with(".localhost");
+    let is_named = config.host_whitelist.iter().any(|known| known.eq_ignore_ascii_case(name))
+        || named_origin(config, head).is_some();
+    (!is_local && !is_named && name.parse::<IpAddr>().is_err()).then_some(name)
+}
+
+/// The host of a URL without TLS and without a path.
+pub(crate) fn plain_host(url: &str) -> Option<&str> {
+    url.strip_prefix("http://").map(host)
 }
 
 fn allows_all(config: &FaceConfig) -> bool {

@@ -279,7 +279,7 @@ impl Client {
             } else if let Some(calls) = &face.console
                 && path.starts_with(quorate_admin::console::PREFIX)
             {
-                let from = (caller.address, common_name);
+                let from = (caller.address, caller.certified_user());
                 Box::pin(console::respond(face, calls, &head, body, from)).await
             } else {
                 face.admin.respond(&head.method, &head.uri, &head.headers).await.map(Payload::plain)

@@ -36,6 +36,8 @@ const COMMANDS: [&str; 19] = [
 ];
 /// The most commands of one call.
 const COMMANDS_MAX: usize = 256;
+/// The most elements in the replies of one call. A short element takes far more memory in JSON than in RESP.
+const ELEMENTS_MAX: usize = 50_000;
 const PROTECTED: &str =
     "DENIED In protected mode, only clients on the server's own machine are served.";
 
@@ -63,7 +65,7 @@ pub enum BrowseError {
     /// The reply to `AUTH`, or the refusal of protected mode.
     #[error("{0}")]
     Login(String),
-    /// The replies would take more memory than a client may leave unread.
+    /// The replies would take more memory than a client may leave unread, or have too many elements.
     #[error("the replies are too long; ask for fewer elements")]
     TooLong,
 }
@@ -108,6 +110,10 @@ async fn execute(
     let mut output = Output::unconnected(service.config.unread_bytes_max, memory, stats);
     session.serve(commands, &mut output).await.map_err(|_| BrowseError::TooLong)?;
     let replies = output.take_unread();
+    let mut rest = &replies[..];
+    if std::iter::from_fn(|| Token::take(&mut rest)).nth(ELEMENTS_MAX).is_some() {
+        return Err(BrowseError::TooLong);
+    }
     let mut rest = &replies[..];
     Ok(std::iter::from_fn(|| take(&replies, &mut rest)).collect())
 }

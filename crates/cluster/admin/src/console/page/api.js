@@ -4,7 +4,7 @@
 const STATE_WITHIN_MS = 5000;
 /** A little longer than a node waits for data. */
 export const DATA_WITHIN_MS = 17_000;
-const NEEDS_LOGIN = /user name is empty|invalid auth token|revision of auth store is old/;
+const NEEDS_LOGIN = /user name is empty|invalid auth token|revision of auth store is old|logged in with a password/;
 const WRONG_PASSWORD = /authentication failed/;
 /** A member without a leader gives a token that no other member accepts. */
 const LOCAL_TOKEN = "local.";

@@ -50,7 +50,9 @@ export function loginForm(title, text, submit, name = "") {
     h("button.primary", "Log in"), refusal);
 }
 
-export const clusterLogin = (origin, then) => loginForm("Log in", "This cluster asks for a user.", (attempt) => logIn(origin(), attempt).then(then));
+export function clusterLogin(origin, then) {
+  return loginForm("Log in", "This needs a user with a password.", (attempt) => logIn(origin(), attempt).then(then));
+}
 
 export function failure(error, retry) {
   const explanation = EXPLANATIONS.find(([pattern]) => pattern.test(error.message))?.[1];

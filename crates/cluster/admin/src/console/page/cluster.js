@@ -61,8 +61,7 @@ export function verdict(members) {
     return { tone: "bad", title: "No member answers", text: "The state of the cluster is unknown. The page keeps asking.", troubles };
   }
   if (!leader) return withoutLeader(members, troubles);
-  const serving = members.filter((member) => !member.is_learner || member.is_data_node);
-  const missing = serving.filter((member) => !isRunning(members, member));
+  const missing = members.filter((member) => !isRunning(members, member));
   const silent = missing.filter((member) => member.contact === "silent");
   const health = shardHealth(members);
   const leads = `${leader.member.name} leads.`;
@@ -74,8 +73,10 @@ export function verdict(members) {
   }
   // Only the leader hears all members. Without its report, a member that does not answer here may well be running.
   const spare = silent.length && !leader.member.report ? "" : mayFail(members, health, silent.length ? "of the others" : "of them");
-  const all = serving.length === 1 ? `${leader.member.name} is the only member.` : `All ${serving.length} members run, and ${leads} ${spare}`;
-  const text = silent.length ? `${lacks}${leads} ${spare}` : all;
+  const all = members.length === 1 ? `${leader.member.name} is the only member.` : `All ${members.length} members run, and ${leads} ${spare}`;
+  const unseen = members.filter((member) => !member.report && member.contact !== "asking" && !missing.includes(member));
+  const unknown = unseen.length ? ` This browser gets no report from ${names(unseen)}, so troubles there may be missing.` : "";
+  const text = (silent.length ? `${lacks}${leads} ${spare}` : all) + unknown;
   if (health.underReplicated) return { tone: "warning", title: shardsAre(health.underReplicated, "under-replicated"), text, troubles };
   if (silent.length) return { tone: "warning", title: `No answer from ${many(silent.length, "member")}`, text, troubles };
   if (troubles.length === 0) return { tone: "good", title: "The cluster is healthy", text, troubles };

@@ -4,7 +4,7 @@ import { clusterLogin } from "./browse.js";
 import { nameOf, shardHealth, verdict } from "./cluster.js";
 import { empty, fill, h, heading, notice, patch } from "./dom.js";
 import { etcdPage } from "./etcd.js";
-import { answering, needsLogin, refresh, state, watch } from "./members.js";
+import { answering, needsLogin, originsOf, refresh, state, watch } from "./members.js";
 import { eventsPage, metricsPage, overviewPage } from "./overview.js";
 import { redisPage } from "./redis.js";
 import { redisUser } from "./resp.js";
@@ -31,6 +31,8 @@ const $ = (id) => document.getElementById(id);
 /** What `#page` holds, and how it is drawn again. */
 let opened = {};
 let isDue = false;
+/** A certificate opens the pages, and the user has asked for the login form nevertheless. */
+let wantsLogin = false;
 
 const currentPage = () => PAGES.find((page) => page.path === location.hash.slice(2).split("?")[0]) ?? PAGES[0];
 
@@ -64,8 +66,9 @@ function draw() {
 /** A name for what the page shows now, and the function that opens it. */
 function contentFor(page) {
   // A Redis user need not be a user of the cluster, so those views ask for their own login.
-  if (needsLogin() && page.view !== "redis") {
-    const origin = () => state.members.find((member) => member.problem?.needsLogin)?.origin ?? location.origin;
+  if ((needsLogin() && page.view !== "redis") || (wantsLogin && !credentials())) {
+    // The node of this page may have died.
+    const origin = () => state.members.filter((member) => member.problem?.needsLogin).flatMap(originsOf)[0] ?? location.origin;
     return ["login", (place) => fill(place, clusterLogin(origin, refresh))];
   }
   if (!needsLogin() && !state.home) return ["nothing", () => undefined];
@@ -105,12 +108,19 @@ function drawMenu(current) {
   const link = (page) => h("a", { href: `#/${page.path}`, "aria-current": page === current && "page" }, page.title, page.path === "shards" && unhealthy);
   patch($("nav"), ["Cluster", "Data"].map((group) => h("div", h("h2", group), PAGES.filter((page) => page.group === group).map(link))));
   const user = credentials()?.name ?? redisUser();
+  const certified = !user && answering().find((member) => member.report.user)?.report.user;
+  const askForLogin = () => {
+    wantsLogin = true;
+    draw();
+  };
   patch($("account"), state.home && h("span", `Served by ${nameOf(state.members, state.home.id)}`),
-    user && [h("span", `User ${user}`), h("button", { onclick: () => location.reload() }, "Log out")]);
+    user && [h("span", `User ${user}`), h("button", { onclick: () => location.reload() }, "Log out")],
+    certified && h("span", `User ${certified}, by certificate`),
+    !credentials() && !needsLogin() && state.members.some((it) => it.problem?.needsLogin) && h("button", { onclick: askForLogin }, "Log in"));
 }
 
 addEventListener("hashchange", () => {
-  opened = {};
+  [opened, wantsLogin] = [{}, false];
   draw();
   scrollTo(0, 0);
 });

@@ -129,6 +129,7 @@ function condition(member) {
   const witness = witnessOf(state.members, member);
   const why = (text) => h("small", text);
   if (member.contact === "asking") return badge("info", "Asking …");
+  if (member.problem?.needsLogin) return [badge("info", "Running"), why("Log in with a password to see its state")];
   if (member.contact === "refuses") return [badge("info", "Running"), why(`It refuses this page: ${member.problem.message}`)];
   if (member.contact === "silent" && witness) return [badge("info", "Running"), why(`${witness.name} hears it, but this browser does not`)];
   if (member.contact === "silent") {

@@ -1,5 +1,5 @@
 // The page Shards. Each list is asked for by itself, so a shard that does not answer holds up no other list.
-import { DATA_WITHIN_MS, call } from "./api.js";
+import { DATA_WITHIN_MS, call, credentials } from "./api.js";
 import { leaderOf, nameOf, shardHealth } from "./cluster.js";
 import { absent, badge, bytesText, card, empty, h, heading, notice, patch, svg, table } from "./dom.js";
 import { answering, colour, memberChip, once, state } from "./members.js";
@@ -14,7 +14,7 @@ const DOINGS = [["is_being_split", "being split"], ["is_beginning", "beginning"]
 
 export function shardsPage(place) {
   /** Each member's list of the Redis shards, and one list of each other kind. */
-  const lists = { redis: new Map(), ranges: {}, partitions: {} };
+  const lists = { redis: new Map(), ranges: {}, partitions: {}, refusing: new Set() };
   const shown = { redis: ROWS, etcd: ROWS, kafka: ROWS };
   let askedAt = 0;
   const section = (kind, title, shards, list, columns, cells) => {
@@ -63,11 +63,14 @@ function ask(lists) {
   }
   // The leader comes first, because the node of this page may be cut off. After a failure, another member is asked.
   for (const kind of [names.includes("etcd") && "ranges", names.includes("kafka-coordinators") && "partitions"].filter(Boolean)) {
-    const candidates = [leaderOf(state.members)?.member, ...answering()].filter((member) => member?.report);
+    const candidates = [leaderOf(state.members)?.member, ...answering()].filter((member) => member?.report && !lists.refusing.has(member));
     const member = candidates.find((it) => it !== lists[kind].failedAt) ?? candidates[0];
-    once(kind, () => call(member.origin, `/v3/shards/${kind}`, {}, DATA_WITHIN_MS).then(
-      (said) => (lists[kind] = { items: said[kind] ?? [] }),
-      (problem) => (lists[kind] = { items: lists[kind].items, problem, failedAt: member })));
+    const fail = (problem) => {
+      // For these lists, only the node of this page takes a certificate for a login.
+      if (problem.needsLogin && !credentials() && member.id !== state.home.id) lists.refusing.add(member);
+      else lists[kind] = { items: lists[kind].items, problem, failedAt: member };
+    };
+    if (member) once(kind, () => call(member.origin, `/v3/shards/${kind}`, {}, DATA_WITHIN_MS).then((said) => (lists[kind] = { items: said[kind] ?? [] }), fail));
   }
 }
 

@@ -90,7 +90,7 @@ function retained(topic, { extents }) {
 /** The groups that have committed offsets in a topic, each with its lag in those partitions. */
 function consumers(topic, { groups, laterExtents }) {
   return groups.map((group) => {
-    const commits = (group.offsets ?? []).filter(([name]) => name === topic.name);
+    const commits = (group.offsets ?? []).filter(([name, , offset]) => name === topic.name && offset >= 0);
     const lags = new Map(commits.map(([, partition, offset]) => {
       const end = laterExtents.get(`${topic.name} ${partition}`)?.end;
       return [partition, end === undefined ? undefined : Math.max(end - offset, 0)];
