@@ -73,6 +73,15 @@ fn a_run_is_told_in_sentences() {
 }
 
 #[test]
+fn an_answer_and_a_second_acknowledgement_are_told_as_what_they_are() {
+    let told = |words: &str| text(&lab(&Vec::from_iter(words.split(' '))).stdout);
+    let chord = told("run chord --scenario the_normal_case --tell");
+    assert!(chord.contains("its successor n3, so n2 answers n5."), "{chord}");
+    let commit = told("run 2pc --scenario the_normal_case until=2500 drop=n2.n1.1 --tell");
+    assert_eq!(commit.matches("It can forget the transaction").count(), 1, "{commit}");
+}
+
+#[test]
 fn rafts_deliberate_bugs_run_in_the_binary_that_serves() {
     let bug = "mutant=counts_older_term";
     let output = lab(&["run", "raft", "--scenario", "figure_8", bug]);

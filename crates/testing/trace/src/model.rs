@@ -529,14 +529,27 @@ impl<'a> Builder<'a> {
     }
 }
 
+/// Splits a view at the spaces outside brackets, so that a value such as `log=[a, b]` stays whole.
+fn parts(view: &str) -> impl Iterator<Item = &str> {
+    let mut depth = 0_usize;
+    view.split(move |letter: char| {
+        match letter {
+            '(' | '[' | '{' | '⟨' => depth += 1,
+            ')' | ']' | '}' | '⟩' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        letter == ' ' && depth == 0
+    })
+}
+
 /// The words of a view that are not details.
 fn words(view: &str) -> String {
-    view.split(' ').filter(|word| !word.contains('=')).collect::<Vec<_>>().join(" ")
+    parts(view).filter(|word| !word.contains('=')).collect::<Vec<_>>().join(" ")
 }
 
 fn details_that_differ(before: &str, view: &str) -> String {
-    let before: Vec<&str> = before.split(' ').collect();
-    let words = view.split(' ').filter(|word| word.contains('='));
+    let before: Vec<&str> = parts(before).collect();
+    let words = parts(view).filter(|word| word.contains('='));
     words.filter(|word| !before.contains(word)).collect::<Vec<_>>().join(" ")
 }
 

@@ -14,6 +14,13 @@ fn booted() -> StepLog {
 }
 
 #[test]
+fn a_detail_with_spaces_is_not_cut() {
+    let (before, view) = ("leading log=[a, b] term=1", "leading log=[a, b, c] term=1");
+    assert_eq!(words(view), "leading");
+    assert_eq!(details_that_differ(before, view), "log=[a, b, c]");
+}
+
+#[test]
 fn an_arrow_ends_where_its_message_does() {
     let mut log = booted();
     log.fire(N1, "election");

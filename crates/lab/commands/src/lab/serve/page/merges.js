@@ -19,13 +19,19 @@ function draw(root, { recording, row, nodes }) {
     drawParts(grid, node.all('part'), names);
   }
   const count = new Set(states).size;
-  element('p', count === 1 ? 'All replicas have the same state.' : `The replicas have ${count} different states.`, grid, count === 1 ? 'across same' : 'across');
+  element('p', comparison(count, states.some(state => /"… \d+ more"/.test(state))), grid, count === 1 ? 'across same' : 'across');
   const merged = recording.happened('merged');
   const newest = merged[lastUpTo(merged, row, one => one.row)];
   if (newest) drawMerge(grid, recording, newest, names);
   const entries = nodes.flatMap(node => node.all('part').flatMap(([, entries]) => entries));
   legend(root, [['fresh', newest && 'new by this merge'], ['dashed', entries.some(([, , isFirm]) => !isFirm) && 'removed'],
     ['', entries.some(([text]) => text.includes(' @')) && '@ names the update']]);
+}
+
+/** Replicas may differ in the entries that a long state leaves out. */
+function comparison(count, isCut) {
+  if (count > 1) return `The replicas have ${isCut ? 'at least ' : ''}${count} different states.`;
+  return isCut ? 'All replicas agree in the entries that are shown.' : 'All replicas have the same state.';
 }
 
 function drawMerge(grid, recording, { row, lane, fields: [from, ...received] }, names) {

@@ -124,7 +124,8 @@ fn tell(moved: &Moved<'_, Chord>) -> Option<String> {
                 format!("{from} wants to be the predecessor of {me}, which checks on {to} first.")
             }
             Message::Found(_, owner, hops) => {
-                format!("{me} learns after {hops} hops that {owner} owns the key.")
+                let plural = if *hops == 1 { "" } else { "s" };
+                format!("{me} learns after {hops} hop{plural} that {owner} owns the key.")
             }
             _ => format!("{me} hears from {from}, and keeps its pointers."),
         },
@@ -155,10 +156,17 @@ fn told_change(moved: &Moved<'_, Chord>) -> Option<String> {
 
 fn told_lookup(moved: &Moved<'_, Chord>) -> String {
     let me = moved.node;
+    let is_answer = matches!(moved.input, Input::Deliver { message: Message::Find(it), .. } if moved.sent_to == [it.origin]);
     match moved.after.successors().first() {
         None => format!("{me} is no member, and drops the lookup."),
         Some(successor) if moved.sent_to.is_empty() => {
             format!("The key lies between {me} and its successor {successor}.")
+        }
+        Some(successor) if is_answer => {
+            let origin = moved.receivers();
+            format!(
+                "The key lies between {me} and its successor {successor}, so {me} answers {origin}."
+            )
         }
         Some(_) => {
             format!("{me} looks at its pointers, and sends the lookup on to {}.", moved.receivers())

@@ -100,7 +100,7 @@ fn heard(moved: &Moved<'_, TwoPhaseCommit>, from: NodeId, message: &Message) -> 
                 (false, _) => format!("{me} knows already how this one ended."),
             }
         }
-        Message::Acknowledged(id) if after.commits().get(*id).is_none() => {
+        Message::Acknowledged(id) if moved.begins(|node| node.commits().get(*id).is_none()) => {
             format!(
                 "{me} hears that {from}, the last, knows of the commit. It can forget the transaction."
             )
