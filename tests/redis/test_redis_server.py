@@ -88,6 +88,15 @@ def test_all_settings_of_valkey_are_known_and_config_answers_as_valkey_does(clus
         assert f"'{name}'" in ours.ask("CONFIG", "SET", name, value).text
 
 
+def test_a_client_beyond_maxclients_is_told_so(cluster):
+    server = Server(cluster)
+    client = server.start("--maxclients", 1, "--unixsocket", "s")
+    assert client.ask("PING") == Status("PONG")
+    assert server.connect().ask("PING") == Error("ERR max number of clients reached")
+    assert server.connect(str(server.dir / "s")).read() == Error("ERR max number of clients reached")
+    wait_until([server], "both are counted", lambda: b"rejected_connections:2" in client.ask("INFO", "stats"))
+
+
 def test_the_file_decides_at_each_start_and_rewrite_changes_it(cluster):
     server = Server(cluster)
     file, path = server.dir / "redis.conf", server.dir / "s"

@@ -1,6 +1,6 @@
 //! Accepts the connections of clients, in TLS or not, and identifies the caller.
 
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,7 +42,8 @@ impl ClientListener {
         keep_alive: Option<KeepAlive>,
         log_throttle: Arc<LogThrottle>,
     ) -> Accepting {
-        Accepting { listener: self, permits, keep_alive, log_throttle, refused: AtomicU64::new(0) }
+        let refused = AtomicU64::new(0);
+        Accepting { listener: self, permits, keep_alive, log_throttle, refused, refusal: b"" }
     }
 }
 
@@ -69,9 +70,16 @@ pub struct Accepting {
     keep_alive: Option<KeepAlive>,
     log_throttle: Arc<LogThrottle>,
     refused: AtomicU64,
+    refusal: &'static [u8],
 }
 
 impl Accepting {
+    /// Sets what a connection without a permit is sent before it is closed. A client of TLS gets nothing: a handshake would
+    /// keep its file open.
+    pub fn refusing_with(self, refusal: &'static [u8]) -> Self {
+        Accepting { refusal, ..self }
+    }
+
     /// How many connections were closed for lack of a permit since the previous call.
     pub fn take_refused(&self) -> u64 {
         self.refused.swap(0, Ordering::Relaxed)
@@ -93,7 +101,7 @@ impl Accepting {
                 }
             };
             let Ok(permit) = self.permits.clone().try_acquire_owned() else {
-                drop(tcp);
+                refuse(tcp, if tls.is_none() { self.refusal } else { b"" });
                 self.refused.fetch_add(1, Ordering::Relaxed);
                 if self.log_throttle.is_news("too many connections") {
                     tracing::warn!(%address, "closed a client's connection: the limit on open files, or maxclients, allows no \
@@ -123,6 +131,18 @@ impl Accepting {
         }
         tokio::time::sleep(ACCEPT_PAUSE).await;
         Ok(())
+    }
+}
+
+/// Sends a short text and closes the connection, without waiting. Errors mean that the client has gone, or has sent nothing yet.
+fn refuse(tcp: TcpStream, text: &[u8]) {
+    // Tokio would not write before it has polled the new socket.
+    if !text.is_empty()
+        && let Ok(mut tcp) = tcp.into_std()
+    {
+        let _ = tcp.write(text);
+        // A close with unread input resets the connection, and the client might never see the text.
+        let _ = tcp.read(&mut [0; 4096]);
     }
 }
 

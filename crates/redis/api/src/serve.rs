@@ -24,6 +24,9 @@ use crate::session::state::Session;
 /// What a client is sent that speaks no TLS to a port of TLS.
 const NOT_TLS: &[u8] = b"-ERR this port speaks TLS only\r\n";
 
+/// What a client beyond `maxclients` is sent. Clients know it by these words.
+const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
+
 /// What protected mode answers. Clients know it by its first word.
 const DENIED: &[u8] = b"-DENIED Running in protected mode: the default user has no password, so only clients on the server's own \
     machine are served. Set a password with requirepass. If the network can be trusted, start the server with --protected-mode no, \
@@ -57,6 +60,7 @@ async fn accept_all(
     let keep_alive = service.config.keep_alive;
     let log_throttle = Arc::new(LogThrottle::default());
     let accepting = listener.accept_with(service.permits.clone(), keep_alive, log_throttle);
+    let accepting = accepting.refusing_with(TOO_MANY);
     // Dropping the set ends every connection.
     let mut connections = JoinSet::new();
     let (stop, stopped) = tokio::sync::watch::channel(false);
