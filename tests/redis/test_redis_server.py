@@ -145,6 +145,22 @@ def test_passwords_and_users_outlast_a_rewrite_and_idle_clients_are_closed(clust
 
 
 @pytest.mark.full
+def test_a_rewrite_keeps_both_passwords_of_a_rotation_and_an_overridden_requirepass_is_logged(cluster):
+    server = Server(cluster)
+    file = server.dir / "redis.conf"
+    file.write_text("requirepass old\n")
+    client = server.start(file)
+    assert client.pipeline([["AUTH", "old"], ["ACL", "SETUSER", "default", ">new"], ["CONFIG", "REWRITE"]]) == [OK] * 3
+    server.shut_down(client)
+    client = server.start(file)
+    assert [client.ask("AUTH", it) for it in ("old", "new")] == [OK, OK]
+    assert "requirepass has no effect" not in server.log.read_text()
+    server.shut_down(client)
+    assert server.start(file, "--requirepass", "other").ask("AUTH", "other").text.startswith("WRONGPASS")
+    assert "requirepass has no effect" in server.log.read_text()
+
+
+@pytest.mark.full
 def test_the_files_of_redis_are_loaded_or_refused_and_never_changed(cluster):
     server, port = Server(cluster), free_base_port(1)
     dump, aof = server.dir / "dump.rdb", server.dir / "appendonlydir"

@@ -217,6 +217,10 @@ fn warnings(options: &Options, args: &ServeArgs) -> Vec<String> {
         }
         warnings.push(text);
     }
+    if options.users.overrides_password() {
+        let why = "requirepass has no effect: the line `user default` of the configuration or the aclfile has other passwords";
+        warnings.push(why.into());
+    }
     for flag in REPLACED_FLAGS.iter().filter(|flag| args.sources.has(flag)) {
         let variable = flag.to_uppercase().replace('-', "_");
         warnings.push(format!("QUORATE_{variable} has no effect: dir, port and unixsocket count"));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::DEFAULT;
 use super::selector::Source;
-use super::user::{User, valid_name};
+use super::user::{User, sha256, valid_name};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
@@ -38,6 +38,22 @@ impl Configured {
     /// A text that names the first fault and its place. It has no password.
     pub fn check(&self) -> Result<(), String> {
         self.read().map(drop)
+    }
+
+    /// Whether `requirepass` has no effect, because a line gives `default` other passwords.
+    pub fn overrides_password(&self) -> bool {
+        let Some(password) = self.password.as_ref().filter(|it| !it.is_empty()) else {
+            return false;
+        };
+        let users = self.read().unwrap_or_default();
+        users.get(DEFAULT).is_some_and(|default| !default.has_password(&sha256(password)))
+    }
+
+    /// The line of `ACL LIST` that `requirepass` alone gives.
+    pub(crate) fn line_of_password(password: &[u8]) -> Vec<u8> {
+        let mut default = User::unrestricted();
+        default.set_password(password);
+        default.line(DEFAULT)
     }
 
     /// The users of the lines or of the file.
