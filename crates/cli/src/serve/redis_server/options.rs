@@ -110,7 +110,10 @@ impl Options {
             ignored: BTreeSet::new(),
         };
         let mut overrides = BTreeMap::new();
-        for directive in &input.directives {
+        for (at, directive) in input.directives.iter().enumerate() {
+            if is_unsafe_but_overridden(directive, &input.directives[at + 1..]) {
+                continue;
+            }
             let fate = options.take(directive).map_err(|why| directive.fault(&why))?;
             let values = match directive.name.as_str() {
                 "dir" => vec![Bytes::copy_from_slice(options.dir.as_os_str().as_bytes())],
@@ -228,6 +231,12 @@ impl Options {
         }
         Ok(())
     }
+}
+
+/// Whether a setting that could be refused is given again, as by `--replicaof no one` after a file. Only its last value counts.
+fn is_unsafe_but_overridden(directive: &Directive, later: &[Directive]) -> bool {
+    matches!(catalog::fate(&directive.name), Some(Fate::Unsafe { harmless: Some(_), .. }))
+        && later.iter().any(|it| it.name == directive.name)
 }
 
 /// The addresses of `bind`. A host name stands for its first address, in IPv4 if it has one.

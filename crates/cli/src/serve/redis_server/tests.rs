@@ -58,6 +58,13 @@ fn only_values_without_effect_are_listed() {
 }
 
 #[test]
+fn only_the_last_value_of_an_unsafe_setting_counts() {
+    let with = |file, flag| options(&["a.conf", "--cluster-enabled", flag], &[("a.conf", file)]);
+    assert!(with("cluster-enabled yes", "no").is_ok());
+    assert!(with("cluster-enabled no", "yes").is_err());
+}
+
+#[test]
 fn what_is_wrong_or_unsafe_is_refused_by_name_and_without_its_value() {
     for (line, said) in [
         ("requirepas secret", "line 1: requirepas: neither Redis nor Valkey"),
