@@ -253,6 +253,37 @@ def test_variables_make_a_cluster_of_such_servers(cluster):
 
 
 @pytest.mark.full
+def test_a_lone_server_with_a_password_grows_and_the_new_member_demands_it(cluster):
+    first, second = Server(cluster, "first"), Server(cluster, "second")
+
+    def url(server, offset):
+        return f"http://127.0.0.1:{server.port + offset}"
+
+    def urls(server):
+        return {"QUORATE_LISTEN_CLIENT_URLS": url(server, 1), "QUORATE_LISTEN_PEER_URLS": url(server, 2)}
+
+    def member(*words):
+        command = [cluster.binary, "member", *words, "--endpoints", url(first, 1)]
+        return subprocess.run(command, capture_output=True, timeout=WITHIN_S, check=False).returncode
+
+    # A grown server calls its old peer URL, so that must be a port of this test.
+    first.launch("--requirepass", "pw", QUORATE_INITIAL_ADVERTISE_PEER_URLS=url(first, 1))
+    client = first.await_ready()
+    assert client.pipeline([["AUTH", "pw"], ["SET", "a", 1]]) == [OK, OK]
+    first.shut_down(client)
+    first.launch("--requirepass", "pw", **urls(first))
+    first.await_ready()
+    assert member("update", "default", "--peer-urls", url(first, 2), "--redis-password", "pw") == 0
+    add = ["add", "second", "--peer-urls", url(second, 2)]
+    assert member(*add) != 0 and member(*add, "--redis-password", "pw") == 0
+    members = f"default={url(first, 2)},second={url(second, 2)}"
+    second.launch(QUORATE_NAME="second", QUORATE_INITIAL_CLUSTER=members, QUORATE_INITIAL_CLUSTER_STATE="existing", **urls(second))
+    client = second.await_ready()
+    assert client.ask("GET", "a").text.startswith("NOAUTH")
+    assert client.pipeline([["AUTH", "pw"], ["GET", "a"]]) == [OK, b"1"]
+
+
+@pytest.mark.full
 def test_sentinels_agree_on_a_live_node_and_announce_the_next(cluster):
     def socket_of(index):
         return {"QUORATE_REDIS_SOCKET": str(cluster.directory / f"s{index}")}
