@@ -132,6 +132,7 @@ fn lab() -> Vec<Row> {
             "it is refused; `lab run` takes more";
         "seeds, states of a search of `lab serve`",
             format!("{}, {}", grouped(limits::SEEDS_MAX), grouped(limits::STATES_MAX)), "", "what was seen is the answer";
+        "dropped messages, early timers of a run", format!("{} each", limits::EVENTS_MAX), "", "it is refused";
         "letters typed or deleted on the page “Two people type”", number(limits::EDITS_MAX), "",
             "the edit is not made";
     }
@@ -151,6 +152,8 @@ The requests above are those of the etcd API. These pages have the other limits:
 | streams | [redis/streams.md](../redis/streams.md#limits) |
 | bitmaps, HyperLogLog and geo | [redis/types.md](../redis/types.md#limits) |
 | messages | [redis/pubsub.md](../redis/pubsub.md#limits) |
+| the slow log and `MONITOR` | [redis/monitoring.md](../redis/monitoring.md#slowlog-and-latency) |
+| Redis users and their rules | [redis/users.md](../redis/users.md#rules) |
 | locks and rate limits | [redis/locks.md](../redis/locks.md#limits) |
 | tasks and sagas | [services/tasks.md](../services/tasks.md#limits) |
 | imports and exports | [redis/migration.md](../redis/migration.md#limits) |

@@ -18,6 +18,7 @@ pub use simulate::{SimulateArgs, run as simulate};
 
 /// The limits of `lab run` and `lab serve`, for the generated page of limits.
 pub mod limits {
+    pub use quorate_lab::by_hand::EVENTS_MAX;
     pub use quorate_lab::typing::EDITS_MAX;
     pub use quorate_lab::{TRACED_MAX, UNDER_WAY_MAX};
 
