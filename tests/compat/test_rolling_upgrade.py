@@ -75,7 +75,8 @@ def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
 def test_kafka_is_served_once_the_last_member_has_it(cluster):
     """Without an earlier release, members that run without `--kafka` hold the level back in the same way."""
     newer, cluster.binary = cluster.binary, EARLIER or cluster.binary
-    nodes = cluster.start(3, ["--shards", "1"])
+    # With shards, the members would need Kafka's level for those.
+    nodes = cluster.start(3, [])
     cluster.binary = newer
 
     def upgrade(node):
