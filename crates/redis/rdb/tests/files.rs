@@ -185,7 +185,7 @@ fn a_length_is_not_believed() {
 #[test]
 fn the_reader_goes_on_behind_a_value_that_it_cannot_use() {
     let module = b"\x07\x01m\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x02{}\x00";
-    // A list with a long element, a hash in a long listpack, a string, and a type that nobody knows.
+    // A list with a long element, a hash in a long listpack, a string, and an unknown type.
     let others = b"\x01\x01l\x02\x05aaaaa\x01b\x10\x01h\x05xxxxx\x00\x01s\x01v\x63\x01u";
     let file = [&b"REDIS0009"[..], module, others].concat();
     let mut reader = Reader::open(&file[..], 4).expect("it has a header");

@@ -302,20 +302,20 @@ impl<E: Engine> Store<E> {
         is_forced: bool,
         deliveries: impl Fn(u64) -> u64,
     ) -> Outcome {
-        let (nobody, mut count) = (Bytes::new(), 0);
+        let (unnamed, mut count) = (Bytes::new(), 0);
         for id in ids {
             let before = match self.load_pending(stream, &group.record, *id)? {
                 Some(pending) => pending.deliveries,
                 None if is_forced && self.load_entry(stream, *id)?.is_some() => 0,
                 None => continue,
             };
-            if count == 0 && self.load_consumer(stream, &group.record, &nobody)?.is_none() {
-                group.add_consumer(stream, &nobody, NEVER_SEEN);
+            if count == 0 && self.load_consumer(stream, &group.record, &unnamed)?.is_none() {
+                group.add_consumer(stream, &unnamed, NEVER_SEEN);
             }
             let pending = PendingRecord {
                 delivered_at: NEVER_SEEN,
                 deliveries: deliveries(before),
-                consumer: nobody.clone(),
+                consumer: unnamed.clone(),
             };
             self.set_pending(stream, group, *id, &pending)?;
             count += 1;
