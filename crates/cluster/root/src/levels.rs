@@ -48,7 +48,8 @@ use crate::{Config, Root};
 /// | 9 | recovered shards; Kafka; in Redis: transactions across shards, databases, a shared memory limit, and long bitmaps |
 /// | 10 | in the Redis keyspace: small collections as one record, tasks, and event logs |
 /// | 11 | Redis ACLs; in the Redis keyspace: counts of expiring keys, and the write commands of Redis 8 |
-pub const LEVEL: Level = Level(11);
+/// | 12 | reserved spans in etcd's shards; Kafka's transactions, change feeds and followed topics; eventual keys |
+pub const LEVEL: Level = Level(12);
 
 /// The level from which on there may be a Redis keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -65,17 +66,24 @@ pub const NEEDS: Level = Level(6);
 /// The level that a cluster with shards rises to at least.
 pub const KEYSPACES: Level = Level(quorate_multiraft::LEVEL);
 
-/// The level that a cluster with shards of etcd's keyspace rises to. It cannot rise any more once members are lost.
-const RECOVERY: Level = Level(quorate_multiraft::recovery::LEVEL);
+/// The level from which on a request to etcd's shards may reserve spans. A cluster with such shards rises to it at once: their
+/// [recovery](quorate_multiraft::recovery::LEVEL) needs a level too, and none can be raised once members are lost.
+pub const RESERVATIONS: Level = Level(12);
 
 /// The level that a cluster with a Redis keyspace rises to.
-pub const REDIS: Level = Level(11);
+pub const REDIS: Level = Level(12);
 
 /// The level from which on Redis shards take locks, for transactions and for the cut of a backup.
 pub const REDIS_LOCKS: Level = Level(9);
 
 /// The level from which on there may be topics, coordinators, brokers, producer ids, ACLs and SCRAM verifiers.
 pub const KAFKA: Level = quorate_kv::auth::kafka::LEVEL;
+
+/// The level from which on there may be Kafka transactions, change feeds and followed topics. A cluster with topics rises to it.
+pub const KAFKA_TRANSACTIONS: Level = Level(12);
+
+/// The level from which on a prefix of Redis keys may be eventual.
+pub const EVENTUAL: Level = Level(12);
 
 /// The level from which on there may be Redis users, and passwords of more than 72 bytes.
 pub const REDIS_USERS: Level = quorate_kv::auth::redis::LEVEL;
@@ -91,8 +99,8 @@ impl<E: Engine> Root<E> {
                 let directory = self.directory();
                 let needs = [
                     (!directory.is_empty(), REDIS),
-                    (!directory.ranges().is_empty(), RECOVERY),
-                    (!directory.coordinators().is_empty(), KAFKA),
+                    (!directory.ranges().is_empty(), RESERVATIONS),
+                    (!directory.coordinators().is_empty(), KAFKA_TRANSACTIONS),
                 ];
                 let needed = needs.into_iter().filter_map(|(has, level)| has.then_some(level));
                 needed.fold(KEYSPACES, Level::max)

@@ -574,7 +574,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
         _ => levels::KEYSPACES,
     };
     if config.kafka.is_some() {
-        node.level_needed = node.level_needed.max(levels::KAFKA);
+        node.level_needed = node.level_needed.max(levels::KAFKA_TRANSACTIONS);
     }
     node
 }
