@@ -278,6 +278,9 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
             "TRYAGAIN a transaction has the keys; the command did not happen"
         }
         Refusal::Killed => "ERR Script killed by user with SCRIPT KILL; it had no effect",
+        Refusal::Eventual => {
+            "ERR the request needs agreement between the replicas, and has keys that are eventual or being declared so; see EVENTUAL.LIST"
+        }
         Refusal::Unsupported => "ERR the command can't be carried out in this way",
     }
 }

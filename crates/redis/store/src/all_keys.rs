@@ -41,6 +41,19 @@ pub enum AllKeys {
         /// The other, which may be the same.
         b: Database,
     },
+    /// Sets the [reserved](crate::reserved) prefixes, unless the store has later ones. It must be a transaction of all shards,
+    /// so that no other transaction is evaluated before it and applied after it.
+    Reserve {
+        /// Rises with each change of the prefixes.
+        version: u64,
+        /// None begins with another.
+        prefixes: Vec<Bytes>,
+    },
+    /// As [`AllKeys::Clear`] or [`AllKeys::ClearAll`], from a caller that deletes the keys of the reserved prefixes itself.
+    ClearUnreserved {
+        /// Which of the two.
+        in_all_databases: bool,
+    },
 }
 
 impl From<AllKeys> for Command {
@@ -51,7 +64,7 @@ impl From<AllKeys> for Command {
 
 impl Family for AllKeys {
     fn is_read(&self) -> bool {
-        !matches!(self, AllKeys::Clear | AllKeys::ClearAll | AllKeys::Swap { .. })
+        matches!(self, AllKeys::Count | AllKeys::List { .. } | AllKeys::Random { .. })
     }
 
     fn gives_values(&self) -> bool {

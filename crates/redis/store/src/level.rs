@@ -51,15 +51,18 @@ pub enum StoreLevel {
     Packed = 10,
     /// A store counts its expiring keys. The write commands of Redis 8.
     Counted = 11,
+    /// A store knows prefixes of keys that are special.
+    Prefixes = 12,
 }
 
 impl StoreLevel {
     /// The highest level that this version knows.
-    pub const LATEST: StoreLevel = StoreLevel::Counted;
+    pub const LATEST: StoreLevel = StoreLevel::Prefixes;
 
     /// The level to use in a cluster with this feature level.
     pub fn of_cluster(number: u64) -> StoreLevel {
         let levels = [
+            StoreLevel::Prefixes,
             StoreLevel::Counted,
             StoreLevel::Packed,
             StoreLevel::CrossShard,
@@ -256,6 +259,9 @@ fn extended(command: &Extended) -> StoreLevel {
             AllKeys::Count | AllKeys::List { .. } | AllKeys::Random { .. } | AllKeys::Clear,
         ) => StoreLevel::ShardWide,
         Extended::AllKeys(AllKeys::ClearAll | AllKeys::Swap { .. }) => StoreLevel::CrossShard,
+        Extended::AllKeys(AllKeys::Reserve { .. } | AllKeys::ClearUnreserved { .. }) => {
+            StoreLevel::Prefixes
+        }
         Extended::Bitmap(command) => bitmap(command),
         Extended::Block(command) => block(command),
         Extended::Cardinality(command) => cardinality(command),

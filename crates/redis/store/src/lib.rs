@@ -33,6 +33,7 @@ pub mod pattern;
 pub mod publish_order;
 pub mod rate_limit;
 pub mod reply;
+pub mod reserved;
 pub mod score;
 pub mod script;
 pub mod slot;

@@ -161,6 +161,9 @@ pub enum Refusal {
     /// A client has killed the script.
     #[error("the script was killed")]
     Killed,
+    /// A key is under a [reserved](crate::reserved) prefix, or the command is on all keys and would leave those out.
+    #[error("a key is eventual")]
+    Eventual,
 }
 
 /// The most bytes of values that one command can read: a reply fits into a message between nodes.
@@ -185,6 +188,7 @@ impl Refusal {
             | Refusal::TransactionTooLong
             | Refusal::OtherShard
             | Refusal::Slow
+            | Refusal::Eventual
             | Refusal::ScriptAborted => true,
             Refusal::Stream(refusal) => StreamRefusal::LIMITS.contains(&refusal),
             // No program for Redis uses tasks, and a script may handle each of these.

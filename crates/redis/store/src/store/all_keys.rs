@@ -17,6 +17,7 @@ use crate::level::StoreLevel;
 use crate::message::Event;
 use crate::pattern;
 use crate::reply::{Refusal, Reply};
+use crate::reserved::{Prefixes, Reserved};
 use crate::slot::{Position, SLOTS, Slot, SlotRange};
 
 /// How many keys are visited between two checks of the limits.
@@ -50,9 +51,7 @@ impl<E: Engine> Store<E> {
                 }
                 Ok(Reply::Missing)
             }
-            AllKeys::Clear | AllKeys::ClearAll | AllKeys::Swap { .. } => {
-                Err(Refusal::Unsupported.into())
-            }
+            _ => Err(Refusal::Unsupported.into()),
         }
     }
 
@@ -60,13 +59,21 @@ impl<E: Engine> Store<E> {
         self.require_all_slots()?;
         let before = self.meta.databases;
         match *command {
+            _ if self.leaves_out_eventual_keys(command) => return Err(Refusal::Eventual.into()),
+            AllKeys::Reserve { version, .. } if version <= self.meta.reserved.version => {}
+            AllKeys::Reserve { version, ref prefixes } => {
+                let reserved = Reserved { version, prefixes: Prefixes::new(prefixes) };
+                self.reserved_before.push(std::mem::replace(&mut self.meta.reserved, reserved));
+            }
             AllKeys::Clear if self.rules() < StoreLevel::CrossShard => {
                 return self.delete_each_key();
             }
-            AllKeys::Clear => {
+            AllKeys::Clear | AllKeys::ClearUnreserved { in_all_databases: false } => {
                 self.meta.databases.flush(self.selected_database().unwrap_or_default())
             }
-            AllKeys::ClearAll => Database::all().for_each(|it| self.meta.databases.flush(it)),
+            AllKeys::ClearAll | AllKeys::ClearUnreserved { in_all_databases: true } => {
+                Database::all().for_each(|it| self.meta.databases.flush(it))
+            }
             AllKeys::Swap { a, b } if a == b => {}
             AllKeys::Swap { a, b } => {
                 self.end_swapped_watches([a, b])?;
@@ -80,6 +87,24 @@ impl<E: Engine> Store<E> {
             self.feed.stage(Event::Cleared);
         }
         Ok(Reply::Done)
+    }
+
+    /// Whether a command is meant to change the eventual keys too. They are in database 0, and no shard can change them.
+    fn leaves_out_eventual_keys(&self, command: &AllKeys) -> bool {
+        let changes_first = match *command {
+            AllKeys::Clear => self.selected_database().unwrap_or_default() == Database::FIRST,
+            AllKeys::ClearAll => true,
+            AllKeys::Swap { a, b } => a != b && [a, b].contains(&Database::FIRST),
+            _ => false,
+        };
+        changes_first && !self.meta.reserved.prefixes.is_empty()
+    }
+
+    /// Takes back all but the first so many changes that the present entry has made to the reserved prefixes.
+    pub(super) fn roll_back_reserved(&mut self, kept: usize) {
+        if let Some(before) = self.reserved_before.drain(kept..).next() {
+            self.meta.reserved = before;
+        }
     }
 
     fn delete_each_key(&mut self) -> Outcome {

@@ -35,6 +35,7 @@ pub(super) struct Savepoint {
     author: u64,
     numbers: u64,
     databases: Databases,
+    reserved: usize,
     evicted_keys: u64,
     expired_keys: u64,
 }
@@ -121,6 +122,7 @@ impl<E: Engine> Store<E> {
             author: self.changes.author,
             numbers: self.meta.numbers,
             databases: self.meta.databases,
+            reserved: self.reserved_before.len(),
             evicted_keys: self.meta.limit.evicted_keys,
             expired_keys: self.meta.expirations.expired_keys,
         }
@@ -137,6 +139,7 @@ impl<E: Engine> Store<E> {
         self.changes.author = savepoint.author;
         self.meta.numbers = savepoint.numbers;
         self.meta.databases = savepoint.databases;
+        self.roll_back_reserved(savepoint.reserved);
         self.meta.limit.evicted_keys = savepoint.evicted_keys;
         self.meta.expirations.expired_keys = savepoint.expired_keys;
     }

@@ -10,13 +10,15 @@ use super::layout::damaged;
 use crate::command::UnixMillis;
 use crate::level::StoreLevel;
 use crate::notification::{Classes, Setting};
+use crate::reserved::Reserved;
 use crate::slot::{Slot, SlotRange};
 
 /// The version of everything that the store writes to its engine: 1 before it first held a value with elements, 2 since then,
 /// 3 once the memory limit or its policy was set, 4 once keyspace notifications were, 5 once its level was raised,
-/// 6 once it may have other databases, 7 once it may have packed collections, tasks and event logs, and 8 once it counts
-/// the keys that expire.
-const FORMAT: u16 = 8;
+/// 6 once it may have other databases, 7 once it may have packed collections, tasks and event logs, 8 once it counts
+/// the keys that expire, and 9 once it knows special prefixes.
+const FORMAT: u16 = 9;
+const FORMAT_OF_EXPIRATIONS: u16 = 8;
 const FORMAT_OF_PACKS: u16 = 7;
 const FORMAT_OF_DATABASES: u16 = 6;
 const FORMAT_OF_LEVEL: u16 = 5;
@@ -44,6 +46,8 @@ pub(super) struct Meta {
     pub(super) databases: Databases,
     /// How many keys have expired, and how far those that will are counted.
     pub(super) expirations: Expirations,
+    /// The prefixes of eventual keys.
+    pub(super) reserved: Reserved,
 }
 
 impl Meta {
@@ -51,7 +55,8 @@ impl Meta {
     pub(super) fn encode(&self, applied: &[u8]) -> Bytes {
         let mut record = Vec::with_capacity(200 + 4 * self.slots.len() + applied.len());
         let format = match self.numbers {
-            _ if self.level >= StoreLevel::Counted => FORMAT,
+            _ if self.level >= StoreLevel::Prefixes || self.reserved.version > 0 => FORMAT,
+            _ if self.level >= StoreLevel::Counted => FORMAT_OF_EXPIRATIONS,
             _ if self.level >= StoreLevel::Packed => FORMAT_OF_PACKS,
             _ if self.level >= StoreLevel::CrossShard || self.databases != Databases::default() => {
                 FORMAT_OF_DATABASES
@@ -85,8 +90,11 @@ impl Meta {
         if format >= FORMAT_OF_DATABASES {
             self.databases.encode(&mut record);
         }
-        if format >= FORMAT {
+        if format >= FORMAT_OF_EXPIRATIONS {
             self.expirations.encode(&mut record);
+        }
+        if format >= FORMAT {
+            self.reserved.encode(&mut record);
         }
         record.extend_from_slice(applied);
         record.into()
@@ -126,12 +134,24 @@ impl Meta {
             } else {
                 Databases::decode(&mut rest)?
             };
-            let expirations = if format < FORMAT {
+            let expirations = if format < FORMAT_OF_EXPIRATIONS {
                 Expirations::default()
             } else {
                 Expirations::decode(&mut rest)?
             };
-            Some(Meta { now, slots, numbers, limit, notifications, level, databases, expirations })
+            let reserved =
+                if format < FORMAT { Reserved::default() } else { Reserved::decode(&mut rest)? };
+            Some(Meta {
+                now,
+                slots,
+                numbers,
+                limit,
+                notifications,
+                level,
+                databases,
+                expirations,
+                reserved,
+            })
         };
         let meta = read().ok_or_else(|| damaged(WHAT, "it is cut short"))?;
         Ok((meta, rest))

@@ -109,6 +109,7 @@ use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
 use crate::feed::Feed;
 use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
+use crate::reserved::Reserved;
 use crate::slot::{Slot, SlotRange};
 use counts::Counts;
 pub use cross_shard::{Fork, Journal, Scripting};
@@ -151,6 +152,8 @@ pub struct Store<E: Engine = MemoryEngine> {
     expired_before: u64,
     /// The same of `meta.databases`.
     databases_before: Databases,
+    /// The values of `meta.reserved` that the present entry has replaced.
+    reserved_before: Vec<Reserved>,
     /// The database of the present command; none for database 0.
     selected: Cell<Option<DatabaseId>>,
     /// How many elements of collections the present command or read has looked at: a batch of long commands ends early.
@@ -228,6 +231,7 @@ impl<E: Engine> Store<E> {
             expired_before: 0,
             limit_before: Limit::default(),
             databases_before: Databases::default(),
+            reserved_before: Vec::new(),
             selected: Cell::new(None),
             passed: Cell::new(0),
             applied: Vec::new(),
@@ -502,7 +506,11 @@ impl<E: Engine> Store<E> {
         let mut is_too_long = false;
         command.for_each_key(&mut |key| is_too_long |= key.len() > KEY_BYTES_MAX);
         let refused = is_too_long.then_some(Reply::Refused(Refusal::KeyTooLong));
-        moved.map(Reply::Moved).or(refused)
+        let is_eventual = self.meta.reserved.prefixes.are_named_by(command);
+        moved
+            .map(Reply::Moved)
+            .or(refused)
+            .or(is_eventual.then_some(Reply::Refused(Refusal::Eventual)))
     }
 
     fn begin(&mut self) {
@@ -515,6 +523,7 @@ impl<E: Engine> Store<E> {
         self.numbers_before = self.meta.numbers;
         self.expired_before = self.meta.expirations.expired_keys;
         self.databases_before = self.meta.databases;
+        self.reserved_before.clear();
         self.limit_before = self.meta.limit.clone();
     }
 
@@ -527,6 +536,7 @@ impl<E: Engine> Store<E> {
         self.meta.numbers = self.numbers_before;
         self.meta.expirations.expired_keys = self.expired_before;
         self.meta.databases = self.databases_before;
+        self.roll_back_reserved(0);
         self.meta.limit = self.limit_before.clone();
     }
 

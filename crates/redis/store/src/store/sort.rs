@@ -174,6 +174,9 @@ impl<E: Engine> Store<E> {
             return Ok(None);
         }
         let key = Bytes::from(parts.concat());
+        if self.meta.reserved.prefixes.contains(&key) {
+            return Err(Refusal::Eventual.into());
+        }
         if !self.meta.owns(Slot::of(&key)) {
             return Err(Refusal::OtherShard.into());
         }

@@ -14,4 +14,6 @@ variants!(AllKeys, "kind of command on all keys" {
     4 => Clear {},
     5 => ClearAll {},
     6 => Swap { a, b },
+    28 => Reserve { version, prefixes },
+    29 => ClearUnreserved { in_all_databases },
 });

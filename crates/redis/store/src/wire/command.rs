@@ -57,6 +57,7 @@ variants!(StoreLevel, "feature level" {
     9 => CrossShard {},
     10 => Packed {},
     11 => Counted {},
+    12 => Prefixes {},
 });
 
 impl Field for Database {

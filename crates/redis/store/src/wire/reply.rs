@@ -82,6 +82,7 @@ const REFUSALS: &[Refusal] = &[
     Refusal::Stream(StreamRefusal::EventTooLong),
     Refusal::Stream(StreamRefusal::TooManyEvents),
     Refusal::Stream(StreamRefusal::EventName),
+    Refusal::Eventual,
 ];
 
 pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {

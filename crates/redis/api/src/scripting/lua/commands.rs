@@ -239,6 +239,7 @@ impl<'a> Commands<'a> {
         let abort = match self.data.carry_out(command) {
             Some(Reply::Moved(_)) => new_home.map_or(Abort::OtherShard, Abort::Homeless),
             Some(Reply::Refused(Refusal::OtherShard)) => Abort::OtherShard,
+            Some(Reply::Refused(Refusal::Eventual)) => Abort::Eventual,
             Some(reply) => return Ok(reply),
             None => Abort::Data,
         };

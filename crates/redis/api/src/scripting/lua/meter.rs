@@ -25,6 +25,8 @@ pub(super) enum Abort {
     Jumps,
     #[error("{}", quorate_redis::extended::BEFORE_UPGRADE)]
     BeforeUpgrade,
+    #[error("the script uses eventual keys, and a script needs agreement between the replicas")]
+    Eventual,
     #[error("the script uses keys of several shards")]
     OtherShard,
     /// It must start again with [`Width::Wide`].

@@ -308,6 +308,7 @@ impl Data for Running<'_> {
         let reply = reply.map_err(|error| self.failure = Some(error)).ok()?;
         let is_within_limits =
             !reply.is_beyond_limit() && self.fork.written_bytes() <= self.written_bytes_max;
-        (is_within_limits || reply == Reply::Refused(Refusal::OtherShard)).then_some(reply)
+        let is_worded = matches!(reply, Reply::Refused(Refusal::OtherShard | Refusal::Eventual));
+        (is_within_limits || is_worded).then_some(reply)
     }
 }

@@ -304,7 +304,8 @@ impl<E: Engine> Data for Evaluating<'_, E> {
         }
         let reply = self.single(command).map_err(|error| self.failure = Some(error)).ok()?;
         reply.ok().filter(|reply| {
-            *reply == Reply::Refused(Refusal::OtherShard) || !self.store.aborts(reply)
+            matches!(reply, Reply::Refused(Refusal::OtherShard | Refusal::Eventual))
+                || !self.store.aborts(reply)
         })
     }
 }
