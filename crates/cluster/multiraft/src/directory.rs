@@ -9,6 +9,7 @@
 //! the directory at the same time never undo each other's changes. Root logs only the parts that differ (`records.rs`).
 
 mod brokers;
+mod eventual;
 mod keyspaces;
 mod placement;
 mod ranges;
@@ -30,6 +31,7 @@ use quorate_raft::{Member, Membership, Standing};
 use crate::wire::WireError;
 use crate::{EVENT_LOOPS_MAX, EventLoop};
 pub use brokers::Broker;
+pub use eventual::{EventualKeys, EventualPrefix, EventualRefusal, PrefixState};
 pub use keyspaces::{Keyspace, KeyspaceRef, Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{RANGE_GROUPS, RANGES_MAX};
@@ -94,6 +96,9 @@ pub struct Directory {
     /// Kafka's brokers and producer ids. Since level 9.
     #[prost(message, optional, boxed, tag = "16")]
     registry: Option<Box<Registry>>,
+    /// The prefixes of Redis keys that are eventual, and their ring. Since level 12.
+    #[prost(message, optional, boxed, tag = "38")]
+    eventual: Option<Box<EventualKeys>>,
 }
 
 /// One shard.

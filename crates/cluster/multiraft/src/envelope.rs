@@ -123,4 +123,9 @@ pub enum Notice {
         /// See [`Storage::held`](crate::model::Storage::held).
         held: Bytes,
     },
+    /// A message between the machines of eventual keys. Since level 12.
+    Eventual {
+        /// It is in their own encoding.
+        message: Bytes,
+    },
 }

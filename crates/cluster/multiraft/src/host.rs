@@ -10,6 +10,7 @@ mod backlogs;
 mod dispatch;
 pub mod drain;
 mod effects;
+mod eventual;
 pub(crate) mod leaders;
 mod load;
 mod outbox;
@@ -75,7 +76,23 @@ pub struct Record {
     /// The group.
     pub group: GroupId,
     /// What is written.
-    pub record: raft::Record,
+    pub record: RecordBody,
+}
+
+/// What a [`Record`] says.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum RecordBody {
+    /// A record of a Raft member.
+    Raft(raft::Record),
+    /// A record of the machine of eventual keys, in its own encoding. Since level 12.
+    Eventual(Bytes),
+}
+
+impl Record {
+    /// The record of a group's Raft member.
+    pub fn of_raft(group: GroupId, record: raft::Record) -> Self {
+        Record { group, record: RecordBody::Raft(record) }
+    }
 }
 
 /// What shards need to know of this node's replica of root. It may be old, but must be from the present run of the process.

@@ -40,7 +40,7 @@ pub mod wire;
 pub use config::{Config, EVENT_LOOPS_MAX, EventLoop};
 pub use envelope::{Envelope, Notice, Traced, TracedPart};
 pub use failure::Failure;
-pub use host::{Context, Groups, Host, Logs, Record, RootState, Timer};
+pub use host::{Context, Groups, Host, Logs, Record, RecordBody, RootState, Timer};
 pub use model::Model;
 pub use replica::{Opened, Replica};
 pub use shards::{Event, FIRST_INDEX, SURVEY_TICKS, Shards, first_marker};
@@ -48,6 +48,9 @@ pub use volumes::{Fill, NoVolumes, VolumeFactory, Volumes};
 
 /// The group that holds the members and the directory. Every node has a replica of it.
 pub const ROOT: quorate_core::GroupId = quorate_core::GroupId(1);
+
+/// Names the volume and the records of eventual keys. It is no Raft group.
+pub const EVENTUAL: quorate_core::GroupId = quorate_core::GroupId(1023);
 
 /// The feature level from which forwarded writes are recorded in the log, and leaders announce themselves.
 pub const LEVEL: u32 = 8;

@@ -72,6 +72,14 @@ impl<V> Volumes<V> {
         Volumes(Rc::new(RefCell::new(Inventory { factory, unclaimed })))
     }
 
+    /// An empty volume for data that no shard has, as [`VolumeFactory::create`] gives it.
+    pub fn create(&self, group: GroupId) -> Poll<Result<V, EngineError>>
+    where
+        V: 'static,
+    {
+        self.inventory().factory.create(group, Box::new(Ok))
+    }
+
     /// The unclaimed volumes that are noted to be of a kind.
     pub(crate) fn noted(&self, kind: Kind) -> Vec<GroupId> {
         let inventory = self.0.borrow();

@@ -31,7 +31,7 @@ use quorate_raft::{self as raft, Entry, Index, Origin, Outcome, Term, Ticket};
 use thiserror::Error;
 
 use crate::envelope::Envelope;
-use crate::host::Record;
+use crate::host::{Record, RecordBody};
 use membership::WireMembership;
 use memory::{WireHandshake, WireKnown, born_in, handshake, known, wire_handshake, wire_known};
 use relay::WireRelay;
@@ -116,11 +116,18 @@ fn detached(mut message: raft::Message) -> raft::Message {
 
 /// Adds a record to `buffer`.
 pub fn encode_record(record: &Record, buffer: &mut impl BufMut) {
-    let born = match &record.record {
-        raft::Record::Booted { born, .. } => Some(*born),
-        _ => None,
+    let (kind, born) = match &record.record {
+        RecordBody::Raft(body @ raft::Record::Booted { born, .. }) => {
+            (wire_record(body), Some(*born))
+        }
+        RecordBody::Raft(body) => (wire_record(body), None),
+        RecordBody::Eventual(body) => (WireRecordKind::Eventual(body.clone()), None),
     };
-    let kind = match &record.record {
+    append(&WireRecord { group: record.group.0, kind: Some(kind), born }, buffer);
+}
+
+fn wire_record(record: &raft::Record) -> WireRecordKind {
+    match record {
         raft::Record::Booted { boot, .. } => WireRecordKind::Booted(*boot),
         raft::Record::Reborn { incarnation, boot } => WireRecordKind::Reborn(WireKnown {
             incarnation: *incarnation,
@@ -159,8 +166,7 @@ pub fn encode_record(record: &Record, buffer: &mut impl BufMut) {
             known: known.iter().map(|(peer, known)| wire_known(*peer, *known)).collect(),
             born: Some(*born),
         }),
-    };
-    append(&WireRecord { group: record.group.0, kind: Some(kind), born }, buffer);
+    }
 }
 
 /// What a state stands for, as its store keeps it.
@@ -196,8 +202,11 @@ pub fn decode_record(bytes: Bytes) -> Result<Record, WireError> {
             }
         }
         WireRecordKind::Compacted(compacted) => compacted.try_into()?,
+        WireRecordKind::Eventual(body) => {
+            return Ok(Record { group: GroupId(group), record: RecordBody::Eventual(body) });
+        }
     };
-    Ok(Record { group: GroupId(group), record })
+    Ok(Record::of_raft(GroupId(group), record))
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -388,7 +397,7 @@ struct WireTicket {
 struct WireRecord {
     #[prost(uint32, tag = "1")]
     group: u32,
-    #[prost(oneof = "WireRecordKind", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "WireRecordKind", tags = "2, 3, 4, 5, 6, 7, 30")]
     kind: Option<WireRecordKind>,
     /// Of a member that booted: the run in which its incarnation began.
     #[prost(uint64, optional, tag = "8")]
@@ -409,6 +418,9 @@ enum WireRecordKind {
     Reborn(WireKnown),
     #[prost(message, tag = "7")]
     Known(WireKnown),
+    /// Since level 12.
+    #[prost(bytes, tag = "30")]
+    Eventual(Bytes),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

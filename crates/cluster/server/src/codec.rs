@@ -115,7 +115,7 @@ mod tests {
         let (after, commit) = (Index(most), Index(most));
         let record = raft::Record::Appended { after, entries: vec![entry; COUNT], commit };
         let mut buffer = BytesMut::new();
-        NodeCodec::encode_record(&Record { group: GroupId(u32::MAX), record }, &mut buffer);
+        NodeCodec::encode_record(&Record::of_raft(GroupId(u32::MAX), record), &mut buffer);
         let records = Config::new(NodeId(1), Vec::new()).append_bytes_max / COUNT;
         assert!((buffer.len() * records) as u64 <= RECORD_BYTES_MAX, "{} bytes", buffer.len());
     }

@@ -88,7 +88,7 @@ pub(crate) fn records() -> Vec<Vec<u8>> {
     ];
     let encoded = |record| {
         let mut bytes = Vec::new();
-        encode_record(&Record { group: GroupId(1), record }, &mut bytes);
+        encode_record(&Record::of_raft(GroupId(1), record), &mut bytes);
         bytes
     };
     kinds.into_iter().map(encoded).collect()

@@ -68,7 +68,14 @@ fn timer(timer: &Timer) -> Label {
 }
 
 fn record(record: &Record) -> Label {
-    in_group(record.group, &raft::words::record(&record.record, payload)).into()
+    match &record.record {
+        quorate_node::RecordBody::Raft(body) => {
+            in_group(record.group, &raft::words::record(body, payload)).into()
+        }
+        quorate_node::RecordBody::Eventual(body) => {
+            format!("eventual, {} bytes", body.len()).into()
+        }
+    }
 }
 
 /// Most runs have one group, the first, which goes without saying.

@@ -129,7 +129,10 @@ impl Entries {
     }
 
     pub(super) fn on_record(&mut self, Record { group, record }: &Record) {
-        let raft::Record::Appended { after, entries, .. } = record else { return };
+        let quorate_node::RecordBody::Raft(raft::Record::Appended { after, entries, .. }) = record
+        else {
+            return;
+        };
         for (entry, index) in entries.iter().zip(after.0 + 1..) {
             let place = (*group, Index(index));
             // The record may replace the entries of a deposed leader.
@@ -304,7 +307,7 @@ mod tests {
     fn write(entries: &mut Entries, requests: &[u8], followers: Option<usize>) {
         let (after, commit) = (Index(0), Index(0));
         let record = raft::Record::Appended { after, entries: log(requests), commit };
-        entries.on_record(&Record { group: GROUP, record });
+        entries.on_record(&Record::of_raft(GROUP, record));
         entries.before_sync();
         entries.after_sync(1, |_| followers);
     }

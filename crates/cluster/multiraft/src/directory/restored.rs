@@ -40,6 +40,7 @@ impl Directory {
             slot_replicas: self.slot_replicas,
             range_replicas: self.range_replicas,
             registry: self.registry.as_ref().map(|it| Box::new(it.restored())),
+            eventual: self.eventual.as_ref().map(|it| Box::new(it.restored(root))),
             ..Directory::default()
         };
         // Ranges are placed first, so that each member gets the same share of them.

@@ -248,7 +248,10 @@ impl Context<'_> {
             | Notice::Leaderless { .. }
             | Notice::WhatIsHeld { .. }
             | Notice::Holds { .. } => self.signal(owners, &Signal::Notice(from, notice)),
-            Notice::ClockProbe { .. } | Notice::ClockReply(_) | Notice::Listener { .. } => {}
+            Notice::ClockProbe { .. }
+            | Notice::ClockReply(_)
+            | Notice::Listener { .. }
+            | Notice::Eventual { .. } => {}
         }
     }
 }

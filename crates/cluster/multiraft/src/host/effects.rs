@@ -160,7 +160,7 @@ impl Sink<Raft> for GroupSink<'_> {
         match effect {
             Effect::Persist(record) => {
                 let is_urgent = !matches!(record, raft::Record::Appended { .. });
-                let record = Record { group, record };
+                let record = Record::of_raft(group, record);
                 let bytes = record.bytes();
                 let number = out.persist(record);
                 host.releases.wrote(number, bytes);

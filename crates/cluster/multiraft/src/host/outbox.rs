@@ -1,6 +1,7 @@
 //! Gathers the messages that the replicas of a node send in one step, so that they leave in one envelope for each peer.
 //! Messages that may take long on their way have an envelope of their own, so that the others overtake them.
 
+use bytes::Bytes;
 use quorate_core::{Gate, GroupId, NodeId};
 use quorate_raft as raft;
 
@@ -37,9 +38,14 @@ impl Outbox {
         self.letter(to, gate, false, relay.payload_bytes()).relays.push(relay);
     }
 
-    /// Adds a notice. It leaves early, because no notice depends on the disk.
+    /// Adds a notice. It leaves early, because it does not depend on the disk.
     pub(crate) fn push_notice(&mut self, to: NodeId, notice: Notice) {
         self.letter(to, Gate::Early, false, 0).notices.push(notice);
+    }
+
+    /// Adds a message about eventual keys. It is the only notice that may have to wait for the disk.
+    pub(crate) fn push_eventual(&mut self, to: NodeId, gate: Gate, message: Bytes) {
+        self.letter(to, gate, false, message.len()).notices.push(Notice::Eventual { message });
     }
 
     /// The open envelope for a message of this size.

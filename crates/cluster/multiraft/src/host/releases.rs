@@ -12,11 +12,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use quorate_core::{GroupId, Protocol};
 use quorate_raft::{self as raft, Raft};
 
 use super::dispatch::owner_of;
-use super::{Context, Host, Owners, Record};
+use super::{Context, Host, Owners, Record, RecordBody};
 use crate::Config;
 
 /// How many replicas write again at one tick.
@@ -31,6 +32,8 @@ const PRECISION: u64 = 128;
 pub struct Logs {
     /// The durable state of each group's Raft member.
     pub groups: BTreeMap<GroupId, raft::Durable>,
+    /// The records of eventual keys, with their numbers.
+    pub eventual: Vec<(u64, Bytes)>,
     length: LogLength,
 }
 
@@ -38,7 +41,12 @@ impl Logs {
     /// Adds the next record.
     pub fn fold(&mut self, number: u64, record: Record) {
         self.length.add(number, record.bytes());
-        Raft::fold(self.groups.entry(record.group).or_default(), number, record.record);
+        match record.record {
+            RecordBody::Raft(body) => {
+                Raft::fold(self.groups.entry(record.group).or_default(), number, body)
+            }
+            RecordBody::Eventual(body) => self.eventual.push((number, body)),
+        }
     }
 }
 
@@ -127,7 +135,7 @@ impl Releases {
 
     /// Some of the replicas without which the log would not be too long, those first that need the oldest records. One that
     /// is alone keeps what it needs.
-    fn hindering(&self, config: &Config, groups: &[GroupId]) -> Vec<GroupId> {
+    pub(super) fn hindering(&self, config: &Config, groups: &[GroupId]) -> Vec<GroupId> {
         if groups.len() < 2 || self.length.whole() <= config.log_bytes_max {
             return Vec::new();
         }
@@ -144,8 +152,11 @@ impl Record {
     /// About how many bytes it takes in the log.
     pub(crate) fn bytes(&self) -> u64 {
         let entries = match &self.record {
-            raft::Record::Appended { entries, .. } => raft::log::bytes_of(entries),
-            _ => 0,
+            RecordBody::Raft(raft::Record::Appended { entries, .. }) => {
+                raft::log::bytes_of(entries)
+            }
+            RecordBody::Raft(_) => 0,
+            RecordBody::Eventual(record) => record.len(),
         };
         entries as u64 + 64
     }

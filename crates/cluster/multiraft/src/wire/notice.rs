@@ -10,7 +10,7 @@ use crate::clock::ProbeReply;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct WireNotice {
-    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 32")]
     kind: Option<WireNoticeKind>,
 }
 
@@ -36,6 +36,8 @@ enum WireNoticeKind {
     Holds(WireHolds),
     #[prost(uint32, tag = "10")]
     WhatIsHeld(u32),
+    #[prost(bytes, tag = "32")]
+    Eventual(Bytes),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -109,6 +111,7 @@ impl From<&Notice> for WireNotice {
             Notice::Holds { group, ref held } => {
                 WireNoticeKind::Holds(WireHolds { group: group.0, held: held.clone() })
             }
+            Notice::Eventual { ref message } => WireNoticeKind::Eventual(message.clone()),
             Notice::Stopping { run } => WireNoticeKind::Stopping(WireStopping { run }),
             Notice::StopReply { is_finished, is_stopping } => {
                 WireNoticeKind::StopReply(WireStopReply { is_finished, is_stopping })
@@ -134,6 +137,7 @@ pub(super) fn notice(notice: WireNotice) -> Option<Notice> {
         WireNoticeKind::Leading(WireLeading { group, term, commit }) => {
             Notice::Leading { group: GroupId(group), term, commit: Index(commit) }
         }
+        WireNoticeKind::Eventual(message) => Notice::Eventual { message },
         WireNoticeKind::WhoLeads(group) => Notice::WhoLeads { group: GroupId(group) },
         WireNoticeKind::Leaderless(group) => Notice::Leaderless { group: GroupId(group) },
         WireNoticeKind::WhatIsHeld(group) => Notice::WhatIsHeld { group: GroupId(group) },

@@ -248,7 +248,7 @@ proptest! {
 
     #[test]
     fn a_record_is_read_back_as_it_was_written(group in any::<u32>(), record in record()) {
-        let record = Record { group: GroupId(group), record };
+        let record = Record::of_raft(GroupId(group), record);
         let mut buffer = Vec::new();
         encode_record(&record, &mut buffer);
         prop_assert_eq!(decode_record(buffer.into()), Ok(record));
@@ -277,7 +277,7 @@ proptest! {
         record in record(),
         chance in any::<u64>(),
     ) {
-        let record = Record { group: GroupId(group), record };
+        let record = Record::of_raft(GroupId(group), record);
         let mut buffer = Vec::new();
         newer(Habits { fields: 70, parts: 0, kinds: 0 }, chance).encode_record(&record, &mut buffer);
         prop_assert_eq!(decode_record(buffer.into()), Ok(record));
@@ -323,7 +323,7 @@ fn newer(habits: Habits, chance: u64) -> Newer<impl FnMut(u64) -> u64> {
 #[test]
 fn a_record_that_says_nothing_of_its_lifes_beginning_may_have_told_anybody_of_any_run() {
     // Group 1, field 2: the third run, as versions wrote it that knew of no beginning.
-    let booted = Record { group: GroupId(1), record: raft::Record::Booted { boot: 3, born: 3 } };
+    let booted = Record::of_raft(GroupId(1), raft::Record::Booted { boot: 3, born: 3 });
     assert_eq!(decode_record(Bytes::from_static(&[0x08, 1, 0x10, 3])), Ok(booted));
 
     let snapshot = Some(WireSnapshot::from(&Snapshot::default()));
@@ -331,7 +331,10 @@ fn a_record_that_says_nothing_of_its_lifes_beginning_may_have_told_anybody_of_an
     let kind = Some(WireRecordKind::Compacted(compacted));
     let bytes = WireRecord { group: 1, kind, born: None }.encode_to_vec();
     let read = decode_record(bytes.into()).map(|record| record.record);
-    assert!(matches!(read, Ok(raft::Record::Compacted { boot: 3, born: 3, .. })), "{read:?}");
+    assert!(
+        matches!(read, Ok(RecordBody::Raft(raft::Record::Compacted { boot: 3, born: 3, .. }))),
+        "{read:?}"
+    );
 }
 
 #[test]

@@ -395,7 +395,7 @@ fn log_with(command: &Command) -> Vec<Record> {
         raft::Record::Appended { after: Index(1), entries: vec![asked], commit: Index(1) },
         raft::Record::Appended { after: Index(2), entries: vec![], commit: Index(2) },
     ];
-    records.into_iter().map(|record| Record { group: GROUPS[0], record }).collect()
+    records.into_iter().map(|record| Record::of_raft(GROUPS[0], record)).collect()
 }
 
 fn users(node: &mut Driven, id: u64) -> Vec<usize> {

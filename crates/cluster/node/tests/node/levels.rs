@@ -59,7 +59,7 @@ fn raises(leader: &mut Driven, id: u64) -> bool {
     leader.ask(id, NodeRequest::new(GROUPS[0], RequestBody::Tick));
     leader.settle();
     let appended = leader.deeds.records[before..].iter().flat_map(|record| match &record.record {
-        Record::Appended { entries, .. } => &entries[..],
+        quorate_node::RecordBody::Raft(Record::Appended { entries, .. }) => &entries[..],
         _ => &[],
     });
     let raises = |command| matches!(command, Ok(Command::RaiseLevel(raise)) if raise.level == NEXT);

@@ -69,7 +69,7 @@ fn behind_its_log(mutants: Mutants) -> Driven {
         commit: Index(9),
     };
     let mut durable = Durable::in_memory(&GROUPS);
-    <Node as Protocol>::fold(&mut durable, 1, Record { group: GROUP, record: compacted });
+    <Node as Protocol>::fold(&mut durable, 1, Record::of_raft(GROUP, compacted));
     node.deeds = Deeds::default();
     node.host = Host::boot(&node.config, durable, 1, &mut node.deeds);
     node

@@ -64,12 +64,15 @@ impl Adapter for RaftAdapter {
 
     fn write_record(record: &Record) -> Vec<u8> {
         let mut bytes = Vec::new();
-        encode_record(&node::Record { group: GROUP, record: record.clone() }, &mut bytes);
+        encode_record(&node::Record::of_raft(GROUP, record.clone()), &mut bytes);
         bytes
     }
 
     fn read_record(record: Bytes) -> Option<Record> {
-        decode_record(record).ok().map(|record| record.record)
+        let node::RecordBody::Raft(record) = decode_record(record).ok()?.record else {
+            return None;
+        };
+        Some(record)
     }
 
     fn ask(
