@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use quorate_kafka_wire::batch::{
-    self, BatchError, Builder, Compression, HEADER_BYTES, INFLATED_BYTES_MAX, Records, Rules,
+    self, BatchError, Builder, Compression, HEADER_BYTES, INFLATED_BYTES_MAX, Marker, Records,
+    Rules,
 };
 use quorate_kafka_wire::messages::*;
 use quorate_kafka_wire::{
@@ -296,4 +297,18 @@ fn a_fetch_splits_into_batches_up_to_one_that_is_cut_short() {
         batch::split(&bytes[..bytes.len() - 1]).map(|item| item.map(|(_, batch)| batch.len())),
     );
     assert_eq!(sizes, [Ok(one.len()), Ok(one.len()), Err(BatchError::Truncated)]);
+}
+
+#[test]
+fn a_marker_is_a_control_record_that_no_producer_may_send() {
+    for commits in [false, true] {
+        let marker = Marker { producer_id: 7, producer_epoch: 2, commits, coordinator_epoch: 5 };
+        let bytes = marker.to_batch(9);
+        let record = [32, 0, 0, 0, 8, 0, 0, 0, commits.into(), 12, 0, 0, 0, 0, 0, 5, 0];
+        assert_eq!((bytes[22], &bytes[HEADER_BYTES..]), (0x30, &record[..]));
+        assert_eq!(Marker::of(&bytes), Ok(Some(marker)));
+        assert_eq!(Marker::of(&batch::retain(&bytes, |_| false).unwrap()), Ok(None));
+        assert!(refusal(bytes).is_some());
+    }
+    assert_eq!(Marker::of(&three(Compression::None)), Ok(None));
 }

@@ -18,12 +18,14 @@
 
 mod compression;
 mod header;
+mod marker;
 mod records;
 mod validation;
 mod writing;
 
 pub use compression::{Compression, INFLATED_BYTES_MAX};
 pub use header::{BatchHeader, HEADER_BYTES, assign, set_log_append_time, split, verify};
+pub use marker::Marker;
 pub use records::{Headers, Record, Records};
 pub use validation::{Rules, Validated, validate};
 pub use writing::{Builder, retain};

@@ -1,13 +1,13 @@
 //! Writing batches: new ones for a producer, and thinner ones for compaction.
 
-use super::header::COMPRESSION;
+use super::header::{COMPRESSION, TRANSACTIONAL};
 use super::{BatchError, BatchHeader, Compression, HEADER_BYTES, Record, Records, verify};
 use crate::codec::put_varint;
 
 /// Builds a batch as a producer sends it.
 #[derive(Clone, Debug)]
 pub struct Builder {
-    header: BatchHeader,
+    pub(super) header: BatchHeader,
     records: Vec<u8>,
 }
 
@@ -36,6 +36,12 @@ impl Builder {
     pub fn producer(&mut self, id: i64, epoch: i16, base_sequence: i32) -> &mut Self {
         self.header =
             BatchHeader { producer_id: id, producer_epoch: epoch, base_sequence, ..self.header };
+        self
+    }
+
+    /// Makes the batch part of its producer's transaction.
+    pub fn transactional(&mut self) -> &mut Self {
+        self.header.attributes |= TRANSACTIONAL;
         self
     }
 

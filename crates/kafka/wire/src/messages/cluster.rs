@@ -2,6 +2,9 @@
 
 use crate::{ErrorCode, Uuid};
 
+/// The feature whose level 2 makes clients use the transaction protocol of KIP-890.
+pub const TRANSACTION_VERSION: &str = "transaction.version";
+
 structs! {
     /// Asks which APIs and versions the broker serves.
     ApiVersionsRequest {

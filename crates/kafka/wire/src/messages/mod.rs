@@ -122,6 +122,7 @@ mod groups;
 mod offsets;
 mod records;
 mod topics;
+mod transactions;
 mod users;
 
 pub use cluster::*;
@@ -129,4 +130,5 @@ pub use groups::*;
 pub use offsets::*;
 pub use records::*;
 pub use topics::*;
+pub use transactions::*;
 pub use users::*;

@@ -1,0 +1,58 @@
+//! The control record that ends a transaction in a partition.
+
+use super::header::CONTROL;
+use super::{BatchError, Builder, Compression, Records};
+
+/// The version of a control record's key, and of a marker's value.
+const VERSION: [u8; 2] = [0, 0];
+
+/// The end of a transaction. It is a batch of one record, so it takes one offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Marker {
+    /// The producer whose transaction ends.
+    pub producer_id: i64,
+    /// The producer's epoch.
+    pub producer_epoch: i16,
+    /// Whether the transaction commits. Otherwise it aborts.
+    pub commits: bool,
+    /// The epoch of the coordinator that decided.
+    pub coordinator_epoch: i32,
+}
+
+impl Marker {
+    /// The marker in the batch at the start of `batch`. None for other batches, and for a marker that compaction has emptied.
+    ///
+    /// # Errors
+    /// If the batch is malformed.
+    pub fn of(batch: &[u8]) -> Result<Option<Self>, BatchError> {
+        let header = super::BatchHeader::parse(batch)?;
+        if !header.is_control() {
+            return Ok(None);
+        }
+        let records = Records::of(batch)?;
+        let Some(record) = records.iter().next().transpose()? else { return Ok(None) };
+        let malformed = BatchError::Invalid("a control record is malformed");
+        let commits = match record.key {
+            Some([_, _, 0, kind @ (0 | 1), ..]) => *kind == 1,
+            Some([_, _, _, _, ..]) => return Ok(None),
+            _ => return Err(malformed),
+        };
+        let epoch = record.value.and_then(|it| it.get(2..)?.first_chunk()).ok_or(malformed)?;
+        Ok(Some(Self {
+            producer_id: header.producer_id,
+            producer_epoch: header.producer_epoch,
+            commits,
+            coordinator_epoch: i32::from_be_bytes(*epoch),
+        }))
+    }
+
+    /// The batch, with the base offset 0.
+    pub fn to_batch(self, timestamp_ms: i64) -> Vec<u8> {
+        let key = [VERSION, [0, self.commits.into()]].concat();
+        let value = [&VERSION[..], &self.coordinator_epoch.to_be_bytes()].concat();
+        let mut builder = Builder::default();
+        builder.producer(self.producer_id, self.producer_epoch, -1).transactional();
+        builder.header.attributes |= CONTROL;
+        builder.record(timestamp_ms, Some(&key), Some(&value)).finish(Compression::None)
+    }
+}
