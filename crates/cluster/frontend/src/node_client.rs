@@ -174,6 +174,9 @@ impl NodeClient {
                 return Ok(Ranged::Answer { term, range });
             }
             NodeResponse::LongRead(read) => return Ok(Ranged::Long(read)),
+            NodeResponse::Ranges(Ok(RangesReply::LongRange(read))) => {
+                return Ok(Ranged::Long(read.read_by(self.fetch())));
+            }
             answer => boxed(|| self.done(answer)),
         };
         match rest.await? {
@@ -526,8 +529,17 @@ impl NodeClient {
                 let outcome = self.readers.run(permit, move || answer.compute()).await?;
                 Ok((term, outcome?))
             }
+            NodeResponse::LongRead(read) => self.gather(read).await,
+            NodeResponse::Ranges(Ok(RangesReply::LongRange(read))) => {
+                self.gather(read.read_by(self.fetch())).await
+            }
             other => unreachable!("the node answered a command or a query with {other:?}"),
         }
+    }
+
+    async fn gather(&self, read: LongRead) -> Result<(u64, Response), Error> {
+        let (term, permit) = (read.term(), self.readers.await_permit().await);
+        Ok((term, Response::Range(self.readers.run(permit, move || read.gather()).await??)))
     }
 }
 

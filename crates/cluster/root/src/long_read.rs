@@ -18,7 +18,7 @@ use crate::error::Error;
 #[derive(Clone)]
 pub struct LongRead {
     term: u64,
-    range: Arc<dyn Range>,
+    range: Arc<dyn Fn() -> Box<dyn Reader> + Send + Sync>,
 }
 
 /// A [`LongRead`] that is being executed, piece by piece. It reads from the disk, so this is not for an event loop.
@@ -27,69 +27,44 @@ pub trait Reader: Send {
     /// Passes over the range once, and says how much there is. `size` says how much a key takes in the caller's encoding.
     ///
     /// # Errors
-    /// What the engine could not read.
-    fn measure(&mut self, size: &mut dyn FnMut(&KeyValue) -> usize)
-    -> Result<Measure, EngineError>;
+    /// What could not be read.
+    fn measure(&mut self, size: &mut dyn FnMut(&KeyValue) -> usize) -> Result<Measure, Error>;
+
+    /// As [`Reader::measure`], for a caller that needs no size. Then no value has to be fetched.
+    ///
+    /// # Errors
+    /// What could not be read.
+    fn count(&mut self) -> Result<Measure, Error> {
+        self.measure(&mut |_| 0)
+    }
 
     /// Gives the next keys of what was measured, until `take` breaks off. Returns whether there are more.
     ///
     /// # Errors
-    /// What the engine could not read; some keys may have been given.
-    fn read(
-        &mut self,
-        take: &mut dyn FnMut(KeyValue) -> ControlFlow<()>,
-    ) -> Result<bool, EngineError>;
-}
-
-/// A range of whichever engine it is.
-trait Range: Send + Sync {
-    fn reader(&self) -> Box<dyn Reader>;
-}
-
-impl<V: View + Clone + Send + Sync + 'static> Range for PreparedRange<V> {
-    fn reader(&self) -> Box<dyn Reader> {
-        Box::new(self.clone())
-    }
+    /// What could not be read; some keys may have been given.
+    fn read(&mut self, take: &mut dyn FnMut(KeyValue) -> ControlFlow<()>) -> Result<bool, Error>;
 }
 
 impl<V: View + Send> Reader for PreparedRange<V> {
-    fn measure(
-        &mut self,
-        size: &mut dyn FnMut(&KeyValue) -> usize,
-    ) -> Result<Measure, EngineError> {
-        PreparedRange::measure(self, size)
+    fn measure(&mut self, size: &mut dyn FnMut(&KeyValue) -> usize) -> Result<Measure, Error> {
+        Ok(PreparedRange::measure(self, size)?)
     }
 
-    fn read(
-        &mut self,
-        take: &mut dyn FnMut(KeyValue) -> ControlFlow<()>,
-    ) -> Result<bool, EngineError> {
-        PreparedRange::read(self, take)
+    fn read(&mut self, take: &mut dyn FnMut(KeyValue) -> ControlFlow<()>) -> Result<bool, Error> {
+        Ok(PreparedRange::read(self, take)?)
     }
 }
 
 /// An answer that was gathered from shards, and how many of its keys were given.
 struct Gathered(Arc<RangeResponse>, usize);
 
-impl Range for Gathered {
-    fn reader(&self) -> Box<dyn Reader> {
-        Box::new(Gathered(self.0.clone(), 0))
-    }
-}
-
 impl Reader for Gathered {
-    fn measure(
-        &mut self,
-        size: &mut dyn FnMut(&KeyValue) -> usize,
-    ) -> Result<Measure, EngineError> {
+    fn measure(&mut self, size: &mut dyn FnMut(&KeyValue) -> usize) -> Result<Measure, Error> {
         let RangeResponse { revision, ref kvs, more, count } = *self.0;
         Ok(Measure { revision, count, more, kvs: kvs.len(), bytes: kvs.iter().map(size).sum() })
     }
 
-    fn read(
-        &mut self,
-        take: &mut dyn FnMut(KeyValue) -> ControlFlow<()>,
-    ) -> Result<bool, EngineError> {
+    fn read(&mut self, take: &mut dyn FnMut(KeyValue) -> ControlFlow<()>) -> Result<bool, Error> {
         let Gathered(answer, given) = self;
         for kv in &answer.kvs[*given..] {
             *given += 1;
@@ -104,14 +79,20 @@ impl Reader for Gathered {
 impl LongRead {
     /// One whose answer is in memory already.
     pub(crate) fn of_answer(term: u64, answer: RangeResponse) -> Self {
-        LongRead { term, range: Arc::new(Gathered(Arc::new(answer), 0)) }
+        let answer = Arc::new(answer);
+        LongRead::by(term, move || Box::new(Gathered(answer.clone(), 0)))
+    }
+
+    /// One that is executed by the readers that a function makes.
+    pub fn by(term: u64, reader: impl Fn() -> Box<dyn Reader> + Send + Sync + 'static) -> Self {
+        LongRead { term, range: Arc::new(reader) }
     }
 
     pub(crate) fn new<V>(term: u64, range: PreparedRange<V>) -> Self
     where
         V: View + Clone + Send + Sync + 'static,
     {
-        LongRead { term, range: Arc::new(range) }
+        LongRead::by(term, move || Box::new(range.clone()))
     }
 
     /// The term of the replica that was asked.
@@ -121,7 +102,21 @@ impl LongRead {
 
     /// Begins to execute it.
     pub fn reader(&self) -> Box<dyn Reader> {
-        self.range.reader()
+        (self.range)()
+    }
+
+    /// Executes it, for a caller that needs the whole answer in memory. This is not for an event loop.
+    ///
+    /// # Errors
+    /// What could not be read.
+    pub fn gather(&self) -> Result<RangeResponse, Error> {
+        let (mut reader, mut kvs) = (self.reader(), Vec::new());
+        let Measure { revision, count, more, .. } = reader.count()?;
+        reader.read(&mut |kv| {
+            kvs.push(kv);
+            ControlFlow::Continue(())
+        })?;
+        Ok(RangeResponse { revision, kvs, more, count })
     }
 }
 

@@ -14,7 +14,6 @@ use std::ops::ControlFlow;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len, message};
-use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, Revision};
 use quorate_kv::store::Measure;
 use quorate_node::long_read::{LongRead, Reader};
@@ -138,7 +137,10 @@ impl Writing {
         // Its shares of the buffers are cheap to clone.
         let mut size =
             |kv: &KeyValue| message::encoded_len(KVS_TAG, &convert::key_value(kv.clone()));
-        let measure = self.reader.measure(&mut size).map_err(StoreError::from)?;
+        let measure = match self.form {
+            Form::Whole => self.reader.measure(&mut size)?,
+            Form::Parts { .. } => self.reader.count()?,
+        };
         let Measure { revision, count, more, bytes, .. } = measure;
         let head = wire::RangeResponse {
             header: Some(wire::ResponseHeader { revision: revision.0, ..header }),
@@ -177,7 +179,7 @@ impl Writing {
             }
         };
         match (reader.read(&mut take), unsent) {
-            (Err(error), _) => Written::All(Err(StoreError::from(error).into())),
+            (Err(error), _) => Written::All(Err(error.into())),
             (Ok(false), Some(piece)) if matches!(form, Form::Whole) => Written::All(piece),
             (Ok(has_more), Some(Ok(piece))) => {
                 self.has_more = has_more;

@@ -30,7 +30,7 @@ const ROUNDS: u32 = 4;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Job {
     Round,
-
+    Hold(GroupId, Revision),
     Expiry(LeaseId),
 }
 
@@ -121,7 +121,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// If a job fails, a later look begins it again.
-    fn start_job(
+    pub(crate) fn start_job(
         &mut self,
         root: &Root<E>,
         job: Job,

@@ -20,7 +20,7 @@ use quorate_root::{Admitted, OWN_REQUESTS, Root};
 
 use crate::messages::{Kind, Question, Reply};
 use crate::tasks::{Answer, Call, Output, View};
-use crate::{KeyMap, Progress, Ranges, serving};
+use crate::{KeyMap, Progress, Ranges, RangesReply, serving};
 
 const TIMER: Timer = Timer::Model(directory::Kind::RANGES);
 
@@ -73,7 +73,12 @@ impl<E: Engine> Ranges<E> {
             Some(Polled::Done(Output::Keys(id, outcome))) => {
                 return Progress::Answer(id, root.pass_on(outcome));
             }
-            Some(Polled::Done(Output::Ranges(id, reply))) => return Progress::Reply(id, reply),
+            Some(Polled::Done(Output::Ranges(id, mut reply))) => {
+                if let Ok(RangesReply::LongRange(read)) = &mut reply {
+                    self.begin_long_read(read, root);
+                }
+                return Progress::Reply(id, reply);
+            }
             Some(Polled::Done(Output::Background(job))) => self.background.end(job),
             Some(Polled::Calls(calls)) => {
                 for (id, call) in calls {
@@ -154,7 +159,7 @@ impl<E: Engine> Ranges<E> {
                         Kind::Keys(wanted) => last.min(wanted.at),
                         Kind::Changes(wanted) => last.min(wanted.upto),
                         Kind::Bindings(_) => last,
-                        Kind::Stage(_) | Kind::Status(()) | Kind::Confirm(()) => 0,
+                        Kind::Stage(_) | Kind::Status(()) | Kind::Confirm(()) | Kind::Hold(_) => 0,
                     };
                     let timeout = match kind {
                         // Long enough to ask two replicas.

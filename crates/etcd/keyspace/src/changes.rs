@@ -1,23 +1,69 @@
 //! The changes of all shards in one order, for watches and backups.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use quorate_core::GroupId;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Event, KeyRange, Revision};
-use quorate_kv::store::{Changes, Portion};
+use quorate_kv::ledger::Span;
+use quorate_kv::request::{Event, KeyRange, RangeEnd, Revision};
+use quorate_kv::store::{Changes, Detail, Ledger, Portion};
 use quorate_root::error::Error;
 
 use crate::KeyMap;
 use crate::messages::{ChangesWanted, Cursor, Item, Kind, Reply};
 use crate::tasks::Task;
 
-/// The changes from one revision on, and none after `upto`: all, or about as many whole revisions as the portion has room for,
-/// and at least one. It is `Conflict` if a shard was split or compacted meanwhile.
+/// The keys that some revisions have changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Written {
+    /// In the order of their revisions. The deletion of a key that was not there may be among them.
+    pub keys: Vec<(Revision, Bytes)>,
+    /// The last of those revisions.
+    pub upto: Revision,
+}
+
+impl Written {
+    pub(crate) fn of(changes: Changes) -> Self {
+        let keys = changes.events.into_iter().map(|event| (event.kv.mod_revision, event.kv.key));
+        Written { keys: keys.collect(), upto: changes.upto }
+    }
+
+    /// The written keys of a range, if the ledger can tell without the shards. It names the keys of recent commits, except those
+    /// that the deletion of a range or the end of a lease has found.
+    pub(crate) fn in_ledger(
+        ledger: &Ledger,
+        (from, upto): (Revision, Revision),
+        portion: Portion,
+        range: &KeyRange,
+    ) -> Option<Self> {
+        if from <= ledger.floor() {
+            return None;
+        }
+        let (span, mut keys, mut passed) = (Span::of(range), Vec::new(), 0);
+        for (revision, commit) in ledger.commits_from(from).take_while(|(at, _)| *at <= upto) {
+            let writes = || commit.writes.iter().map(|it| &it.span).filter(|it| it.meets(&span));
+            let is_vague =
+                commit.ending.is_some() || writes().any(|it| it.range().end != RangeEnd::Single);
+            if is_vague || passed >= portion.changes.max(1) {
+                return (revision > from)
+                    .then_some(Written { keys, upto: Revision(revision.0 - 1) });
+            }
+            passed += commit.writes.len();
+            keys.extend(writes().map(|it| (revision, it.start.clone())));
+        }
+        Some(Written { keys, upto })
+    }
+}
+
+/// The changes of some keys from one revision on, and none after `upto`: all, or about as many whole revisions as the portion has
+/// room for, and at least one. It is `Conflict` if a shard was split or compacted meanwhile.
 pub(crate) async fn read(
     task: &Task,
     (from, upto): (Revision, Revision),
     portion: Portion,
-    prev_kv: bool,
-    keys: &KeyRange,
+    detail: Detail,
+    keys: &[KeyRange],
 ) -> Result<Changes, Error> {
     let view = task.view(false, Some(Vec::new())).await?;
     if view.directory.ranges().is_empty() {
@@ -26,22 +72,36 @@ pub(crate) async fn read(
     }
     // The directory is at least as new as this revision, so its shards have all changes up to it.
     let mut upto = upto.min(view.revision);
-    let wanted = ChangesWanted {
-        from: Cursor { revision: from.0, ..Cursor::default() },
-        upto: upto.0,
-        prev_kv,
+    let mut spans = BTreeMap::<GroupId, Vec<Span>>::new();
+    let mut groups = Vec::new();
+    for (group, part) in keys.iter().flat_map(|range| view.directory.ranges_over(range)) {
+        groups.extend(Some(group).filter(|group| !spans.contains_key(group)));
+        spans.entry(group).or_default().push(Span::of(&part));
+    }
+    let ask = |group| {
+        let wanted = ChangesWanted {
+            from: Cursor { revision: from.0, ..Cursor::default() },
+            upto: upto.0,
+            prev_kv: detail == Detail::PreviousValues,
+            spans: spans.remove(&group).filter(|_| keys != [KeyRange::all()]).unwrap_or_default(),
+            keys_only: detail == Detail::Keys,
+        };
+        (group, task.ask(group, Kind::Changes(wanted.clone())), wanted)
     };
-    let groups = view.directory.ranges_over(keys).map(|(group, _)| group);
-    let asked: Vec<_> =
-        groups.map(|group| (group, task.ask(group, Kind::Changes(wanted.clone())))).collect();
+    let asked: Vec<_> = groups.into_iter().map(ask).collect();
     let mut items = Vec::new();
-    for (group, first) in asked {
+    for (group, first, wanted) in asked {
         let first = first.await?.ok_or(StoreError::Conflict)?;
         if let Some(next) = whole_revision(task, group, &wanted, first, &mut items).await? {
             upto = upto.min(Revision(next - 1));
         }
     }
-    items.retain(|item| item.kv.mod_revision <= upto.0);
+    let is_wanted = |key: &Bytes| {
+        let behind = keys.partition_point(|range| range.start <= *key);
+        keys[..behind].last().is_some_and(|range| range.holds(key))
+    };
+    // A replica of an earlier version gives the changes of all its keys.
+    items.retain(|item| item.kv.mod_revision <= upto.0 && is_wanted(&item.kv.key));
     items.sort_by(|a, b| {
         (a.kv.mod_revision, a.order, &a.kv.key).cmp(&(b.kv.mod_revision, b.order, &b.kv.key))
     });

@@ -35,6 +35,7 @@ mod calls;
 mod changes;
 mod key_map;
 mod leases;
+mod long_range;
 mod machine;
 mod messages;
 mod read;
@@ -64,7 +65,10 @@ use quorate_root::{Config, Root, Status};
 
 use background::Background;
 use calls::Calls;
+pub use changes::Written;
 pub use key_map::KeyMap;
+use long_range::Holds;
+pub use long_range::LongRange;
 pub use machine::{RangeShard, RangeState};
 pub use requests::{RangeStatus, RangesReply, RangesRequest};
 use serving::Waiting;
@@ -100,6 +104,7 @@ pub struct Ranges<E: Engine> {
     calls: Calls,
     waiting: Waiting,
     background: Background,
+    holds: Holds,
     /// The oldest revision that a backup still reads.
     kept_for_backups: Option<Revision>,
 }
@@ -133,6 +138,7 @@ impl<E: Engine> Ranges<E> {
             calls: Calls::default(),
             waiting: Waiting::default(),
             background: Background::default(),
+            holds: Holds::default(),
             kept_for_backups: None,
         }
     }
@@ -191,6 +197,8 @@ impl<E: Engine> Ranges<E> {
             self.advance_all(root, cx);
             self.catch_up_recoveries(root, cx.host.directory());
             self.give_up_waiting(cx);
+            self.renew_holds(root);
+            self.release_holds(cx);
             self.start_background(root, cx.host.directory());
         }
     }

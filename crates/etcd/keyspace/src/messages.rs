@@ -8,7 +8,7 @@ use quorate_kv::request::{KeyValue, LeaseId, Revision};
 /// A question for one shard.
 #[derive(Clone, PartialEq, Message)]
 pub struct Question {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 7")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 7, 18")]
     pub(crate) kind: Option<Kind>,
     /// The replica answers once it is settled to this revision.
     #[prost(int64, tag = "6")]
@@ -33,6 +33,9 @@ pub(crate) enum Kind {
     /// The same, once a majority has confirmed the shard's leader.
     #[prost(message, tag = "7")]
     Confirm(()),
+    /// Keep this revision readable for some seconds. Since level 12.
+    #[prost(int64, tag = "18")]
+    Hold(i64),
 }
 
 /// A page of keys: see [`PageRequest`](quorate_kv::store::PageRequest).
@@ -69,6 +72,11 @@ pub(crate) struct ChangesWanted {
     pub(crate) upto: i64,
     #[prost(bool, tag = "3")]
     pub(crate) prev_kv: bool,
+    /// The keys, in order and without overlap; all if there are none. Earlier versions give all, and with values.
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) spans: Vec<Span>,
+    #[prost(bool, tag = "5")]
+    pub(crate) keys_only: bool,
 }
 
 /// Where a page begins: at a key, at a lease and a key, or at a revision and a place in it.

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use bytes::Bytes;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{Commit, Span};
 use quorate_kv::request::{
@@ -15,6 +16,12 @@ use quorate_root::error::Error;
 use crate::KeyMap;
 use crate::messages::{KeysWanted, Kind};
 use crate::tasks::Task;
+
+/// The longest answer to a read of a range that the event loop gathers. A longer one is [read in pages](crate::long_range).
+const GATHERED_BYTES_MAX: usize = 4 << 20;
+
+/// How many single keys are asked for at one time.
+pub(crate) const KEYS_AT_ONCE: usize = 64;
 
 /// A pass over a range at one revision, page by page. It goes on in the new shards if one is split meanwhile.
 pub(crate) struct Scan {
@@ -77,6 +84,33 @@ pub(crate) async fn first(
     Ok(None)
 }
 
+/// Those of some keys that are there at a revision, in the same order.
+pub(crate) async fn keys(
+    task: &Task,
+    keys: &[Bytes],
+    at: Revision,
+) -> Result<Vec<KeyValue>, Error> {
+    let mut kvs = Vec::new();
+    for some in keys.chunks(KEYS_AT_ONCE) {
+        let ask = |key| {
+            let range = KeyRange::only(key);
+            let group = task.directory().ranges_over(&range).next().map_or(ROOT, |it| it.0);
+            let wanted = KeysWanted { span: Span::of(&range), at: at.0, take: 1, keys_only: false };
+            (task.ask(group, Kind::Keys(wanted)), range)
+        };
+        for (reply, range) in some.iter().map(ask).collect::<Vec<_>>() {
+            match reply.await? {
+                Some(reply) => kvs.extend(reply.items.into_iter().map(|it| KeyValue::from(it.kv))),
+                None => {
+                    let page = Scan::new(&range, at).next(task, 1, false).await?;
+                    kvs.extend(page.unwrap_or_default().0);
+                }
+            }
+        }
+    }
+    Ok(kvs)
+}
+
 /// Whether a condition holds at a revision. What that depends on is added to `commit`.
 pub(crate) async fn holds(
     task: &Task,
@@ -122,20 +156,42 @@ pub(crate) async fn range(
     at: Revision,
     room: &mut usize,
 ) -> Result<RangeResponse, Error> {
+    let selection = select(task, request, at, Allowance::TXN.bytes - *room, *room).await?;
+    let selection = selection.ok_or(StoreError::AnswerTooLarge)?;
+    *room -= selection.bytes;
+    Ok(selection.finish(at))
+}
+
+/// Executes a read at a revision; none if its answer is too long to be gathered.
+pub(crate) async fn short_range(
+    task: &Task,
+    request: &RangeRequest,
+    at: Revision,
+) -> Result<Option<RangeResponse>, Error> {
+    Ok(select(task, request, at, 0, GATHERED_BYTES_MAX).await?.map(|it| it.finish(at)))
+}
+
+/// Passes over a read's range, for a task that holds so many bytes already. It gives up when the answer outgrows the room.
+async fn select<'a>(
+    task: &Task,
+    request: &'a RangeRequest,
+    at: Revision,
+    held: usize,
+    room: usize,
+) -> Result<Option<Selection<'a>>, Error> {
     let needs_values = !request.keys_only || matches!(request.sort, Some((SortTarget::Value, _)));
     let (mut scan, mut selection) = (Scan::new(&request.range, at), Selection::new(request));
     while let Some((kvs, count)) = scan.next(task, selection.wanted(), !needs_values).await? {
         selection.add(kvs, count);
-        if selection.bytes > *room {
-            return Err(StoreError::AnswerTooLarge.into());
+        if selection.bytes > room {
+            return Ok(None);
         }
-        task.hold(Allowance::TXN.bytes - (*room - selection.bytes))?;
+        task.hold(held + selection.bytes)?;
         if request.skips_count && !request.count_only && selection.wanted() == 0 {
             break;
         }
     }
-    *room -= selection.bytes;
-    Ok(selection.finish(at))
+    Ok(Some(selection))
 }
 
 /// Chooses the answer of a read among the keys of its range, which come in order. It filters, then sorts, then cuts, as a store
@@ -145,7 +201,7 @@ pub(crate) struct Selection<'a> {
     limit: usize,
     sort: Option<(SortTarget, SortOrder)>,
     kvs: Vec<KeyValue>,
-    bytes: usize,
+    pub(crate) bytes: usize,
     count: usize,
 }
 

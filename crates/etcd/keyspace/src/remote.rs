@@ -4,18 +4,19 @@
 //! No view is held. Old revisions do not change, so any replica gives the same pages until they are compacted. For a backup,
 //! all nodes [keep them](crate::Ranges::keep_history). A digest that a compaction overtakes fails, and can be begun again.
 
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_engine::EngineError;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Event, KeyRange, KeyValue, LeaseId, Revision};
+use quorate_kv::request::{Event, KeyRange, KeyValue, LeaseId, RangeEnd, Revision, after};
 use quorate_kv::store::dump::{Dumped, MEMORY_BYTES};
 use quorate_kv::store::{
-    Allowance, AuthDump, Changes, Portion, Store, hash_of_event, hash_of_revisions,
+    Allowance, AuthDump, Changes, Page, PageRequest, Portion, Store, hash_of_event,
+    hash_of_revisions,
 };
-use quorate_kv::watch::History;
+use quorate_kv::watch::{History, Wanted};
 use quorate_root::backup::{Backup, Contents};
 use quorate_root::error::Error;
 use quorate_root::long_read::LongDigest;
@@ -35,25 +36,73 @@ fn unread(error: Error) -> EngineError {
     EngineError::Io { action: "read", what: "a shard".into(), why }
 }
 
+/// About so many ranges name the wanted keys in one request. The last one takes in all further keys.
+const RANGES_MAX: usize = 4096;
+
 fn changes(
     fetch: &Fetch,
     (from, upto): (Revision, Revision),
     portion: Portion,
     prev_kv: bool,
-    keys: KeyRange,
-) -> Result<Changes, EngineError> {
-    match fetch(RangesRequest::Changes { from, upto, portion, prev_kv, keys }).map_err(unread)? {
+    keys: Vec<KeyRange>,
+) -> Result<Changes, Error> {
+    match fetch(RangesRequest::Changes { from, upto, portion, prev_kv, keys })? {
         RangesReply::Changes(changes) => Ok(changes),
         other => unreachable!("the node answered a request for changes with {other:?}"),
     }
 }
 
-fn keys(
+/// The changes of some keys, as [`History::read_wanted`] gives them. It first finds out which keys were written, so that no other
+/// value travels to this node. A shard without a wanted change is not waited for.
+///
+/// # Errors
+/// `Compacted`, or why a shard could not be read.
+pub fn wanted_changes(
     fetch: &Fetch,
-    request: RangesRequest,
-) -> Result<(Vec<KeyValue>, Option<Bytes>), EngineError> {
-    match fetch(request).map_err(unread)? {
-        RangesReply::Keys(kvs, next) => Ok((kvs, next)),
+    (from, upto): (Revision, Revision),
+    portion: Portion,
+    prev_kv: bool,
+    wanted: Wanted<'_>,
+) -> Result<Changes, Error> {
+    let written =
+        match fetch(RangesRequest::Written { from, upto, portion, keys: (wanted.hull)() })? {
+            RangesReply::Written(written) => written,
+            other => unreachable!("the node answered a request for written keys with {other:?}"),
+        };
+    let keys: BTreeMap<&Bytes, bool> =
+        written.keys.iter().map(|(_, key)| (key, (wanted.holds)(key))).collect();
+    let mut revisions = written.keys.iter().filter(|(_, key)| keys[key]).map(|(at, _)| *at);
+    let Some(first) = revisions.next() else {
+        return Ok(Changes { events: Vec::new(), upto: written.upto });
+    };
+    let last = revisions.next_back().unwrap_or(first);
+    let mut changes = changes(fetch, (first, last), portion, prev_kv, runs(keys))?;
+    changes.events.retain(|event| (wanted.holds)(&event.kv.key));
+    if changes.upto == last {
+        changes.upto = written.upto;
+    }
+    Ok(changes)
+}
+
+/// Ranges that hold the wanted ones of some keys, and none of the others.
+fn runs(keys: BTreeMap<&Bytes, bool>) -> Vec<KeyRange> {
+    let (mut ranges, mut follows_wanted) = (Vec::<KeyRange>::new(), false);
+    for (key, is_wanted) in keys {
+        let extends =
+            std::mem::replace(&mut follows_wanted, is_wanted) || ranges.len() >= RANGES_MAX;
+        match ranges.last_mut() {
+            _ if !is_wanted => {}
+            Some(last) if extends => last.end = RangeEnd::Before(after(key)),
+            _ => ranges.push(KeyRange::only(key)),
+        }
+    }
+    ranges
+}
+
+/// Sends a request that is answered with keys.
+pub(crate) fn page(fetch: &Fetch, request: RangesRequest) -> Result<Page, Error> {
+    match fetch(request)? {
+        RangesReply::Page(page) => Ok(page),
         other => unreachable!("the node answered a request for keys with {other:?}"),
     }
 }
@@ -68,8 +117,8 @@ pub fn history(history: History, fetch: impl FnOnce() -> Fetch) -> History {
         return history;
     }
     let fetch = fetch();
-    history.read_by(move |from, upto, portion, prev_kv| {
-        changes(&fetch, (from, upto), portion, prev_kv, KeyRange::all())
+    history.read_by(move |from, upto, portion, prev_kv, wanted| {
+        wanted_changes(&fetch, (from, upto), portion, prev_kv, wanted).map_err(unread)
     })
 }
 
@@ -112,9 +161,13 @@ impl Versions {
 
     /// The next versions; none after the last.
     fn next(&mut self) -> Result<Option<Vec<Event>>, EngineError> {
-        if let Some(from) = self.key.clone() {
-            let (kvs, next) = keys(&self.fetch, RangesRequest::Keys { from, at: self.compacted })?;
-            self.key = next.filter(|next| self.keys.holds(next));
+        if let Some(start) = self.key.clone() {
+            let range = KeyRange { start, end: self.keys.end.clone() };
+            let request =
+                PageRequest { range, at: self.compacted, take: usize::MAX, keys_only: false };
+            let Page { kvs, next, .. } =
+                page(&self.fetch, RangesRequest::Page(request)).map_err(unread)?;
+            self.key = next;
             return Ok(Some(
                 kvs.into_iter().filter(|kv| kv.mod_revision < self.from).map(put).collect(),
             ));
@@ -123,7 +176,8 @@ impl Versions {
             return Ok(None);
         }
         let changes =
-            changes(&self.fetch, (self.from, self.upto), PORTION, false, self.keys.clone())?;
+            changes(&self.fetch, (self.from, self.upto), PORTION, false, vec![self.keys.clone()])
+                .map_err(unread)?;
         if changes.upto < self.from {
             return Err(unread(Error::NoLeader));
         }
@@ -288,7 +342,7 @@ impl Contents for Merged {
             events.into()
         } else {
             let request = RangesRequest::Fetch { keys: wanted, at: self.survey.compacted };
-            keys(&self.survey.fetch, request)?.0.into_iter().map(put).collect()
+            page(&self.survey.fetch, request).map_err(unread)?.kvs.into_iter().map(put).collect()
         };
         Ok(Dumped::Nothing)
     }
@@ -308,14 +362,15 @@ mod tests {
     #[test]
     fn old_keys_come_in_the_order_of_their_revisions_with_any_memory() -> Result<(), EngineError> {
         let fetch: Fetch = Arc::new(|request| {
+            let whole = |kvs| RangesReply::Page(Page { kvs, ..Page::default() });
             Ok(match request {
                 RangesRequest::Fetch { keys, .. } => {
-                    RangesReply::Keys(keys.iter().map(|key| version(key[0])).collect(), None)
+                    whole(keys.iter().map(|key| version(key[0])).collect())
                 }
                 RangesRequest::Changes { upto, .. } => {
                     RangesReply::Changes(Changes { events: Vec::new(), upto })
                 }
-                _ => RangesReply::Keys((0..30).map(version).collect(), None),
+                _ => whole((0..30).map(version).collect()),
             })
         });
         let mut expected: Vec<KeyValue> = (0..30).map(version).collect();

@@ -9,14 +9,16 @@ use quorate_kv::auth::{Access, AuthAnswer, AuthQuery, AuthResponse, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::Commit;
 use quorate_kv::request::{
-    Command, KeyRange, KeyValue, LeasesResponse, Query, RangeEnd, RangeResponse, Response, Revision,
+    Command, KeyRange, LeasesResponse, Query, RangeResponse, Response, Revision,
 };
-use quorate_kv::store::{Allowance, Changes, Portion};
+use quorate_kv::store::{Changes, Detail, Page, PageRequest, Portion};
 use quorate_root::error::Error;
 use quorate_root::levels::RANGES;
 use quorate_root::{KeyOperation, KeyRequest, Root};
 
+use crate::changes::Written;
 use crate::leases::{self, Ender};
+use crate::long_range::LongRange;
 use crate::read::{self, Scan};
 use crate::tasks::{Output, Task, View};
 use crate::write::{self, Plan};
@@ -61,16 +63,22 @@ pub enum RangesRequest {
         portion: Portion,
         /// Whether to give what the keys held before.
         prev_kv: bool,
-        /// Only the shards that have some of these keys are asked.
+        /// The keys, in order and without overlap.
+        keys: Vec<KeyRange>,
+    },
+    /// Give only the keys of such changes. The shards are not asked if root's ledger has them.
+    Written {
+        /// The first revision.
+        from: Revision,
+        /// The last.
+        upto: Revision,
+        /// How much to give.
+        portion: Portion,
+        /// The keys.
         keys: KeyRange,
     },
-    /// Give a page of all keys.
-    Keys {
-        /// Where it begins.
-        from: Bytes,
-        /// The revision.
-        at: Revision,
-    },
+    /// Give the first page of a range.
+    Page(PageRequest),
     /// Give those of some keys that are there.
     Fetch {
         /// The keys.
@@ -91,8 +99,12 @@ pub enum RangesReply {
     LastCommits(BTreeMap<GroupId, Revision>),
     /// Changes.
     Changes(Changes),
-    /// Keys with their values, and where the next page begins.
-    Keys(Vec<KeyValue>, Option<Bytes>),
+    /// The keys of changes.
+    Written(Written),
+    /// Keys with their values.
+    Page(Page),
+    /// The answer to a client's read of a range that is too long to be gathered.
+    LongRange(Box<LongRange>),
 }
 
 /// A shard of etcd's keyspace.
@@ -132,7 +144,13 @@ impl<E: Engine> Ranges<E> {
     ) -> Result<(), Error> {
         self.check_load()?;
         self.start(root, |task| {
-            Box::pin(async move { Output::Keys(id, run(&task, request).await) })
+            Box::pin(async move {
+                match run(&task, request).await {
+                    Ok(Outcome::Whole(response)) => Output::Keys(id, Ok(response)),
+                    Ok(Outcome::Long(read)) => Output::Ranges(id, Ok(RangesReply::LongRange(read))),
+                    Err(error) => Output::Keys(id, Err(error)),
+                }
+            })
         });
         Ok(())
     }
@@ -150,8 +168,23 @@ impl<E: Engine> Ranges<E> {
             ));
         }
         self.check_load()?;
+        let known = match (&request, root.store().ledger()) {
+            (RangesRequest::Written { from, upto, portion, keys }, Some(ledger))
+                if root.why_unusable().is_none() =>
+            {
+                let upto = root.store().revision().min(*upto);
+                Written::in_ledger(ledger, (*from, upto), *portion, keys)
+            }
+            _ => None,
+        };
         self.start(root, |task| {
-            Box::pin(async move { Output::Ranges(id, answer_request(&task, request).await) })
+            Box::pin(async move {
+                let reply = match known {
+                    Some(written) => Ok(RangesReply::Written(written)),
+                    None => answer_request(&task, request).await,
+                };
+                Output::Ranges(id, reply)
+            })
         });
         Ok(())
     }
@@ -165,13 +198,21 @@ impl<E: Engine> Ranges<E> {
     }
 }
 
-async fn run(task: &Task, request: KeyRequest) -> Result<Response, Error> {
+/// What a client's request has led to.
+enum Outcome {
+    Whole(Response),
+    Long(Box<LongRange>),
+}
+
+async fn run(task: &Task, request: KeyRequest) -> Result<Outcome, Error> {
     let user = request.user.as_ref();
     match request.operation {
         KeyOperation::Command(Command::LeaseRevoke(id)) => {
-            leases::end(task, Ender::User(user), id).await
+            leases::end(task, Ender::User(user), id).await.map(Outcome::Whole)
         }
-        KeyOperation::Command(command) => write::write(task, user, &command).await,
+        KeyOperation::Command(command) => {
+            write::write(task, user, &command).await.map(Outcome::Whole)
+        }
         KeyOperation::Query { query, serializable } => {
             let attempt =
                 async |before| answer_query(task, user, &query, before > 0 || !serializable).await;
@@ -185,7 +226,7 @@ async fn answer_query(
     user: Option<&Principal>,
     query: &Query,
     is_fresh: bool,
-) -> Result<Response, Error> {
+) -> Result<Outcome, Error> {
     let named = match query {
         Query::Leases => None,
         Query::LeaseStatus { id, .. } | Query::Auth(AuthQuery::RenewLease(id)) => Some(vec![*id]),
@@ -199,10 +240,12 @@ async fn answer_query(
         judge.authorize_query(user, query)?;
     }
     let revision = view.revision;
-    Ok(match query {
+    Ok(Outcome::Whole(match query {
         Query::Range(request) => {
             let at = readable(&view, request.revision.filter(|at| at.0 > 0).unwrap_or(revision))?;
-            let range = read::range(task, request, at, &mut { Allowance::TXN.bytes }).await?;
+            let Some(range) = read::short_range(task, request, at).await? else {
+                return Ok(Outcome::Long(Box::new(LongRange::new(request.clone(), at, revision))));
+            };
             Response::Range(RangeResponse { revision, ..range })
         }
         Query::Txn(txn) if !quorate_kv::validate::is_read_only(txn) => {
@@ -223,7 +266,7 @@ async fn answer_query(
             let auth_revision = view.auth.revision();
             Response::Auth(AuthResponse { revision, auth_revision, answer: AuthAnswer::Done })
         }
-    })
+    }))
 }
 
 /// Refuses a revision that can't be read.
@@ -253,25 +296,24 @@ async fn answer_request(task: &Task, request: RangesRequest) -> Result<RangesRep
             return background::confirm(task, member).await.map(|()| RangesReply::Done);
         }
         RangesRequest::Changes { from, upto, portion, prev_kv, keys } => {
-            let attempt =
-                async |before| match changes::read(task, (from, upto), portion, prev_kv, &keys)
-                    .await
-                {
-                    Err(Error::Store(StoreError::Conflict)) if before > 0 => {
-                        readable(&task.view(true, Some(Vec::new())).await?, from)?;
-                        Err(StoreError::Conflict.into())
-                    }
-                    outcome => outcome,
-                };
-            return task.attempts(attempt).await.map(RangesReply::Changes);
+            let detail = if prev_kv { Detail::PreviousValues } else { Detail::Values };
+            let changes = read_changes(task, (from, upto), portion, detail, &keys).await;
+            return changes.map(RangesReply::Changes);
         }
-        RangesRequest::Keys { from, at } => {
-            let mut scan = Scan::new(&KeyRange { start: from, end: RangeEnd::Unbounded }, at);
-            let page = scan.next(task, usize::MAX, false).await;
+        RangesRequest::Written { from, upto, portion, keys } => {
+            let changes = read_changes(task, (from, upto), portion, Detail::Keys, &[keys]).await;
+            return changes.map(Written::of).map(RangesReply::Written);
+        }
+        RangesRequest::Page(PageRequest { range, at, take, keys_only }) => {
+            let mut scan = Scan::new(&range, at);
+            let page = scan.next(task, take, keys_only).await.map(Option::unwrap_or_default);
             let next = scan.rest().map(|rest| rest.start.clone());
-            page.map(|page| RangesReply::Keys(page.unwrap_or_default().0, next))
+            page.map(|(kvs, count)| RangesReply::Page(Page { kvs, count, next }))
         }
-        RangesRequest::Fetch { keys, at } => fetch(task, &keys, at).await,
+        RangesRequest::Fetch { keys, at } => {
+            let kvs = read::keys(task, &keys, at).await;
+            kvs.map(|kvs| RangesReply::Page(Page { count: kvs.len(), kvs, next: None }))
+        }
     };
     // A scan meets no other conflict.
     outcome.map_err(|error| match error {
@@ -280,11 +322,21 @@ async fn answer_request(task: &Task, request: RangesRequest) -> Result<RangesRep
     })
 }
 
-async fn fetch(task: &Task, keys: &[Bytes], at: Revision) -> Result<RangesReply, Error> {
-    let mut kvs = Vec::new();
-    for key in keys {
-        let page = Scan::new(&KeyRange::only(key), at).next(task, 1, false).await?;
-        kvs.extend(page.unwrap_or_default().0);
-    }
-    Ok(RangesReply::Keys(kvs, None))
+async fn read_changes(
+    task: &Task,
+    (from, upto): (Revision, Revision),
+    portion: Portion,
+    detail: Detail,
+    keys: &[KeyRange],
+) -> Result<Changes, Error> {
+    task.attempts(async |before| {
+        match changes::read(task, (from, upto), portion, detail, keys).await {
+            Err(Error::Store(StoreError::Conflict)) if before > 0 => {
+                readable(&task.view(true, Some(Vec::new())).await?, from)?;
+                Err(StoreError::Conflict.into())
+            }
+            outcome => outcome,
+        }
+    })
+    .await
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_core::{GroupId, RequestId};
 use quorate_engine::Engine;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, LeaseId, Revision};
-use quorate_kv::store::{Allowance, PageRequest, Portion, Store};
+use quorate_kv::store::{Allowance, Detail, PageRequest, Portion, Store};
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, FIRST_INDEX, Failure};
 use quorate_root::{Config, Root};
@@ -59,8 +60,18 @@ pub(crate) fn read<E: Engine>(store: &Store<E>, kind: &Kind) -> Result<Reply, St
         }
         Kind::Changes(wanted) => {
             let from = (Revision(wanted.from.revision), wanted.from.place);
+            let detail = match wanted.prev_kv {
+                _ if wanted.keys_only => Detail::Keys,
+                false => Detail::Values,
+                true => Detail::PreviousValues,
+            };
+            let is_wanted = |key: &Bytes| {
+                let behind = wanted.spans.partition_point(|span| span.start <= *key);
+                wanted.spans.is_empty()
+                    || wanted.spans[..behind].last().is_some_and(|it| it.holds(key))
+            };
             let page =
-                store.page_of_changes(from, Revision(wanted.upto), CHANGES, wanted.prev_kv)?;
+                store.page_of_changes(from, Revision(wanted.upto), CHANGES, detail, &is_wanted)?;
             let changes = page.events.into_iter().map(|(order, event)| Item {
                 prev_kv: event.prev_kv.map(Version::from),
                 is_deletion: event.is_deletion,
@@ -71,7 +82,7 @@ pub(crate) fn read<E: Engine>(store: &Store<E>, kind: &Kind) -> Result<Reply, St
                 |(at, place): (Revision, _)| Cursor { revision: at.0, place, ..Cursor::default() };
             Reply { items: changes.collect(), next: page.next.map(next), ..Reply::default() }
         }
-        Kind::Stage(_) | Kind::Status(()) | Kind::Confirm(()) => Reply::default(),
+        Kind::Stage(_) | Kind::Status(()) | Kind::Confirm(()) | Kind::Hold(_) => Reply::default(),
     })
 }
 
@@ -113,6 +124,10 @@ impl<E: Engine> Ranges<E> {
                 );
             }
             Some((_, Kind::Confirm(()))) => return self.shards.read(group, id, (), cx),
+            Some((_, kind @ Kind::Hold(at))) => {
+                self.hold(group, Revision(at));
+                return self.answer_read(group, id, &kind, cx);
+            }
             Some((replica, kind)) if replica.state.store.revision().0 >= question.needs => {
                 return self.answer_read(group, id, &kind, cx);
             }

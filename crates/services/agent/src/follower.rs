@@ -4,7 +4,7 @@
 //!
 //! - after a round without a change of the registry it pauses, unless a request waits;
 //! - until the registry has had a key, it reads no changes, but only the empty range;
-//! - if the keys are in shards, it asks only the shards that hold the registry.
+//! - if the keys are in shards, it asks a shard only after a change of the registry.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use quorate_frontend::node_client::Ranged;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, RangeRequest, Revision};
 use quorate_kv::store::{Changes, Portion};
-use quorate_kv::watch::{History, Known};
+use quorate_kv::watch::{History, Known, Wanted};
 use quorate_node::error::Error;
-use quorate_node::ranges::{RangesReply, RangesRequest};
+use quorate_node::ranges::remote;
 use quorate_registry::layout::{self, PREFIX, Section};
 use quorate_registry::view::View;
 use tokio::time::{sleep, timeout};
@@ -110,19 +110,13 @@ impl Follower {
     }
 
     fn changes(&self, history: &History, from: Revision) -> Result<Changes, Error> {
-        let upto = history.now;
-        let is_wanted = |key: &Bytes| key.starts_with(PREFIX.as_bytes());
-        if !history.is_sharded {
-            return Ok(history.read_wanted(from, upto, PORTION, false, &is_wanted)?);
-        }
-        let keys = layout::everything();
-        let request = RangesRequest::Changes { from, upto, portion: PORTION, prev_kv: false, keys };
-        match self.agent.node().fetch()(request)? {
-            RangesReply::Changes(mut changes) => {
-                changes.events.retain(|event| is_wanted(&event.kv.key));
-                Ok(changes)
-            }
-            other => unreachable!("the node answered a request for changes with {other:?}"),
+        let holds = |key: &Bytes| key.starts_with(PREFIX.as_bytes());
+        let (upto, wanted) = (history.now, Wanted { hull: &layout::everything, holds: &holds });
+        if history.is_sharded {
+            // This tells a compaction from other errors, which the history does not.
+            remote::wanted_changes(&self.agent.node().fetch(), (from, upto), PORTION, false, wanted)
+        } else {
+            Ok(history.read_wanted(from, upto, PORTION, false, wanted)?)
         }
     }
 
@@ -160,7 +154,7 @@ impl Follower {
             }
             Ranged::Long(read) => {
                 let mut reader = read.reader();
-                let revision = reader.measure(&mut |_| 0)?.revision;
+                let revision = reader.count()?.revision;
                 reader.read(&mut take)?;
                 revision
             }

@@ -205,7 +205,7 @@ impl RangeTrial {
             upto,
             portion,
             prev_kv: watcher == 0,
-            keys: KeyRange::all(),
+            keys: vec![KeyRange::all()],
         };
         let node = clients.any_machine();
         match ask(clients, node, RequestBody::Ranges(request)) {

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use quorate_frontend::node_client::NodeClient;
+use quorate_kv::store::PageRequest;
 use quorate_node::DEFAULT_GROUP;
 use quorate_node::backup::Backup;
 use quorate_node::event_loops::LoopRequest;
@@ -74,7 +75,9 @@ async fn sources(node: &NodeClient, before: &Backup) -> Result<Vec<Source>, Stri
     for group in directory.ranges().iter().map(|shard| shard.group()) {
         let keys = directory.keys_of(group).filter(|_| sources.iter().all(|it| it.group != group));
         let Some(keys) = keys else { continue };
-        let read = RangesRequest::Keys { from: keys.start, at: before.revision() };
+        let read =
+            PageRequest { range: keys, at: before.revision(), take: usize::MAX, keys_only: false };
+        let read = RangesRequest::Page(read);
         let (node, kept) = (node.clone(), before.compact_revision());
         probes.spawn(async move {
             let answer =

@@ -42,6 +42,17 @@ pub struct PageOfChanges {
     pub next: Option<(Revision, u32)>,
 }
 
+/// How much a page says of each change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// Its key and its revision. No value is read.
+    Keys,
+    /// The key as the change left it.
+    Values,
+    /// Also what the key held before.
+    PreviousValues,
+}
+
 /// A store's past, from its last compaction up to when it was prepared. It may go to another thread.
 #[derive(Clone, Debug)]
 pub struct PreparedChanges<V> {
@@ -69,7 +80,7 @@ pub(super) struct Followers(Vec<(Revision, Weak<()>)>);
 
 impl Followers {
     /// Adds a reader that has read up to a revision. It is a follower until the mark is dropped.
-    fn add(&mut self, now: Revision) -> Arc<()> {
+    pub(super) fn add(&mut self, now: Revision) -> Arc<()> {
         self.leave();
         let mark = Arc::new(());
         self.0.push((now, Arc::downgrade(&mark)));
@@ -78,6 +89,11 @@ impl Followers {
 
     fn leave(&mut self) {
         self.0.retain(|(_, mark)| mark.strong_count() > 0);
+    }
+
+    /// Whether a follower keeps a revision from being collected.
+    pub(super) fn keep(&self, revision: Revision) -> bool {
+        self.0.iter().any(|(now, mark)| *now <= revision && mark.strong_count() > 0)
     }
 
     /// The revision up to which all followers have everything; none if there are no followers.
@@ -149,7 +165,7 @@ impl<E: Engine> Store<E> {
 
     /// Some changes of a shard in the order of their places, from one on and up to a revision: about as many as the portion has
     /// room for, even if that parts a revision. All that was applied must be committed. The page ends before the revision of
-    /// [`Store::first_unwritten_deletion`].
+    /// [`Store::first_unwritten_deletion`]. Changes of keys that are not wanted are left out, and count for the portion.
     ///
     /// # Errors
     /// `Compacted`, and `Storage` if the engine could not be read.
@@ -158,7 +174,8 @@ impl<E: Engine> Store<E> {
         (revision, sub): (Revision, u32),
         upto: Revision,
         portion: Portion,
-        prev_kv: bool,
+        detail: Detail,
+        is_wanted: &dyn Fn(&Bytes) -> bool,
     ) -> Result<PageOfChanges, Error> {
         if revision < self.meta.compacted {
             return Err(Error::Compacted);
@@ -172,14 +189,24 @@ impl<E: Engine> Store<E> {
         }
         let past = self.committed_changes();
         let map = Map::new(&past.view);
-        for pair in map.scan(index_bounds(Place { revision, sub }, Place::last(upto))) {
+        let noted = map.scan(index_bounds(Place { revision, sub }, Place::last(upto)));
+        for (passed, pair) in noted.enumerate() {
             let (raw, record) = pair?;
             let place = place_of_index(&raw)?;
-            if page.events.len() >= portion.changes.max(1) || bytes >= portion.bytes.max(1) {
+            if passed >= portion.changes.max(1) || bytes >= portion.bytes.max(1) {
                 page.next = Some((place.revision, place.sub));
                 break;
             }
-            if let Some(event) = past.event(map, Change::decode(&record, place)?, place, prev_kv)? {
+            let change = Change::decode(&record, place)?;
+            let event = match detail {
+                _ if !is_wanted(&change.key) => None,
+                Detail::Keys => {
+                    let kv = without_version(change.key, place);
+                    Some(Event { is_deletion: change.is_deletion, kv, prev_kv: None })
+                }
+                _ => past.event(map, change, place, detail == Detail::PreviousValues)?,
+            };
+            if let Some(event) = event {
                 bytes += event.bytes();
                 let sub = Change::number_in(&record)?.unwrap_or(place.sub);
                 page.events.push((order_of(sub), event));
@@ -323,14 +350,7 @@ impl<V: View> PreparedChanges<V> {
             None => None,
         };
         let kv = if is_deletion {
-            KeyValue {
-                key,
-                create_revision: Revision(0),
-                mod_revision: place.revision,
-                version: 0,
-                value: Bytes::new(),
-                lease: LeaseId(0),
-            }
+            without_version(key, place)
         } else {
             match version(map, &key, place)? {
                 Some(version) => version.into_key_value(key, false),
@@ -339,6 +359,18 @@ impl<V: View> PreparedChanges<V> {
             }
         };
         Ok(Some(Event { is_deletion, kv, prev_kv }))
+    }
+}
+
+/// Says which key was changed at which revision, and nothing else.
+fn without_version(key: Bytes, place: Place) -> KeyValue {
+    KeyValue {
+        key,
+        create_revision: Revision(0),
+        mod_revision: place.revision,
+        version: 0,
+        value: Bytes::new(),
+        lease: LeaseId(0),
     }
 }
 

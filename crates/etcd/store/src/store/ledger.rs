@@ -93,6 +93,11 @@ impl Ledger {
             && self.last.keys().eq(all)
     }
 
+    /// The commits from a revision on, in order. Only those above the floor are all here.
+    pub fn commits_from(&self, from: Revision) -> impl Iterator<Item = (Revision, &Commit)> {
+        self.commits.range(from..).map(|(revision, commit)| (*revision, commit))
+    }
+
     /// The commits of a shard after a revision, in order.
     pub fn commits_of(
         &self,

@@ -126,7 +126,7 @@ pub use answer::{Answered, Applied, PreparedAnswer};
 use arena::Arena;
 pub use auth::{AuthDump, AuthTable, UserDump};
 use changes::Followers;
-pub use changes::{Changes, PageOfChanges, Portion, PreparedChanges};
+pub use changes::{Changes, Detail, PageOfChanges, Portion, PreparedChanges};
 pub use digest::{PreparedDigest, hash_of_event, hash_of_revisions};
 use directory::Directory;
 use emptied::Emptied;

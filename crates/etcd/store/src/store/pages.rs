@@ -1,5 +1,7 @@
 //! Reads of a shard in pages. Each is short enough for an event loop, and says where the next one begins.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
@@ -44,7 +46,7 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// `Compacted`, and `Storage` if the engine could not be read.
     pub fn page(&self, request: &PageRequest, allowance: Allowance) -> Result<Page, Error> {
-        if request.at < self.meta.compacted {
+        if !self.is_readable(request.at) {
             return Err(Error::Compacted);
         }
         if let Some(page) = self.try_page(request, allowance)? {
@@ -60,6 +62,16 @@ impl<E: Engine> Store<E> {
         let page = self.try_page(&shorter, Allowance { keys: usize::MAX, ..allowance })?;
         let page = page.unwrap_or_default();
         Ok(Page { next: page.next.or(Some(end)), ..page })
+    }
+
+    /// Keeps pages at a revision readable until the mark is dropped, whatever is compacted. There is no mark if it is too late.
+    pub fn hold(&mut self, at: Revision) -> Option<Arc<()>> {
+        self.is_readable(at).then(|| self.followers.add(at))
+    }
+
+    fn is_readable(&self, at: Revision) -> bool {
+        // A snapshot may have replaced the state that was held.
+        at >= self.meta.compacted || (at >= self.meta.collecting && self.followers.keep(at))
     }
 
     /// A page; none if the allowance is spent before a key was found.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError, View};
 
-use crate::request::Revision;
+use crate::request::{KeyRange, Revision};
 use crate::store::{AuthTable, Changes, Portion, PreparedChanges, Store};
 
 /// How much a watch hub, or another reader of changes, knows of a store.
@@ -54,8 +54,17 @@ fn watchable(revision: Revision) -> Revision {
     revision.min(Revision(Revision::LAST.0 - 1))
 }
 
+/// The keys whose changes a reader wants.
+#[derive(Clone, Copy)]
+pub struct Wanted<'a> {
+    /// Gives a range that holds them all. Shards outside it are not asked.
+    pub hull: &'a dyn Fn() -> KeyRange,
+    /// Whether a key is one of them.
+    pub holds: &'a dyn Fn(&Bytes) -> bool,
+}
+
 /// Reads a past in whichever engine it is: see [`PreparedChanges::read`].
-type Past = dyn Fn(Revision, Revision, Portion, bool, &dyn Fn(&Bytes) -> bool) -> Result<Changes, EngineError>
+type Past = dyn Fn(Revision, Revision, Portion, bool, Wanted<'_>) -> Result<Changes, EngineError>
     + Send
     + Sync;
 
@@ -69,8 +78,8 @@ impl History {
         let auth = changes.auth.clone();
         let now = watchable(changes.now);
         let follower = changes.follower.clone();
-        let past: Arc<Past> = Arc::new(move |from, upto, portion, prev_kv, is_wanted| {
-            changes.read_wanted(from, upto, portion, prev_kv, is_wanted)
+        let past: Arc<Past> = Arc::new(move |from, upto, portion, prev_kv, wanted| {
+            changes.read_wanted(from, upto, portion, prev_kv, wanted.holds)
         });
         let past = Some(past);
         History {
@@ -87,19 +96,17 @@ impl History {
     }
 
     /// The same history, whose changes are read by this function: from a revision up to another, a portion, with or without
-    /// what the keys held before. Root has no changes of its own while its keys are in shards.
+    /// what the keys held before, of some keys. Root has no changes of its own while its keys are in shards.
     pub fn read_by(
         self,
-        read: impl Fn(Revision, Revision, Portion, bool) -> Result<Changes, EngineError>
+        read: impl Fn(Revision, Revision, Portion, bool, Wanted<'_>) -> Result<Changes, EngineError>
         + Send
         + Sync
         + 'static,
     ) -> Self {
         let now = self.now;
-        let past: Arc<Past> = Arc::new(move |from, upto, portion, prev_kv, is_wanted| {
-            let mut changes = read(from, upto.min(now), portion, prev_kv)?;
-            changes.events.retain(|event| is_wanted(&event.kv.key));
-            Ok(changes)
+        let past: Arc<Past> = Arc::new(move |from, upto, portion, prev_kv, wanted| {
+            read(from, upto.min(now), portion, prev_kv, wanted)
         });
         History { past: Some(past), ..self }
     }
@@ -115,7 +122,13 @@ impl History {
         portion: Portion,
         prev_kv: bool,
     ) -> Result<Changes, EngineError> {
-        self.read_wanted(from, upto, portion, prev_kv, &|_| true)
+        self.read_wanted(
+            from,
+            upto,
+            portion,
+            prev_kv,
+            Wanted { hull: &KeyRange::all, holds: &|_| true },
+        )
     }
 
     /// The same, of the keys that are wanted.
@@ -128,10 +141,10 @@ impl History {
         upto: Revision,
         portion: Portion,
         prev_kv: bool,
-        is_wanted: &dyn Fn(&Bytes) -> bool,
+        wanted: Wanted<'_>,
     ) -> Result<Changes, EngineError> {
         let past = self.past.as_ref().expect("a history was closed and then read");
-        past(from, upto, portion, prev_kv, is_wanted)
+        past(from, upto, portion, prev_kv, wanted)
     }
 
     pub(super) fn is_closed(&self) -> bool {

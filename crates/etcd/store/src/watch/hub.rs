@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use quorate_core::Mutants;
 use quorate_engine::EngineError;
 
-use super::history::{History, Known};
+use super::history::{History, Known, Wanted};
 use super::index::{Index, WatchKey};
 use super::notice::{Notice, Refusal, StreamId, Watch};
 use crate::request::{Event, Revision};
@@ -400,8 +399,8 @@ impl Hub {
         }
         let wants_prev_kv = self.prev_kv_wanted > 0;
         let (upto, portion) = (self.history.now, self.limits.portion);
-        let is_watched = |key: &Bytes| self.level.concerns(key);
-        let changes = self.history.read_wanted(from, upto, portion, wants_prev_kv, &is_watched)?;
+        let wanted = Wanted { hull: &|| self.level.hull(), holds: &|key| self.level.concerns(key) };
+        let changes = self.history.read_wanted(from, upto, portion, wants_prev_kv, wanted)?;
         self.position = changes.upto;
         let mut told: BTreeMap<WatchKey, Vec<Arc<Event>>> = BTreeMap::new();
         for event in changes.events.into_iter().map(Arc::new) {
@@ -447,9 +446,8 @@ impl Hub {
         let from = from.max(self.history.compacted);
         let wants_prev_kv = served.iter().any(|(_, key)| self.watches[key].watch.prev_kv);
         let (upto, portion) = (self.position, self.limits.portion);
-        let is_watched = |key: &Bytes| index.concerns(key);
-        let mut changes =
-            self.history.read_wanted(from, upto, portion, wants_prev_kv, &is_watched)?;
+        let wanted = Wanted { hull: &|| index.hull(), holds: &|key| index.concerns(key) };
+        let mut changes = self.history.read_wanted(from, upto, portion, wants_prev_kv, wanted)?;
         if self.history.is_sharded {
             // Shards keep what is compacted for some seconds more, for the watches that keep up.
             let compacted = changes

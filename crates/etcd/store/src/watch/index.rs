@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::request::{KeyRange, RangeEnd};
+use crate::request::{KeyRange, RangeEnd, after};
 
 /// So many ranges may wait beside the tree, however small it is.
 const WAITING_MIN: usize = 32;
@@ -123,6 +123,20 @@ impl Index {
         is_watched
     }
 
+    /// A range that holds all watched keys.
+    pub fn hull(&self) -> KeyRange {
+        let keys = self.keys.first().zip(self.keys.last());
+        let keys = keys.map(|((first, _), (last, _))| (first, Some(after(last))));
+        let tree = self.tree.first().zip(self.tree.get(root_of(&self.tree)));
+        let tree = tree.map(|(first, root)| (&first.span.start, root.reach.clone()));
+        let waiting = self.waiting.values().map(|span| (&span.start, span.end.clone()));
+        let hull = waiting.chain(keys).chain(tree).reduce(|(start, end), (other, other_end)| {
+            (start.min(other), end.zip(other_end).map(|(end, other)| end.max(other)))
+        });
+        let Some((start, end)) = hull else { return KeyRange::all() };
+        KeyRange { start: start.clone(), end: end.map_or(RangeEnd::Unbounded, RangeEnd::Before) }
+    }
+
     fn rebuild(&mut self) {
         let mut nodes: Vec<Node> =
             std::mem::take(&mut self.tree).into_iter().filter(|node| !node.is_gone).collect();
@@ -224,6 +238,7 @@ mod tests {
                 });
                 let expected: Vec<WatchKey> = concerned.map(|(watch, _)| watch).collect();
                 prop_assert_eq!(index.concerns(&key), !expected.is_empty());
+                prop_assert!(expected.is_empty() || index.hull().holds(&key));
                 prop_assert_eq!(found, expected);
             }
             prop_assert_eq!(index.is_empty(), ranges.iter().all(|(_, is_gone)| *is_gone));

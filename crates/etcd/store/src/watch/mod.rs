@@ -26,6 +26,6 @@ mod hub;
 pub mod index;
 mod notice;
 
-pub use history::{History, Known};
+pub use history::{History, Known, Wanted};
 pub use hub::{Hub, Limits, MUTANTS, WATCHES_PER_STREAM_MAX};
 pub use notice::{Notice, Refusal, StreamId, Watch};

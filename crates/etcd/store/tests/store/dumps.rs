@@ -8,7 +8,7 @@ use quorate_kv::auth::{Access, AuthCommand, PasswordHash, Permission, TokenKey};
 use quorate_kv::request::*;
 use quorate_kv::store::dump::Dumped;
 use quorate_kv::store::load::Load;
-use quorate_kv::store::{Portion, Store};
+use quorate_kv::store::{Detail, Portion, Store};
 use quorate_kv::validate::validate;
 
 use crate::arbitrary::any_command;
@@ -131,7 +131,7 @@ proptest! {
             prop_assert_eq!((shard.revision(), shard.compact_revision()), (root.revision(), compacted));
             let from = (compacted.max(Revision(1)).next(), 0);
             let all = Portion { changes: usize::MAX, bytes: usize::MAX };
-            let page = shard.page_of_changes(from, Revision::LAST, all, true).expect("it is whole");
+            let page = shard.page_of_changes(from, Revision::LAST, all, Detail::PreviousValues, &|_| true).expect("it is whole");
             prop_assert!(page.events.iter().all(|(_, event)| range.holds(&event.kv.key)));
             found.extend(page.events);
             keys += shard.live_keys();
@@ -225,7 +225,8 @@ fn a_page_of_changes_ends_before_a_deletion_that_is_not_all_written() {
     store.commit();
     let page = |store: &Store, upto| {
         let all = Portion { changes: usize::MAX, bytes: usize::MAX };
-        let page = store.page_of_changes((Revision(2), 0), Revision(upto), all, false);
+        let page =
+            store.page_of_changes((Revision(2), 0), Revision(upto), all, Detail::Values, &|_| true);
         page.map(|page| (page.events.len(), page.next)).expect("it can be read")
     };
     assert_eq!(page(&store, 4), (3, None));
