@@ -125,7 +125,10 @@ impl NodeClient {
         event_loop: EventLoop,
         request: log::Request,
     ) -> impl Future<Output = Result<log::Reply, Failure>> + use<> {
-        let is_append = matches!(request, log::Request::Partition(_, log::Command::Append(_)));
+        let is_append = matches!(
+            request,
+            log::Request::Partition(_, log::Command::Append(_) | log::Command::Copy(_))
+        );
         let request = KafkaRequest::Partition { request, at: clock::steady() };
         let answer =
             (!is_append || !self.is_disk_full()).then(|| self.post_kafka(event_loop, request));

@@ -109,6 +109,7 @@ static APIS: &[Api] = &[
     api!(DescribeUserScramCredentialsRequest, 0..=0, credentials::describe, |it| it.users.as_ref().map_or(0, Vec::len)),
     api!(AlterUserScramCredentialsRequest, 0..=0, credentials::alter, |it| it.deletions.len() + it.upsertions.len()),
     api!(DescribeClusterRequest, 0..=2, metadata::describe_cluster),
+    api!(CopyRecordsRequest, 0..=0, crate::copies::copy, |it| it.partitions.len()),
 ];
 
 /// Answers an ApiVersions request that is too new, in the format that every client reads.
@@ -153,7 +154,8 @@ fn versions() -> ApiVersionsResponse {
         min_version: if api.key == ApiKey::Produce { 0 } else { *api.versions.start() },
         max_version: *api.versions.end(),
     };
-    let mut api_keys: Vec<_> = APIS.iter().map(advertised).collect();
+    let mut api_keys: Vec<_> =
+        APIS.iter().filter(|api| !api.key.is_private()).map(advertised).collect();
     api_keys.sort_by_key(|api| api.api_key);
     ApiVersionsResponse { api_keys, ..Default::default() }
 }

@@ -90,7 +90,8 @@ async fn read_requests<'a>(
         let mut memory = session.service.request_memory.reservation();
         let frame = frames.body(length, &mut memory).await?;
         let is_produce = is_permitted && frame.starts_with(&ApiKey::Produce.code().to_be_bytes());
-        if !is_produce && length > OTHER_BYTES_MAX {
+        let is_copy = is_permitted && frame.starts_with(&ApiKey::CopyRecords.code().to_be_bytes());
+        if !is_produce && !is_copy && length > OTHER_BYTES_MAX {
             return Err(Close::TooLarge);
         }
         // Without memory, small requests are still served, but one at a time.

@@ -10,6 +10,7 @@
 //! | `browse.rs` | runs the reads of the console in a session |
 //! | `apis.rs` | the table of APIs, for dispatch, ApiVersions and the docs |
 //! | `produce.rs`, `backpressure.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
+//! | `copies.rs`, `closed.rs` | write the topics that follow another cluster, and keep producers out |
 //! | `groups/` | consumer groups |
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
 //! | `access/` | logs a connection in, says what it may do, and changes ACLs and SCRAM verifiers |
@@ -25,9 +26,11 @@ mod apis;
 pub mod audit;
 mod backpressure;
 pub mod browse;
+mod closed;
 mod configs;
 mod connection;
 mod context;
+mod copies;
 mod errors;
 mod fetch;
 mod frames;

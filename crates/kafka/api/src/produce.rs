@@ -18,6 +18,7 @@ use crate::access::{Operation, Resource};
 use crate::apis::{Replying, items};
 use crate::audit::Entry;
 use crate::backpressure::Appending;
+use crate::closed;
 use crate::configs::table;
 use crate::context::{Context, deadline};
 use crate::errors::{self, Close, Refused};
@@ -64,6 +65,7 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
     let is_known = |catalog: &Catalog| {
         let mut topics = topic_data.iter();
         topics.all(|it| has_all(catalog, &it.name, it.partition_data.iter().map(|it| it.index)))
+            && !topic_data.iter().any(|it| closed::is_closed(catalog, &it.name))
     };
     let catalog = cx.catalog_that(is_known).await;
     let (mut topics, mut checked_bytes) = (Vec::new(), 0);
@@ -112,6 +114,7 @@ async fn send(
 ) -> Result<Appending, Rejection> {
     cx.check(Operation::Write, Resource::Topic(name))?;
     let (topic, shard) = partition(catalog, name, data.index)?;
+    closed::check(&topic.settings)?;
     let batch = data.records.unwrap_or_default();
     let Validated { header, bytes } = validate(cx, batch, table::rules(&topic.settings)).await?;
     if header.is_transactional() {

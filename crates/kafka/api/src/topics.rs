@@ -8,7 +8,7 @@ use quorate_frontend::kafka::{Catalog, NewTopic, Shard, Topic, TopicError, Topic
 use quorate_kafka_wire::messages::{
     CreatableTopic, CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse,
     CreatePartitionsTopicResult, CreateTopicsRequest, CreateTopicsResponse, DeletableTopicResult,
-    DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
+    DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse, FOLLOWS_CONFIG,
 };
 use quorate_kafka_wire::{ErrorCode, Uuid};
 use quorate_node::directory::TOPIC_REPLICAS;
@@ -89,7 +89,14 @@ async fn create_one(
         return Err(Refused::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));
     }
     let given = wanted.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
-    topic.settings = table::settings(given, possible)?;
+    topic.settings = table::settings(given.clone().filter(|it| it.0 != FOLLOWS_CONFIG), possible)?;
+    if let Some((name, origin)) = given.rev().find(|it| it.0 == FOLLOWS_CONFIG) {
+        if !cx.node().cached_catalog().has_transactions() {
+            let why = "a topic can follow another cluster once all members run this version";
+            return Err(Refused::new(ErrorCode::UNSUPPORTED_VERSION, why));
+        }
+        topic.settings.insert(name.into(), origin.unwrap_or_default().into());
+    }
     Ok(cx.node().create_topic(&topic, validate_only).await?)
 }
 

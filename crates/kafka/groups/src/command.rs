@@ -227,6 +227,9 @@ pub struct Commit {
     /// How many it had created up to and with the newest of the offsets' topics.
     #[prost(uint64, tag = "5")]
     pub newest_topic: u64,
+    /// Whether an offset that is further stays. A late copy from another cluster must not take a group back.
+    #[prost(bool, tag = "16")]
+    pub only_advances: bool,
 }
 
 /// See [`Command::DeleteOffsets`].

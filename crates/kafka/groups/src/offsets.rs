@@ -44,7 +44,7 @@ impl<E: Engine> Store<E> {
     pub(crate) fn commit_offsets(
         &mut self,
         id: &str,
-        commit: Commit,
+        mut commit: Commit,
     ) -> Result<Reply, EngineError> {
         if let Err(refusal) = self.may_commit(id, &commit)
             && !self.mutants.has("fences_only_before_proposing")
@@ -53,6 +53,9 @@ impl<E: Engine> Store<E> {
         }
         if let Err(refusal) = self.fence_by_topics(id, &commit) {
             return Ok(Reply::Refused(refusal));
+        }
+        if commit.only_advances {
+            commit.offsets = self.advancing(id, std::mem::take(&mut commit.offsets))?;
         }
         let (committed_at_ms, retention_ms) = (self.now_ms, commit.retention_ms);
         let change = |Offset { partition, topic_id, offset, leader_epoch, metadata }| {
@@ -65,6 +68,19 @@ impl<E: Engine> Store<E> {
             self.shrink(id, |group| group.head.newest_topic = commit.newest_topic);
         }
         Ok(reply)
+    }
+
+    /// The offsets that are not behind the group's.
+    fn advancing(&self, id: &str, offsets: Vec<Offset>) -> Result<Vec<Offset>, EngineError> {
+        let mut kept = Vec::new();
+        for new in offsets {
+            let old = self.table.get(&offset_key(id, &new.partition))?;
+            let old: Option<Record> = old.map(|it| decode(&it)).transpose()?;
+            if old.is_none_or(|old| old.topic_id != new.topic_id || old.offset <= new.offset) {
+                kept.push(new);
+            }
+        }
+        Ok(kept)
     }
 
     /// Refuses a commit that may be meant for a deleted topic. Clients name a topic only by its name, which another may have now.

@@ -427,9 +427,9 @@ fn commit_to_newest(membership: Membership, topics_created: u64) -> Command {
     Command::Commit(Commit {
         membership,
         offsets,
-        retention_ms: None,
         topics_created,
         newest_topic,
+        ..Commit::default()
     })
 }
 

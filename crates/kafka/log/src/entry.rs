@@ -9,7 +9,7 @@ use crate::store::VERSION;
 pub(crate) struct Entry {
     #[prost(uint64, tag = "1")]
     pub(crate) time_ms: u64,
-    #[prost(oneof = "Change", tags = "2, 3, 4")]
+    #[prost(oneof = "Change", tags = "2, 3, 4, 15")]
     pub(crate) change: Option<Change>,
 }
 
@@ -19,6 +19,8 @@ pub(crate) enum Change {
     Append(Append),
     #[prost(message, tag = "3")]
     Trim(Trim),
+    #[prost(message, tag = "15")]
+    Copy(crate::copies::Copied),
     #[prost(message, tag = "4")]
     Clean(Clean),
 }

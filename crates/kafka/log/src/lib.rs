@@ -13,6 +13,7 @@
 //! Open first: `log.rs`, `store.rs`, `partitions.rs`.
 
 mod batch;
+mod copies;
 mod entry;
 mod log;
 mod partition;
@@ -27,6 +28,7 @@ mod store;
 mod tests;
 mod waits;
 
+pub use copies::Stretch;
 pub use partition::{Partition, Query};
 pub use partitions::Partitions;
 pub use reads::{Records, Search};

@@ -102,6 +102,7 @@ impl StateMachine for Partition {
         let (stamp, mutants) = (Stamp { term: entry.term.0, time_ms }, self.volume.mutants);
         let result = self.volume.change(|log, folder| match change {
             Change::Append(append) => Some(log.append(append, stamp, folder, mutants)),
+            Change::Copy(copied) => Some(log.copy(copied, stamp, folder, mutants)),
             Change::Trim(trim) => Some(log.trim(trim.offset)),
             Change::Clean(clean) => {
                 log.clean(clean, time_ms);

@@ -15,6 +15,7 @@ use quorate_multiraft::{
 use quorate_raft::Membership;
 
 use crate::batch::Batch;
+use crate::copies::Copied;
 use crate::entry::{Append, Change, Entry, Trim};
 use crate::partition::Question;
 use crate::settings::Settings;
@@ -182,6 +183,14 @@ impl Partitions {
                     return Ok(Some(Reply::Refused(Refusal::InvalidRecord)));
                 };
                 let id = self.propose(group, Change::Append(append), now, cx);
+                self.clients.insert(id, client);
+                return Ok(None);
+            }
+            Command::Copy(_) if replica.is_full() => return Err(Failure::NoSpace),
+            Command::Copy(stretch) => {
+                let settings = settings.ok_or(Failure::Unavailable)?;
+                let copied = Copied::new(stretch, &settings, self.next_producer);
+                let id = self.propose(group, Change::Copy(copied), now, cx);
                 self.clients.insert(id, client);
                 return Ok(None);
             }

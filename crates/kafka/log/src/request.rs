@@ -54,6 +54,9 @@ pub enum Command {
         /// See above.
         leader_epoch: i32,
     },
+    /// Appends records of another cluster at their offsets, if the partition ends where they begin. It also deletes the records
+    /// that the source has deleted.
+    Copy(crate::Stretch),
     /// Deletes the records before an offset, or all if there is none.
     DeleteRecords(Option<i64>),
 }
@@ -101,6 +104,11 @@ pub enum Reply {
         /// The newest epoch that is not above the one in question.
         epoch: i32,
         /// The offset after its last record.
+        end_offset: i64,
+    },
+    /// The answer to [`Command::Copy`], whether or not the records were appended.
+    Copied {
+        /// The offset of the next record.
         end_offset: i64,
     },
     /// The answer to [`Command::DeleteRecords`].

@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 
+use quorate_kafka_wire::messages::FOLLOWS_CONFIG;
 use quorate_multiraft::directory::Keyspace;
 
 pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -34,9 +35,11 @@ impl Settings {
         let text = |name: &str| topic.settings.get(name).map(|it| it.trim());
         let policy = text("cleanup.policy").unwrap_or("delete");
         let has_policy = |name| policy.split(',').any(|it| it.trim() == name);
+        // A followed topic deletes what its source deletes. Its own segments would expire at other times.
+        let deletes = has_policy("delete") && text(FOLLOWS_CONFIG).is_none();
         // Kafka's value for no limit is -1. A value that cannot be read deletes nothing either.
         let limit = |name, default: Option<u64>| {
-            text(name).map_or(default, |it| it.parse().ok()).filter(|_| has_policy("delete"))
+            text(name).map_or(default, |it| it.parse().ok()).filter(|_| deletes)
         };
         let compaction = has_policy("compact").then(|| Compaction {
             dirty_ratio_min: parsed(text("min.cleanable.dirty.ratio"), 0.5),

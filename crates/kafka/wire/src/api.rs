@@ -177,12 +177,18 @@ apis! {
     DescribeProducers = 61, 0..=0, Some(0), DescribeProducersRequest => DescribeProducersResponse;
     DescribeTransactions = 65, 0..=0, Some(0), DescribeTransactionsRequest => DescribeTransactionsResponse;
     ListTransactions = 66, 0..=1, Some(0), ListTransactionsRequest => ListTransactionsResponse;
+    CopyRecords = 10100, 0..=0, Some(0), CopyRecordsRequest => CopyRecordsResponse;
 }
 
 impl ApiKey {
     /// The API's number on the wire.
     pub const fn code(self) -> i16 {
         self as i16
+    }
+
+    /// Whether the API is Quorate's own. ApiVersions does not name those.
+    pub const fn is_private(self) -> bool {
+        self.code() >= 10_000
     }
 
     /// Whether the version has compact lengths and tagged fields.

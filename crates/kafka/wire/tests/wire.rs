@@ -312,3 +312,35 @@ fn a_marker_is_a_control_record_that_no_producer_may_send() {
     }
     assert_eq!(Marker::of(&three(Compression::None)), Ok(None));
 }
+
+#[test]
+fn a_copy_keeps_offsets_drops_producers_and_covers_gaps_with_markers() {
+    let at = |offset, compression| {
+        let mut stored = edited(three(compression), |batch| batch[22] |= 0x10);
+        batch::assign(&mut stored, offset, 3).unwrap();
+        stored
+    };
+    let far = 20 + (1 << 32);
+    for compression in Compression::ALL {
+        let empty = batch::retain(&at(15, compression), |_| false).unwrap();
+        let source = [at(10, compression), empty, at(far, compression)].concat();
+        let (mut next, mut seen) = (11, Vec::new());
+        for batch in batch::split(&batch::copy(&source, 11..far + 5).unwrap()) {
+            let (header, bytes) = batch.unwrap();
+            assert_eq!((batch::verify(bytes), header.base_offset), (Ok(header), next));
+            assert!(header.producer_id == -1 && !header.is_transactional());
+            match Marker::of(bytes).unwrap() {
+                Some(_) => assert_eq!(offsets_and_times(bytes), [(header.last_offset(), -1)]),
+                None => seen.extend(offsets_and_times(bytes)),
+            }
+            next = header.last_offset() + 1;
+        }
+        assert_eq!(seen, [(11, 70), (12, 60), (far, 50), (far + 1, 70), (far + 2, 60)]);
+        assert_eq!(next, far + 5);
+    }
+    let one = at(10, Compression::None);
+    for (source, offsets) in [(one.repeat(2), 10..20), (one.clone(), 10..12), (one, 13..20)] {
+        assert!(batch::copy(&source, offsets).is_err());
+    }
+    assert!(batch::copy(&[], 0..i64::MAX).unwrap().len() < 7 << 20);
+}

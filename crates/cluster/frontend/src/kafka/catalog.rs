@@ -145,6 +145,11 @@ impl Catalog {
         &self.cluster.directory
     }
 
+    /// Whether the cluster's feature level allows transactions, feeds and followed topics.
+    pub fn has_transactions(&self) -> bool {
+        self.cluster.level >= quorate_node::levels::KAFKA_TRANSACTIONS.0
+    }
+
     /// It rises with each change of the directory.
     pub fn version(&self) -> u64 {
         self.cluster.directory.version

@@ -45,7 +45,7 @@ fn page() -> String {
          Produce is advertised from version 0, as in Kafka 4, because older librdkafka would stop compressing otherwise.\n\n\
          | key | API | versions |\n|---|---|---|\n",
     );
-    let mut apis = Vec::from_iter(APIS);
+    let mut apis = Vec::from_iter(APIS.iter().filter(|api| !api.key.is_private()));
     apis.sort_by_key(|api| api.key);
     for api in apis {
         let (first, last) = (api.versions.start(), api.versions.end());

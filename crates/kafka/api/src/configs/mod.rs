@@ -9,12 +9,13 @@ use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, CreatableTopicConfigs,
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-    DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
+    DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym, FOLLOWS_CONFIG,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalAlterableConfig,
 };
 use quorate_node::directory::{TOPIC_REPLICAS, is_topic_name};
 
 use crate::access::{Operation, Resource};
+use crate::closed;
 use crate::context::{Context, deadline};
 use crate::errors::Refused;
 use crate::topics::{attempt, check_once, current_catalog, named, repeated, replicas};
@@ -110,7 +111,8 @@ fn of_topic(settings: &Settings) -> Vec<Described> {
         config.synonyms.push(synonym(spec.broker_name, spec.default, FROM_DEFAULT));
         config
     };
-    SPECS.iter().map(config).collect()
+    let closing = |name| Some(described(name, settings.get(name)?, Type::String, FROM_TOPIC));
+    SPECS.iter().map(config).chain(closed::CONFIGS.into_iter().filter_map(closing)).collect()
 }
 
 /// An empty name asks for the values that were set for all brokers at run time, of which there are none.
@@ -168,7 +170,13 @@ pub(crate) async fn replace(cx: &Context, request: AlterConfigsRequest) -> Alter
         let replace = |topic: &Topic, settings: &mut Settings| {
             let given = wanted.configs.iter().filter(|config| config.value.is_some());
             let given = given.map(|config| (&*config.name, config.value.as_deref()));
-            *settings = table::settings(given, replicas(topic))?;
+            // Tools send back the configs that they were shown.
+            let given = given.filter(|(name, value)| {
+                !closed::CONFIGS.contains(name) || settings.get(*name).map(String::as_str) != *value
+            });
+            let mut new = table::settings(given, replicas(topic))?;
+            closed::keep(settings, &mut new);
+            *settings = new;
             Ok(())
         };
         response.responses.push(alter(cx, &catalog, target, replace).await);
@@ -228,6 +236,10 @@ fn apply(
     settings: &mut Settings,
     replicas: usize,
 ) -> Result<(), Refused> {
+    if change.name == FOLLOWS_CONFIG && change.config_operation == DELETE {
+        settings.remove(FOLLOWS_CONFIG);
+        return Ok(());
+    }
     let spec = Spec::find(&change.name)?;
     let value = match (change.config_operation, change.value.as_deref()) {
         (DELETE, _) => {

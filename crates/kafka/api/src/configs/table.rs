@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::batch::Rules;
 
+use crate::closed;
 use crate::errors::Refused;
 
 /// The configs that were set for a topic.
 pub(crate) type Settings = BTreeMap<String, String>;
 
 /// The highest `max.message.bytes`. A batch is one entry of a Raft log.
-const BATCH_BYTES_MAX: i64 = 16 << 20;
+pub(crate) const BATCH_BYTES_MAX: i64 = 16 << 20;
 const BATCH_BYTES_DEFAULT: usize = 1_048_588;
 const UNLIMITED: &str = "9223372036854775807";
 const WEEK_MS: &str = "604800000";
@@ -97,6 +98,9 @@ pub(crate) const SPECS: &[Spec] = {
 
 impl Spec {
     pub(crate) fn find(name: &str) -> Result<&'static Spec, Refused> {
+        if closed::CONFIGS.contains(&name) {
+            return Err(closed::unchangeable(name));
+        }
         let unknown = || invalid(format!("{name:.100} is no topic config that is supported"));
         SPECS.iter().find(|spec| spec.name == name).ok_or_else(unknown)
     }

@@ -94,6 +94,8 @@ pub(crate) async fn offset_commit(
             membership: Membership { who, generation: request.generation_id_or_member_epoch },
             offsets: offsets.into_values().collect(),
             retention_ms: request.retention_time_ms.try_into().ok(),
+            only_advances: request.only_advances
+                && catalog.as_ref().is_ok_and(|it| it.has_transactions()),
             topics_created: catalog.map_or(0, |it| it.directory().topics_created()),
             newest_topic,
         };

@@ -48,11 +48,21 @@ impl Marker {
 
     /// The batch, with the base offset 0.
     pub fn to_batch(self, timestamp_ms: i64) -> Vec<u8> {
+        self.spanning(0, 0, timestamp_ms)
+    }
+
+    /// A batch that covers several offsets. The marker has the last.
+    pub(super) fn spanning(self, base_offset: i64, last_delta: i32, timestamp_ms: i64) -> Vec<u8> {
         let key = [VERSION, [0, self.commits.into()]].concat();
         let value = [&VERSION[..], &self.coordinator_epoch.to_be_bytes()].concat();
         let mut builder = Builder::default();
-        builder.producer(self.producer_id, self.producer_epoch, -1).transactional();
+        builder.producer(self.producer_id, self.producer_epoch, -1);
+        if self.producer_id >= 0 {
+            builder.transactional();
+        }
         builder.header.attributes |= CONTROL;
+        (builder.header.base_offset, builder.header.last_offset_delta) =
+            (base_offset, last_delta - 1);
         builder.record(timestamp_ms, Some(&key), Some(&value)).finish(Compression::None)
     }
 }

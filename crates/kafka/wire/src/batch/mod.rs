@@ -14,9 +14,10 @@
 //! | 57..61 | record count | yes |
 //! | 61.. | records, possibly compressed | yes |
 //!
-//! [`validate`], [`Records::of`] and [`retain`] may decompress, so they do not belong on an event loop.
+//! [`validate`], [`Records::of`], [`retain`] and [`copy`] may decompress, so they do not belong on an event loop.
 
 mod compression;
+mod copy;
 mod header;
 mod marker;
 mod records;
@@ -24,6 +25,7 @@ mod validation;
 mod writing;
 
 pub use compression::{Compression, INFLATED_BYTES_MAX};
+pub use copy::copy;
 pub use header::{BatchHeader, HEADER_BYTES, assign, set_log_append_time, split, verify};
 pub use marker::Marker;
 pub use records::{Headers, Record, Records};

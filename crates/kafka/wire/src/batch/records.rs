@@ -23,7 +23,7 @@ pub struct Record<'a> {
     pub key: Option<&'a [u8]>,
     /// The value. Null is a tombstone in a compacted topic.
     pub value: Option<&'a [u8]>,
-    headers: &'a [u8],
+    pub(super) headers: &'a [u8],
     /// The whole record with its length, as the batch has it.
     pub(super) encoded: &'a [u8],
 }

@@ -57,7 +57,7 @@ impl Builder {
             (header.base_timestamp, header.max_timestamp) = (timestamp_ms, timestamp_ms);
         }
         header.max_timestamp = header.max_timestamp.max(timestamp_ms);
-        header.last_offset_delta = header.record_count;
+        header.last_offset_delta += 1;
         header.record_count += 1;
 
         let (attributes, header_count) = (0, 0);
@@ -110,7 +110,11 @@ pub fn retain(
     Ok(assemble(header, &kept, old.compression()?))
 }
 
-fn assemble(mut header: BatchHeader, records: &[u8], mut compression: Compression) -> Vec<u8> {
+pub(super) fn assemble(
+    mut header: BatchHeader,
+    records: &[u8],
+    mut compression: Compression,
+) -> Vec<u8> {
     let mut batch = vec![0; HEADER_BYTES];
     // Clients expect an empty batch to be uncompressed. An encoder that writes to memory fails only on gigabytes of input.
     if records.is_empty() || compression.compress(records, &mut batch).is_err() {
@@ -123,12 +127,12 @@ fn assemble(mut header: BatchHeader, records: &[u8], mut compression: Compressio
     batch
 }
 
-fn put_bytes(output: &mut Vec<u8>, bytes: Option<&[u8]>) {
+pub(super) fn put_bytes(output: &mut Vec<u8>, bytes: Option<&[u8]>) {
     put_signed(output, bytes.map_or(-1, |bytes| bytes.len() as i64));
     output.extend_from_slice(bytes.unwrap_or_default());
 }
 
 /// A varint in zigzag encoding.
-fn put_signed(output: &mut Vec<u8>, value: i64) {
+pub(super) fn put_signed(output: &mut Vec<u8>, value: i64) {
     put_varint(output, ((value << 1) ^ (value >> 63)) as u64);
 }

@@ -118,6 +118,7 @@ macro_rules! write_tagged {
 }
 
 mod cluster;
+mod copies;
 mod groups;
 mod offsets;
 mod records;
@@ -126,6 +127,7 @@ mod transactions;
 mod users;
 
 pub use cluster::*;
+pub use copies::*;
 pub use groups::*;
 pub use offsets::*;
 pub use records::*;

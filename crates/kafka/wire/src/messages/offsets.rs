@@ -11,6 +11,8 @@ structs! {
         group_instance_id: Option<String> [7..],
         retention_time_ms: i64 [0..=4] = -1,
         topics: Vec<OffsetCommitRequestTopic>,
+        /// Quorate's own: an offset that is further stays.
+        only_advances: bool [8.., tag 10100],
     }
 
     /// An element of [`OffsetCommitRequest::topics`].

@@ -1,0 +1,44 @@
+//! Topics that have one writer and refuse all producers: those that follow another cluster, and those of change feeds.
+//!
+//! A setting closes a topic. It is there from the topic's creation, so no node knows the topic as open before it is closed.
+
+use quorate_frontend::kafka::Catalog;
+use quorate_kafka_wire::ErrorCode;
+use quorate_kafka_wire::messages::FOLLOWS_CONFIG;
+
+use crate::configs::table::{Settings, invalid};
+use crate::errors::Refused;
+
+/// The setting whose value names the feed that writes a topic.
+pub(crate) const FEED_CONFIG: &str = "quorate.feed";
+/// The settings that close a topic. Clients see them as configs.
+pub(crate) const CONFIGS: [&str; 2] = [FEED_CONFIG, FOLLOWS_CONFIG];
+
+/// Fails if producers may not write to a topic with these settings.
+pub(crate) fn check(settings: &Settings) -> Result<(), Refused> {
+    let why = if settings.contains_key(FOLLOWS_CONFIG) {
+        "the topic follows another cluster; `quorate topic switch` opens it for producers".into()
+    } else if let Some(feed) = settings.get(FEED_CONFIG) {
+        format!("only the feed {feed} writes to this topic")
+    } else {
+        return Ok(());
+    };
+    Err(Refused::new(ErrorCode::POLICY_VIOLATION, why))
+}
+
+/// Whether a catalog has a topic as closed. An old catalog is no reason to refuse: the topic may just have been opened.
+pub(crate) fn is_closed(catalog: &Catalog, name: &str) -> bool {
+    catalog.topic(name).is_some_and(|topic| check(&topic.settings).is_err())
+}
+
+/// Gives the settings that replace all of a topic's the ones that close it.
+pub(crate) fn keep(old: &Settings, new: &mut Settings) {
+    let closing = old.iter().filter(|(name, _)| CONFIGS.contains(&name.as_str()));
+    new.extend(closing.map(|(name, value)| (name.clone(), value.clone())));
+}
+
+/// The error for a client that changes one of [`CONFIGS`].
+pub(crate) fn unchangeable(name: &str) -> Refused {
+    let command = if name == FOLLOWS_CONFIG { "topic follow" } else { "feed create" };
+    invalid(format!("{name} is set only by `quorate {command}`"))
+}
