@@ -76,7 +76,9 @@ def format_broker(directory: Path, ports: Sequence[int], index: int, more: Mappi
 
 
 @contextmanager
-def apache_kafka(directory: Path, passwords: Mapping[str, str] | None = None) -> Iterator[int]:
+def apache_kafka(
+    directory: Path, passwords: Mapping[str, str] | None = None, more: Mapping[str, object] | None = None
+) -> Iterator[int]:
     """Runs one broker, and gives its port. With `passwords`, clients log in with PLAIN, and all users but root need ACLs."""
     port = free_base_port(1)
     settings: dict[str, object] = {
@@ -84,6 +86,10 @@ def apache_kafka(directory: Path, passwords: Mapping[str, str] | None = None) ->
         "offsets.topic.num.partitions": 1,
         "offsets.topic.replication.factor": 1,
         "group.initial.rebalance.delay.ms": 0,
+        "transaction.state.log.num.partitions": 1,
+        "transaction.state.log.replication.factor": 1,
+        "transaction.state.log.min.isr": 1,
+        **(more or {}),
     }
     if passwords:
         users = " ".join(f'user_{user}="{password}"' for user, password in passwords.items())

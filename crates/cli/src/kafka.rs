@@ -1,7 +1,9 @@
 //! A small client of the Kafka API, for `quorate topic`, `quorate group` and `quorate acl`.
 
+pub(crate) mod committed;
 mod login;
 pub(crate) mod rows;
+mod source;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,9 +12,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
+use futures_util::future::join_all;
 use quorate_client::Credentials;
 use quorate_kafka_wire::messages::{
-    ApiVersionsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    ApiVersion, ApiVersionsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
 use quorate_kafka_wire::{ErrorCode, Request, Response};
@@ -25,6 +28,7 @@ use crate::endpoints::{TlsChoice, credentials};
 use crate::error::CliError;
 use crate::quoting::printable;
 use login::{Mechanism, log_in};
+pub(crate) use source::SourceArgs;
 
 /// What ListOffsets takes for the start of a partition, and for its end.
 pub(crate) const EARLIEST: i64 = -2;
@@ -85,7 +89,15 @@ pub(crate) struct Brokers {
     user: Option<Credentials>,
     mechanism: Mechanism,
     dialer: Option<Dialer>,
-    connections: BTreeMap<String, Stream>,
+    /// Whether this is another cluster, which may be an older Kafka.
+    is_source: bool,
+    connections: BTreeMap<String, Connection>,
+}
+
+struct Connection {
+    stream: Stream,
+    /// What a broker of a source serves. A request is sent in an older version if the broker needs that.
+    versions: Vec<ApiVersion>,
 }
 
 /// Why a broker has given no response.
@@ -112,15 +124,19 @@ impl KafkaArgs {
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         let dialer = files.dialer(tls, &[])?;
-        let mut brokers = Brokers { seeds, user, mechanism, dialer, connections: BTreeMap::new() };
-        let cluster = brokers.metadata(Some(&[])).await?;
-        let others = cluster.brokers.iter().map(|it| address(&it.host, it.port));
-        brokers.seeds.extend(others.filter(|it| !brokers.seeds.contains(it)).collect::<Vec<_>>());
-        Ok(brokers)
+        let connections = BTreeMap::new();
+        Brokers { seeds, user, mechanism, dialer, is_source: false, connections }.discover().await
     }
 }
 
 impl Brokers {
+    async fn discover(mut self) -> Result<Self, CliError> {
+        let cluster = self.metadata(Some(&[])).await?;
+        let others = cluster.brokers.iter().map(|it| address(&it.host, it.port));
+        self.seeds.extend(others.filter(|it| !self.seeds.contains(it)).collect::<Vec<_>>());
+        Ok(self)
+    }
+
     /// Sends a request to a broker that has answered before. It is sent once.
     pub(crate) async fn any<R: Request>(
         &mut self,
@@ -143,6 +159,25 @@ impl Brokers {
     ) -> Result<R::Response, CliError> {
         let outcome = self.attempt(broker, version, request).await;
         outcome.map_err(|failure| self.explain(broker, failure))
+    }
+
+    /// Sends each broker its request, all at one time. The responses are in their order.
+    pub(crate) async fn at_each<R: Request>(
+        &mut self,
+        version: i16,
+        requests: &BTreeMap<String, R>,
+    ) -> Vec<Result<R::Response, CliError>> {
+        let known = Vec::from_iter(requests.keys().map(|it| self.connections.remove(it)));
+        let calls = requests.iter().zip(known);
+        let calls =
+            calls.map(|((broker, request), known)| self.call(broker, known, version, request));
+        let outcomes = join_all(calls).await;
+        let answers = requests.keys().zip(outcomes).map(|(broker, outcome)| {
+            let (connection, response) = outcome.map_err(|it| self.explain(broker, it))?;
+            self.connections.insert(broker.clone(), connection);
+            Ok(response)
+        });
+        answers.collect()
     }
 
     /// The brokers, and these topics or all, from the first broker that answers. It creates no topic.
@@ -187,11 +222,7 @@ impl Brokers {
         let mut cluster = self.metadata(Some(&[name])).await?;
         let topic = cluster.topics.pop().unwrap_or_default();
         check(topic.error_code, &format!("topic {name}"))?;
-        let leaders = topic.partitions.iter().filter_map(|partition| {
-            let leader = cluster.brokers.iter().find(|it| it.node_id == partition.leader_id)?;
-            Some((partition.partition_index, address(&leader.host, leader.port)))
-        });
-        let leaders = leaders.collect();
+        let leaders = leaders(&cluster, &topic);
         Ok((topic, leaders))
     }
 
@@ -248,17 +279,35 @@ impl Brokers {
         version: i16,
         request: &R,
     ) -> Result<R::Response, Failure> {
-        let mut stream = match self.connections.remove(broker) {
-            Some(stream) => stream,
-            None => self.open(broker).await?,
-        };
-        let response = exchange(&mut stream, version, request).await.map_err(Failure::Broken)?;
-        self.connections.insert(broker.into(), stream);
+        let known = self.connections.remove(broker);
+        let (connection, response) = self.call(broker, known, version, request).await?;
+        self.connections.insert(broker.into(), connection);
         Ok(response)
     }
 
+    async fn call<R: Request>(
+        &self,
+        broker: &str,
+        known: Option<Connection>,
+        version: i16,
+        request: &R,
+    ) -> Result<(Connection, R::Response), Failure> {
+        let mut connection = match known {
+            Some(connection) => connection,
+            None => self.open(broker).await?,
+        };
+        let served = connection.versions.iter().find(|it| it.api_key == R::KEY.code());
+        let version = served.map_or(version, |it| version.min(it.max_version));
+        if !R::KEY.versions().contains(&version) {
+            let why = format!("the source's version of {} is too old", R::KEY.name());
+            return Err(Failure::Refused(CliError::NotDone(why)));
+        }
+        let response = exchange(&mut connection.stream, version, request).await;
+        Ok((connection, response.map_err(Failure::Broken)?))
+    }
+
     /// Connects to a broker, and logs in.
-    async fn open(&self, broker: &str) -> Result<Stream, Failure> {
+    async fn open(&self, broker: &str) -> Result<Connection, Failure> {
         let tcp = within(CONNECT_WITHIN, TcpStream::connect(broker)).await;
         let tcp = tcp.map_err(Failure::Unreachable)?;
         tcp.set_nodelay(true).map_err(Failure::Broken)?;
@@ -269,14 +318,22 @@ impl Brokers {
             }
             None => Stream::Plain(tcp),
         };
+        let mut versions = Vec::new();
+        if self.is_source {
+            let answer = exchange(&mut stream, 0, &ApiVersionsRequest::default()).await;
+            versions = answer.map_err(Failure::Broken)?.api_keys;
+        }
         if let Some(user) = &self.user {
             log_in(&mut stream, self.mechanism, user).await?;
         }
-        Ok(stream)
+        Ok(Connection { stream, versions })
     }
 
     fn explain(&self, broker: &str, failure: Failure) -> CliError {
         let broker = printable(broker);
+        if self.is_source {
+            return source::explain(&broker, failure);
+        }
         CliError::NotDone(match failure {
             Failure::Refused(error) => return error,
             Failure::Unreachable(error) => format!(
@@ -379,6 +436,18 @@ pub(crate) fn no_leader(topic: &str, partition: i32) -> CliError {
 pub(crate) async fn is_ready(port: u16) -> bool {
     let Ok(tcp) = TcpStream::connect(("127.0.0.1", port)).await else { return false };
     exchange(&mut Stream::Plain(tcp), 0, &ApiVersionsRequest::default()).await.is_ok()
+}
+
+/// The address of the leader of each partition that has one.
+pub(crate) fn leaders(
+    cluster: &MetadataResponse,
+    topic: &MetadataResponseTopic,
+) -> BTreeMap<i32, String> {
+    let leaders = topic.partitions.iter().filter_map(|partition| {
+        let leader = cluster.brokers.iter().find(|it| it.node_id == partition.leader_id)?;
+        Some((partition.partition_index, address(&leader.host, leader.port)))
+    });
+    leaders.collect()
 }
 
 /// The partitions of each leader.

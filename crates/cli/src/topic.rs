@@ -1,6 +1,7 @@
 //! `quorate topic`: the topics of the Kafka API, and their records.
 
 mod consume;
+mod follow;
 mod produce;
 mod trim;
 
@@ -64,8 +65,12 @@ enum TopicCommand {
     DeleteRecords(trim::TrimArgs),
     /// Write records: the arguments, or else each line of the standard input
     Produce(produce::ProduceArgs),
-    /// Print the records of a topic, one in each line
+    /// Print the committed records of a topic, one in each line
     Consume(consume::ConsumeArgs),
+    /// Copy the topics of a running Kafka with their configs and group offsets, and keep up until the switch
+    Follow(follow::FollowArgs),
+    /// End the following: copy the rest from a source whose clients have stopped, and open the topics for producers
+    Switch(follow::FollowArgs),
 }
 
 #[derive(Debug, Args)]
@@ -124,6 +129,8 @@ pub(crate) fn run(TopicArgs { command, cluster }: TopicArgs) -> Result<(), CliEr
             TopicCommand::DeleteRecords(args) => trim::run(brokers, args).await,
             TopicCommand::Produce(args) => produce::run(brokers, args).await,
             TopicCommand::Consume(args) => consume::run(brokers, args).await,
+            TopicCommand::Follow(args) => follow::follow(brokers, args).await,
+            TopicCommand::Switch(args) => follow::switch(brokers, args).await,
         }
     })
 }

@@ -77,7 +77,7 @@ fn parse<'a>(challenge: &'a str, own_nonce: &str) -> Option<(&'a str, Vec<u8>, u
 /// Sends a token, and returns the broker's.
 async fn send(stream: &mut Stream, token: String) -> Result<String, Failure> {
     let request = SaslAuthenticateRequest { auth_bytes: token.into() };
-    let answer = exchange(stream, 2, &request).await.map_err(Failure::Broken)?;
+    let answer = exchange(stream, 0, &request).await.map_err(Failure::Broken)?;
     check_message(answer.error_code, answer.error_message, "login").map_err(Failure::Refused)?;
     Ok(String::from_utf8_lossy(&answer.auth_bytes).into_owned())
 }

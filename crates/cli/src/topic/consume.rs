@@ -1,15 +1,16 @@
-//! `quorate topic consume`: reads partitions without a consumer group, so it moves no group's offsets.
+//! `quorate topic consume`: reads committed records without a consumer group, so it moves no group's offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
 use quorate_kafka_wire::ErrorCode;
-use quorate_kafka_wire::batch::{self, BatchError, Record, Records};
+use quorate_kafka_wire::batch::{BatchError, Record, Records};
 use quorate_kafka_wire::messages::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 
 use super::is_transient;
 use crate::error::CliError;
+use crate::kafka::committed::{Committed, READ_COMMITTED};
 use crate::kafka::{Brokers, EARLIEST, LATEST, Retry, by_leader, check, no_leader};
 use crate::print_bytes;
 
@@ -126,7 +127,13 @@ impl Consumer {
             })
         });
         let topics = vec![FetchTopic { partitions: partitions.collect(), ..Default::default() }];
-        FetchRequest { max_wait_ms, min_bytes: 1, topics, ..Default::default() }
+        FetchRequest {
+            max_wait_ms,
+            min_bytes: 1,
+            isolation_level: READ_COMMITTED,
+            topics,
+            ..Default::default()
+        }
     }
 
     /// Prints the records of one partition, and advances its position.
@@ -139,14 +146,10 @@ impl Consumer {
         }
         check(data.error_code, &what)?;
         let unreadable = |error: BatchError| CliError::NotDone(format!("{what}: {error}"));
-        for batch in batch::split(data.records.as_deref().unwrap_or_default()) {
-            let (header, bytes) = match batch {
-                Err(BatchError::Truncated) => break,
-                batch => batch.map_err(unreadable)?,
-            };
-            batch::verify(bytes).map_err(unreadable)?;
+        let committed = Committed::of(data).map_err(unreadable)?;
+        for bytes in &committed.batches {
             let (records, mut lines) = (Records::of(bytes).map_err(unreadable)?, Vec::new());
-            for record in records.iter().filter(|_| !header.is_control()) {
+            for record in records.iter() {
                 let record = record.map_err(unreadable)?;
                 if self.wanted > 0 && (next..end).contains(&record.offset) {
                     self.wanted -= 1;
@@ -154,9 +157,10 @@ impl Consumer {
                 }
             }
             print_bytes(&lines)?;
-            next = next.max(header.last_offset().saturating_add(1));
         }
-        match next < end {
+        next = committed.next_offset(next);
+        // An open transaction holds back all later records. Only a consumer that waits for new ones waits for those.
+        match next < end && (end == i64::MAX || next < data.last_stable_offset) {
             true => self.positions.insert(partition, (next, end)),
             false => self.positions.remove(&partition),
         };

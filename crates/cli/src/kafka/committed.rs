@@ -1,0 +1,51 @@
+//! Picks the committed batches from a fetch with `read_committed`. The broker sends aborted ones too, and lists their producers.
+
+use std::collections::BTreeSet;
+
+use quorate_kafka_wire::batch::{self, BatchError, BatchHeader, Marker};
+use quorate_kafka_wire::messages::PartitionData;
+
+/// Kafka's number for the isolation level.
+pub(crate) const READ_COMMITTED: i8 = 1;
+
+/// What a fetch has brought of one partition.
+#[derive(Default)]
+pub(crate) struct Committed<'a> {
+    /// The batches that a consumer delivers. Their checksums are right.
+    pub(crate) batches: Vec<&'a [u8]>,
+    /// The last whole batch of any kind.
+    pub(crate) last: Option<BatchHeader>,
+}
+
+impl<'a> Committed<'a> {
+    pub(crate) fn of(data: &'a PartitionData) -> Result<Self, BatchError> {
+        let mut aborted = Vec::from_iter(data.aborted_transactions.iter().flatten());
+        aborted.sort_by_key(|it| it.first_offset);
+        let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), BTreeSet::new());
+        let mut committed = Committed::default();
+        for batch in batch::split(data.records.as_deref().unwrap_or_default()) {
+            let (header, bytes) = match batch {
+                Err(BatchError::Truncated) => break,
+                batch => batch?,
+            };
+            batch::verify(bytes)?;
+            while let Some(begun) = aborted.next_if(|it| it.first_offset <= header.last_offset()) {
+                aborting.insert(begun.producer_id);
+            }
+            if header.is_control() {
+                if Marker::of(bytes)?.is_some_and(|marker| !marker.commits) {
+                    aborting.remove(&header.producer_id);
+                }
+            } else if !(header.is_transactional() && aborting.contains(&header.producer_id)) {
+                committed.batches.push(bytes);
+            }
+            committed.last = Some(header);
+        }
+        Ok(committed)
+    }
+
+    /// The offset to fetch next, after a fetch from `offset`.
+    pub(crate) fn next_offset(&self, offset: i64) -> i64 {
+        self.last.map_or(offset, |it| offset.max(it.last_offset().saturating_add(1)))
+    }
+}

@@ -1,0 +1,157 @@
+//! Ends the following. Nothing here can stop the source's clients, so the command checks that they have stopped.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use super::offsets::Group;
+use super::{Fault, FollowArgs, Follower, Place, describe, passing};
+use crate::error::CliError;
+use crate::kafka::{Brokers, LATEST, Retry};
+use crate::print;
+use crate::quoting::printable;
+
+/// For how long the source must not change.
+const REST: Duration = Duration::from_secs(2);
+
+/// The followed part of the source at one time.
+struct Source {
+    ends: BTreeMap<Place, i64>,
+    groups: BTreeMap<String, Group>,
+}
+
+/// `quorate topic switch`
+pub(in crate::topic) async fn switch(
+    cluster: &mut Brokers,
+    args: FollowArgs,
+) -> Result<(), CliError> {
+    let mut follower = Follower::connect(cluster, args).await?;
+    let source = follower.complete().await.map_err(|error| {
+        CliError::NotDone(format!(
+            "{error}\nNo topic was switched. Leave the clients at the source."
+        ))
+    })?;
+    let topics = follower.topics();
+    for name in &topics {
+        follower.patiently(async |it| it.release(name).await).await.map_err(|error| {
+            CliError::NotDone(format!(
+                "{error}\nNot all topics are switched. Run the command again."
+            ))
+        })?;
+        print(&format!("Topic {} is open for producers\n", printable(name)))?;
+    }
+    let unchecked = |error| {
+        CliError::NotDone(format!("the topics are open, but the source may have changed: {error}"))
+    };
+    let ends = follower.patiently(async |it| it.source_ends().await).await.map_err(unchecked)?;
+    if let Some((place, end)) =
+        source.ends.iter().find(|(place, end)| ends.get(*place) != Some(*end))
+    {
+        return Err(CliError::NotDone(printable(&format!(
+            "the topics are open, but a producer has just written to {} at the source; \
+             its records from offset {end} on are not here",
+            describe(place)
+        ))));
+    }
+    let (topics, groups) = (topics.len(), source.groups.len());
+    print(&format!(
+        "switched {topics} topics with the offsets of {groups} groups; start the clients here\n"
+    ))
+}
+
+impl Follower<'_> {
+    /// Copies the rest of a source that is at rest.
+    async fn complete(&mut self) -> Result<Source, CliError> {
+        self.patiently(async |it| it.check_names().await).await?;
+        let before = self.patiently(async |it| it.survey().await).await?;
+        let rested = Instant::now() + REST;
+        if self.partitions.is_empty() {
+            return Err(CliError::NotDone("none of these topics follows the source".into()));
+        }
+        self.copy_up_to(&before.ends).await?;
+        sleep_until(rested).await;
+        let after = self.patiently(async |it| it.survey().await).await?;
+        if let Some((place, _)) =
+            after.ends.iter().find(|(place, end)| before.ends.get(*place) != Some(*end))
+        {
+            return Err(still_written(place));
+        }
+        for (name, group) in &after.groups {
+            if before.groups.get(name) != Some(group) {
+                let why =
+                    format!("group {name} still commits offsets at the source; stop its consumers");
+                return Err(CliError::NotDone(printable(&why)));
+            }
+        }
+        for (name, group) in &after.groups {
+            self.patiently(async |it| it.finish_offsets(name, &group.offsets).await).await?;
+        }
+        Ok(after)
+    }
+
+    async fn survey(&mut self) -> Result<Source, Fault> {
+        self.refresh().await?;
+        let (ends, mut groups) = (self.source_ends().await?, BTreeMap::new());
+        self.read_groups(true, &mut groups).await?;
+        match groups.iter().find(|(_, group)| group.has_members) {
+            Some((name, _)) => Err(Fault::stop(&format!(
+                "group {name} has members at the source; stop them, or leave it out with --skip-group"
+            ))),
+            None => Ok(Source { ends, groups }),
+        }
+    }
+
+    async fn source_ends(&mut self) -> Result<BTreeMap<Place, i64>, Fault> {
+        let mut ends = BTreeMap::new();
+        for topic in self.topics() {
+            let found = self.source.offsets(&topic, None, LATEST).await?;
+            ends.extend(found.into_iter().map(|(index, end)| ((topic.clone(), index), end)));
+        }
+        Ok(ends)
+    }
+
+    /// Copies until each partition ends where the source does. It gives up after some time without progress.
+    async fn copy_up_to(&mut self, ends: &BTreeMap<Place, i64>) -> Result<(), CliError> {
+        let (mut retry, mut left_before) = (Retry::begin(), i128::MAX);
+        loop {
+            let mut fault = passing(self.copy_records().await)?;
+            let (mut left, mut is_done) = (0, fault.is_none());
+            for (place, goal) in ends {
+                let partition = self.partitions.get(place);
+                let (end, source) = partition.map_or((None, None), |it| (it.end, it.source_ends));
+                left += i128::from(*goal) - i128::from(end.unwrap_or(0));
+                match end.zip(source) {
+                    Some((_, (_, high))) if high > *goal => return Err(still_written(place)),
+                    Some((end, (stable, high))) if stable < high && stable <= end => {
+                        return Err(CliError::NotDone(printable(&format!(
+                            "{} has an open transaction at the source, from offset {stable} on; \
+                             wait until it ends or times out",
+                            describe(place)
+                        ))));
+                    }
+                    Some((end, _)) if end == *goal => {}
+                    _ => is_done = false,
+                }
+            }
+            if is_done {
+                return Ok(());
+            }
+            if fault.is_some() {
+                fault = passing(self.refresh().await)?.or(fault);
+            }
+            if left < left_before {
+                (retry, left_before) = (Retry::begin(), left);
+            } else {
+                let why =
+                    fault.unwrap_or_else(|| "the copy does not reach the end of the source".into());
+                retry.after(CliError::NotDone(why)).await?;
+            }
+        }
+    }
+}
+
+fn still_written(place: &Place) -> CliError {
+    let why = format!("{} is still written at the source; stop its producers", describe(place));
+    CliError::NotDone(printable(&why))
+}
