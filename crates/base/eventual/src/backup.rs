@@ -1,0 +1,37 @@
+//! Backups: the elements of a node, which merge into any other engine.
+
+use bytes::Bytes;
+use quorate_engine::{Engine, Result, View};
+
+use super::address::Span;
+use super::element::Element;
+use super::store::{Editor, Index, decode_element};
+
+/// The elements in a view of a node's engine, with hints and tombstones: all, or those behind a [position](Element::position).
+pub fn export<'a, V: View>(
+    view: &'a V,
+    after: Option<&Bytes>,
+) -> impl Iterator<Item = Result<Element>> + use<'a, V> {
+    let Span { start, end } = Span::all();
+    let start = after.map_or(Bytes::new(), |after| [&after[..], &[0]].concat().into()).max(start);
+    let pairs = view.scan(start..end.unwrap_or_default());
+    pairs.map(|pair| pair.and_then(|(key, value)| decode_element(key, value)))
+}
+
+/// Merges elements into the engine of a new cluster's node, before that starts. Order and repeats do not matter. The caller
+/// flushes the engine.
+///
+/// # Errors
+/// If the engine cannot be read. Some elements may be merged then.
+pub fn import<E: Engine>(
+    engine: &mut E,
+    elements: impl IntoIterator<Item = Element>,
+) -> Result<()> {
+    let mut index = Index::load(engine)?;
+    for mut element in elements {
+        element.forget_epochs();
+        Editor { engine, index: &mut index }.update(&element.address, |it| it.merge(&element))?;
+        index.unlogged.clear();
+    }
+    Ok(())
+}

@@ -1,0 +1,189 @@
+//! Background work that deletes: tombstones that all have passed, dropped prefixes, the totals of former actors, the content of an
+//! old disk, and a damaged engine. Each step handles one page.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_engine::{Batch, Engine, EngineError, Result};
+
+use super::address::{Address, Partition, Span};
+use super::element::{Actor, Element, Epoch, Write, Writer};
+use super::epochs::Standing;
+use super::message::Body;
+use super::store::{tombstone_address, tombstone_keys};
+use super::writes::{TOTALS, totals_of};
+use super::{Eventual, Io};
+
+/// After one damaged member has emptied its engine, the next waits for so many repair intervals.
+const RESET_INTERVALS: u64 = 12;
+
+/// What is left to delete.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Cleanup {
+    /// A part of the index of tombstones.
+    tombstones: Option<Range<Bytes>>,
+    /// The totals of other actors.
+    totals: Vec<Range<Bytes>>,
+    /// The rest of a partition of a dropped prefix.
+    dropped: Option<Span>,
+    /// The partitions of an old disk that are still to check, and the rest of one whose old writes are being deleted.
+    rolled_back: BTreeSet<Partition>,
+    stripped: Option<Span>,
+    /// The last tick at which a member with a lower id was damaged.
+    yielded_at: Option<u64>,
+}
+
+impl Cleanup {
+    pub(super) fn purge(&mut self, horizon: Option<Epoch>) {
+        self.tombstones = horizon.map(tombstone_keys);
+    }
+
+    pub(super) fn is_purging(&self) -> bool {
+        self.tombstones.is_some()
+    }
+
+    pub(super) fn check_rollback(&mut self, partitions: impl Iterator<Item = Partition>) {
+        self.rolled_back = partitions.collect();
+    }
+
+    pub(super) fn keep_only_totals_of(&mut self, actor: Actor) {
+        let own = totals_of(actor);
+        let behind = [&own[..], &[0xff]].concat();
+        self.totals = vec![vec![TOTALS].into()..own.into(), behind.into()..vec![TOTALS + 1].into()];
+    }
+}
+
+impl<E: Engine> Eventual<E> {
+    /// Does one step of each kind of work, and returns whether more is waiting.
+    pub(super) fn clean_up(&mut self, out: &mut Io<'_, E>) -> bool {
+        // After an error, which the disk has noted, the work is tried again with the next epoch or tick.
+        let steps = [
+            self.drop_tombstones(out),
+            self.drop_totals(),
+            self.drop_prefixes(),
+            self.drop_rolled_back(out),
+        ];
+        steps.contains(&Ok(true))
+    }
+
+    fn drop_tombstones(&mut self, out: &mut Io<'_, E>) -> Result<bool> {
+        let (Some(range), Some(horizon)) = (self.cleanup.tombstones.take(), self.horizon()) else {
+            return Ok(false);
+        };
+        let (keys, next) = self.disk.reader()?.keys(range.clone(), self.config.page_elements)?;
+        let mut totals = BTreeMap::<Actor, Vec<(Address, Writer)>>::new();
+        for key in keys {
+            let address = tombstone_address(&key)?;
+            self.disk.editor()?.update(&address, |element| {
+                let expired = |it: &mut Write| it.removed_in().is_some_and(|it| it <= horizon);
+                for write in element.writes.extract_if(.., expired) {
+                    self.counters.tombstones_dropped += 1;
+                    if write.writer.counts_since.is_some() {
+                        let of_actor = totals.entry(write.writer.actor).or_default();
+                        of_actor.push((address.clone(), write.writer));
+                    }
+                }
+            })?;
+        }
+        for (actor, totals) in totals {
+            let mut peers = self.peers.iter();
+            match peers.find(|(_, peer)| peer.report.is_some_and(|(it, _)| it.actor == actor)) {
+                Some((node, _)) => self.send(*node, Body::Forget(totals), out),
+                None => self.forget_totals(&totals),
+            }
+        }
+        self.cleanup.tombstones = next.map(|next| next..range.end);
+        Ok(self.cleanup.is_purging())
+    }
+
+    fn drop_totals(&mut self) -> Result<bool> {
+        let Some(range) = self.cleanup.totals.last().cloned() else { return Ok(false) };
+        let (keys, next) = self.disk.reader()?.keys(range.clone(), self.config.page_elements)?;
+        let mut batch = Batch::default();
+        keys.into_iter().for_each(|key| batch.delete(key));
+        if !batch.is_empty() {
+            self.disk.engine.write(&mut batch);
+        }
+        self.cleanup.totals.pop();
+        let is_left = next.is_some();
+        self.cleanup.totals.extend(next.map(|next| next..range.end));
+        Ok(is_left)
+    }
+
+    fn drop_prefixes(&mut self) -> Result<bool> {
+        let first = self.topology.dropped.iter().find_map(|prefix| {
+            let [first, last] = [0, u8::MAX].map(|number| Partition { prefix: *prefix, number });
+            self.disk.index.roots.range(first..=last).next().map(|(partition, _)| partition.span())
+        });
+        let Some(span) = self.cleanup.dropped.take().or(first) else { return Ok(false) };
+        self.cleanup.dropped = self.change_page(span, |element| element.writes.clear())?;
+        Ok(true)
+    }
+
+    /// Deletes the writes of an old disk, in each partition that a complete home will send again. If no home is complete, the old
+    /// writes are the best that is left, and stay.
+    fn drop_rolled_back(&mut self, out: &mut Io<'_, E>) -> Result<bool> {
+        let Some(rollback) = self.standing.rollback else { return Ok(false) };
+        let actor = self.actor;
+        if let Some(span) = self.cleanup.stripped.clone() {
+            self.cleanup.stripped = self.change_page(span, |it| rollback.strip(it, actor))?;
+            return Ok(true);
+        }
+        let has_complete_home = |partition: Partition| {
+            let others = self.homes_of(partition).iter().filter(|home| **home != self.config.me);
+            let mut reports = others.map(|home| {
+                self.in_step(*home).filter(|report| report.epoch > rollback.epoch.plus(1))
+            });
+            match reports.clone().any(|report| report.is_some_and(|it| it.is_complete)) {
+                true => Some(true),
+                false => reports.all(|report| report.is_some()).then_some(false),
+            }
+        };
+        let mut left = self.cleanup.rolled_back.iter();
+        let Some((partition, is_sent_again)) =
+            left.find_map(|it| Some((*it, has_complete_home(*it)?)))
+        else {
+            if self.cleanup.rolled_back.is_empty() {
+                self.standing.rollback = None;
+                self.standing.complete_from = self.standing.epoch.plus(2);
+                self.save_standing(out);
+            }
+            return Ok(false);
+        };
+        self.cleanup.rolled_back.remove(&partition);
+        self.cleanup.stripped = is_sent_again.then(|| partition.span());
+        Ok(true)
+    }
+
+    /// Changes the first elements of a span, and returns the rest.
+    fn change_page(&mut self, span: Span, change: impl Fn(&mut Element)) -> Result<Option<Span>> {
+        let spans = std::slice::from_ref(&span);
+        let page = self.disk.reader()?.page(spans, self.config.page_elements)?;
+        for element in &page.elements {
+            self.disk.editor()?.update(&element.address, &change)?;
+        }
+        Ok(page.next.and_then(|next| span.rest(&next)))
+    }
+
+    /// Empties a damaged engine, if the other members are there to fill it again. The only copy of a key is never given up.
+    pub(super) fn replace_damaged(&mut self, out: &mut Io<'_, E>) {
+        if !self.failure().is_some_and(EngineError::is_damage) {
+            return;
+        }
+        let reports: Option<Vec<_>> =
+            self.peers.keys().map(|node| Some((*node, *self.in_step(*node)?))).collect();
+        let Some(reports) = reports else { return };
+        if reports.iter().any(|(node, report)| report.is_damaged && *node < self.config.me) {
+            self.cleanup.yielded_at = Some(self.ticks);
+        }
+        let patience = RESET_INTERVALS * self.config.ticks(self.config.repair_interval);
+        let is_yielding = self.cleanup.yielded_at.is_some_and(|at| self.ticks - at < patience);
+        let on_ring = self.topology.members.iter().filter(|member| member.is_on_ring).count();
+        let has_copies = on_ring > 1 && self.topology.prefixes.iter().all(|it| it.quorums.n > 1);
+        if has_copies && !is_yielding && self.disk.reset(&self.topology).is_ok() {
+            (self.standing, self.cleanup) = (Standing::default(), Cleanup::default());
+            self.begin_run(out);
+        }
+    }
+}

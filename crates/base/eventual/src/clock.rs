@@ -1,0 +1,67 @@
+//! A hybrid logical clock with bounded drift.
+//!
+//! Stamps only decide between concurrent writes: a write removes the values that it has seen, whatever their stamps. So a stamp
+//! from a wrong clock need not be followed, and is never refused.
+
+use bytes::Bytes;
+use quorate_core::UnixMillis;
+
+use super::codec::{Codec, Malformed, fields};
+
+const COUNTER_BITS: u32 = 16;
+
+/// Milliseconds since 1970, and below them a counter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Stamp(u64);
+
+fields!(Stamp: 0);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Clock {
+    /// The last reading, plus the ticks since. None before the first.
+    pub(super) wall: Option<UnixMillis>,
+    /// The newest stamp that was given or followed.
+    last: Stamp,
+}
+
+impl Stamp {
+    fn at(time: UnixMillis) -> Self {
+        Stamp(time.0.min(u64::MAX >> (COUNTER_BITS + 1)) << COUNTER_BITS)
+    }
+}
+
+impl Clock {
+    /// The own time, or the median of all clocks if the own is too far from that.
+    pub(super) fn agreed(
+        &self,
+        peers: impl Iterator<Item = UnixMillis>,
+        drift_ms: u64,
+    ) -> UnixMillis {
+        let own = self.wall.unwrap_or_default();
+        let mut all: Vec<UnixMillis> = peers.chain([own]).collect();
+        all.sort_unstable();
+        let median = all[(all.len() - 1) / 2];
+        if own.0.abs_diff(median.0) > drift_ms { median } else { own }
+    }
+
+    /// Follows a stamp, unless it is beyond a time.
+    pub(super) fn observe(&mut self, stamp: Stamp, limit: UnixMillis) {
+        if stamp <= Stamp::at(limit) {
+            self.last = self.last.max(stamp);
+        }
+    }
+
+    /// Starts again if the stamps have run beyond a time. Then they fall, and the node needs a new actor.
+    pub(super) fn rewind(&mut self, limit: UnixMillis) -> bool {
+        let is_ahead = self.last > Stamp::at(limit);
+        if is_ahead {
+            self.last = Stamp::default();
+        }
+        is_ahead
+    }
+
+    pub(super) fn next(&mut self, now: UnixMillis) -> Stamp {
+        self.last = Stamp(self.last.0 + 1).max(Stamp::at(now));
+        self.last
+    }
+}

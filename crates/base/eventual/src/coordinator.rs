@@ -1,0 +1,256 @@
+//! The life of a request: it reads page by page, stores what it changes, and replies.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_core::{NodeId, RequestId};
+use quorate_engine::Engine;
+
+use super::element::{Element, Epoch};
+use super::message::Exchange;
+use super::quorum::{Answer, Question, Round};
+use super::task::Task;
+use super::{Error, Eventual, Io, Reply, Response};
+
+/// How many rounds one step begins beyond those that were due. A node that needs no peer would else read a large key in one step.
+const FURTHER_ROUNDS_MAX: usize = 8;
+
+/// The requests in flight.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Requests {
+    open: BTreeMap<RequestId, Open>,
+    pub(super) rounds: BTreeMap<Exchange, Round>,
+    /// The rounds that may be able to go on.
+    due: VecDeque<Exchange>,
+    /// The rounds that wait for a record of this node.
+    pub(super) syncing: VecDeque<(u64, Exchange)>,
+    /// The size of all tasks and answers.
+    pub(super) held_bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+struct Open {
+    task: Task,
+    /// The size of the task, as it is counted in `held_bytes`.
+    bytes: usize,
+    /// The reply, once only the last write is outstanding.
+    reply: Option<Reply>,
+    has_written: bool,
+}
+
+impl Requests {
+    pub(super) fn has_work(&self) -> bool {
+        !self.due.is_empty()
+    }
+}
+
+impl<E: Engine> Eventual<E> {
+    pub(super) fn begin(&mut self, id: RequestId, task: Result<Task, Error>, out: &mut Io<'_, E>) {
+        let is_busy = self.requests.open.len() >= self.config.requests_max
+            || self.requests.held_bytes >= self.config.held_bytes_max;
+        match task.and_then(|task| if is_busy { Err(Error::Busy) } else { Ok(task) }) {
+            Ok(task) => {
+                let open = Open { task, bytes: 0, reply: None, has_written: false };
+                self.begin_round(id, open, None, self.standing.epoch, out);
+            }
+            // Nothing was done.
+            Err(error) => out.reply_early(id, Err(error)),
+        }
+    }
+
+    /// Stores elements that were read in an epoch. Without any, reads the next page.
+    fn begin_round(
+        &mut self,
+        id: RequestId,
+        mut open: Open,
+        elements: Option<Vec<Element>>,
+        epoch: Epoch,
+        out: &mut Io<'_, E>,
+    ) {
+        let Some(prefix) = self.topology.prefix(open.task.prefix()) else {
+            return self.finish(id, &open, Err(Error::NoPrefix), out);
+        };
+        let (question, epoch) = match elements {
+            Some(elements) => (Question::Store(elements), epoch),
+            None => {
+                let (read, left_out) = open.task.read(self.config.page_elements);
+                (Question::Read(read, left_out), self.standing.epoch)
+            }
+        };
+        open.has_written |= matches!(question, Question::Store(_));
+        let round = Round {
+            request: Some(id),
+            question,
+            partition: open.task.partition(),
+            quorums: prefix.quorums,
+            epoch,
+            began_at: self.ticks,
+            answers: BTreeMap::new(),
+        };
+        self.requests.held_bytes = self.requests.held_bytes - open.bytes + open.task.size();
+        open.bytes = open.task.size();
+        self.requests.open.insert(id, open);
+        let exchange = self.next_exchange();
+        self.requests.rounds.insert(exchange, round);
+        self.requests.due.push_back(exchange);
+    }
+
+    fn finish(&mut self, id: RequestId, open: &Open, response: Response, out: &mut Io<'_, E>) {
+        self.requests.held_bytes -= open.bytes;
+        let response = response.map_err(|error| match error {
+            Error::Unknown { .. } => error,
+            // The earlier pages of a large key are removed already.
+            _ if open.has_written => {
+                let prefix = self.topology.prefix(open.task.prefix());
+                Error::Unknown { needed: prefix.map_or(1, |it| it.quorums.w), stored: 0 }
+            }
+            _ => error,
+        });
+        // A write has counted this node's disk only after its sync, and a read promises nothing about disks.
+        out.reply_early(id, response);
+    }
+
+    /// Takes the answer of a node, if a round waits for it.
+    pub(super) fn on_answer(&mut self, from: NodeId, id: Exchange, answer: Answer) {
+        let requests = &mut self.requests;
+        let Some(round) = requests.rounds.get_mut(&id) else { return };
+        let fits = match (&round.question, &answer) {
+            (Question::Read(read, _), Answer::Found(page)) => {
+                // A page that does not get on would be asked for without end.
+                let start = read.spans.first().map(|span| &span.start);
+                page.next.as_ref().is_none_or(|next| Some(next) > start)
+                    && requests.held_bytes < 2 * self.config.held_bytes_max
+            }
+            (Question::Store(_), Answer::Stored) | (_, Answer::Refused(_)) => true,
+            _ => false,
+        };
+        if let Some(slot @ (Answer::Awaited(_) | Answer::Syncing(_))) = round.answers.get_mut(&from)
+            && fits
+        {
+            requests.held_bytes += answer.size();
+            *slot = answer;
+            requests.due.push_back(id);
+        }
+    }
+
+    pub(super) fn on_synced(&mut self, upto: u64) {
+        self.synced = upto;
+        while let Some((_, id)) = self.requests.syncing.pop_front_if(|(record, _)| *record <= upto)
+        {
+            self.on_answer(self.config.me, id, Answer::Stored);
+        }
+    }
+
+    /// Lets all rounds look at the time and at the peers.
+    pub(super) fn wake_rounds(&mut self) {
+        let Requests { due, rounds, syncing, .. } = &mut self.requests;
+        *due = rounds.keys().copied().collect();
+        syncing.retain(|(_, id)| rounds.contains_key(id));
+    }
+
+    /// Repeats the questions to a peer whose run has become known.
+    pub(super) fn ask_again(&mut self, peer: NodeId, out: &mut Io<'_, E>) {
+        self.repeat(|_, node, _| node == peer, out);
+    }
+
+    /// Repeats the questions whose answers are overdue.
+    pub(super) fn retry_rounds(&mut self, out: &mut Io<'_, E>) {
+        let every = self.config.ticks(self.config.retry_after) + 1;
+        self.repeat(|me, node, waited| waited % every == 0 && !me.is_suspected(node), out);
+    }
+
+    fn repeat(&mut self, is_due: impl Fn(&Self, NodeId, u64) -> bool, out: &mut Io<'_, E>) {
+        let mut rounds = std::mem::take(&mut self.requests.rounds);
+        for (id, round) in rounds.iter_mut().filter(|(_, round)| round.request.is_some()) {
+            let awaited = round.answers.iter().filter_map(|(node, answer)| match answer {
+                Answer::Awaited(since) if is_due(self, *node, self.ticks - since) => Some(*node),
+                _ => None,
+            });
+            for node in Vec::from_iter(awaited) {
+                self.ask(*id, round, node, out);
+            }
+        }
+        self.requests.rounds = rounds;
+    }
+
+    /// Lets the rounds go on as far as they can.
+    pub(super) fn run_rounds(&mut self, out: &mut Io<'_, E>) {
+        for _ in 0..self.requests.due.len() + FURTHER_ROUNDS_MAX {
+            let Some(id) = self.requests.due.pop_front() else { break };
+            let Some(mut round) = self.requests.rounds.remove(&id) else { continue };
+            if let Some(request) = round.request {
+                self.widen(id, &mut round, out);
+                let outcome = match self.has_quorum(&round) {
+                    true => Some(Ok(())),
+                    false => self.why_hopeless(&round).map(Err),
+                };
+                if let Some(outcome) = outcome {
+                    round.request = None;
+                    self.end_round(request, &round, outcome, out);
+                }
+            }
+            let has_room = self.requests.rounds.len() < 2 * self.config.requests_max
+                && self.requests.held_bytes < self.config.held_bytes_max / 2;
+            let lingers = round.repairs() && has_room && self.expects_answers(&round);
+            if round.request.is_some() || lingers {
+                self.requests.rounds.insert(id, round);
+                continue;
+            }
+            if round.repairs() {
+                self.repair_read(&round, out);
+            }
+            self.requests.held_bytes -= round.answers.values().map(Answer::size).sum::<usize>();
+        }
+    }
+
+    fn end_round(
+        &mut self,
+        id: RequestId,
+        round: &Round,
+        outcome: Result<(), Error>,
+        out: &mut Io<'_, E>,
+    ) {
+        let Some(mut open) = self.requests.open.remove(&id) else { return };
+        let elements = outcome.and_then(|()| match round.question {
+            Question::Store(_) => Ok(Vec::new()),
+            Question::Read(..) => self.take_page(&mut open, round, out),
+        });
+        match elements {
+            Err(error) => self.finish(id, &open, Err(error), out),
+            Ok(elements) if !elements.is_empty() => {
+                self.begin_round(id, open, Some(elements), round.epoch, out);
+            }
+            Ok(_) => match open.reply.take() {
+                Some(reply) => self.finish(id, &open, Ok(reply), out),
+                None => self.begin_round(id, open, None, round.epoch, out),
+            },
+        }
+    }
+
+    /// Gives a task the page of a round, and returns what is to be stored before it goes on.
+    fn take_page(
+        &mut self,
+        open: &mut Open,
+        round: &Round,
+        out: &mut Io<'_, E>,
+    ) -> Result<Vec<Element>, Error> {
+        if round.epoch.plus(1) < self.standing.epoch {
+            // No node would take what follows from this page, so it is read again.
+            return Ok(Vec::new());
+        }
+        let mut progress = open.task.take(round.merged(), self.standing.epoch)?;
+        if !progress.is_read {
+            let is_busy = self.requests.held_bytes > self.config.held_bytes_max;
+            let is_growing = open.task.size() > open.bytes;
+            return if is_busy && is_growing { Err(Error::Busy) } else { Ok(progress.removals) };
+        }
+        open.reply = Some(match &mut open.task {
+            Task::Scan(task) => task.reply(),
+            Task::Key(task) => {
+                let (reply, elements) = self.evaluate(task, round.epoch, out)?;
+                progress.removals.extend(elements);
+                reply
+            }
+        });
+        Ok(progress.removals)
+    }
+}

@@ -1,0 +1,242 @@
+//! The engine behind the node's log. A record has the changed keys of the engine, so its replay reads and decides nothing.
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use bytes::Bytes;
+use quorate_engine::{Batch, BatchNumber, Engine, EngineError, Import, Result};
+
+use super::Topology;
+use super::clock::Stamp;
+use super::codec::{Codec, Malformed, public};
+use super::epochs::Standing;
+use super::store::{Editor, Index, Reader, damage};
+
+/// The sequence number of the last record, and the newest stamp.
+const APPLIED: &[u8] = b"ma";
+pub(super) const STANDING: &[u8] = b"me";
+pub(super) const TOPOLOGY: &[u8] = b"mt";
+
+/// One durable write.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Record {
+    /// Rises by one with each record. The log's own numbers may be given twice, if a crash leaves the engine ahead of the log.
+    sequence: u64,
+    changes: Vec<(Bytes, Option<Bytes>)>,
+}
+
+/// The records that a node finds at its start, with their numbers in the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Log(Vec<(u64, Record)>);
+
+/// What a node starts from.
+#[derive(Clone, Debug, Default)]
+pub struct Durable<E> {
+    /// Its engine, opened.
+    pub engine: E,
+    /// Its records.
+    pub log: Log,
+}
+
+/// The engine, and what it needs of the log.
+#[derive(Clone, Debug)]
+pub(super) struct Disk<E> {
+    pub(super) engine: E,
+    pub(super) index: Index,
+    /// The records that wait for their replay, as long as the engine cannot be read.
+    unopened: Option<Log>,
+    sequence: u64,
+    /// The log number of the first record that no flush has begun to make durable, and the batch of the last.
+    fresh: Option<(u64, BatchNumber)>,
+    /// The same for each flush that has not ended.
+    flushing: VecDeque<(u64, BatchNumber)>,
+    /// The last error, until a poll succeeds. Damage stays until a reset.
+    pub(super) failure: Option<EngineError>,
+    pub(super) resets: u64,
+}
+
+impl Record {
+    /// About the length of its encoding.
+    pub fn size(&self) -> usize {
+        let size = |(key, value): &(Bytes, Option<Bytes>)| {
+            key.len() + value.as_ref().map_or(0, Bytes::len) + 4
+        };
+        self.changes.iter().map(size).sum()
+    }
+}
+
+impl Log {
+    /// Adds the next record.
+    pub fn fold(&mut self, number: u64, record: Record) {
+        self.0.push((number, record));
+    }
+
+    /// Whether it has no record.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn last_number(&self) -> u64 {
+        self.0.last().map_or(0, |(number, _)| *number)
+    }
+}
+
+impl<E: Engine> Disk<E> {
+    pub(super) fn new(Durable { engine, log }: Durable<E>) -> Self {
+        Disk {
+            engine,
+            index: Index::default(),
+            sequence: log.0.iter().map(|(_, record)| record.sequence).max().unwrap_or(0),
+            unopened: Some(log),
+            fresh: None,
+            flushing: VecDeque::new(),
+            failure: None,
+            resets: 0,
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.unopened.is_none()
+    }
+
+    /// Replays the log, and returns what the engine then says. After an error it may be called again.
+    pub(super) fn open(&mut self) -> Result<(Topology, Standing)> {
+        let opened = self.replay();
+        self.failure = opened.as_ref().err().cloned();
+        opened
+    }
+
+    fn replay(&mut self) -> Result<(Topology, Standing)> {
+        let applied = |disk: &Self| {
+            let reader = Reader { engine: &disk.engine, index: &disk.index };
+            reader.get::<(u64, Stamp)>(APPLIED).map(Option::unwrap_or_default)
+        };
+        let (mut sequence, _) = applied(self)?;
+        let records = self.unopened.iter().flat_map(|log| &log.0);
+        let missing: Vec<_> = records.filter(|(_, it)| it.sequence > sequence).cloned().collect();
+        for (number, record) in &missing {
+            if record.sequence != sequence + 1 {
+                // The engine was wiped, and the log has only the changes since its last flush.
+                let topology = missing.iter().rev().find_map(|(_, it)| topology_in(it));
+                self.reset(&topology.unwrap_or_default())?;
+                break;
+            }
+            sequence = record.sequence;
+            let mut batch = Batch::default();
+            for (key, value) in record.changes.iter().cloned() {
+                match value {
+                    Some(value) => batch.put(key, value),
+                    None => batch.delete(key),
+                }
+            }
+            let batch = self.engine.write(&mut batch);
+            self.logged(*number, batch);
+        }
+        let (sequence, newest) = applied(self)?;
+        let index = Index { newest, ..Index::load(&self.engine)? };
+        let reader = Reader { engine: &self.engine, index: &index };
+        let found = (reader.get(TOPOLOGY)?, reader.get(STANDING)?);
+        (self.sequence, self.index, self.unopened) = (sequence, index, None);
+        Ok((found.0.unwrap_or_default(), found.1.unwrap_or_default()))
+    }
+
+    /// Replaces the engine's content by nothing but a topology. The records so far are void then.
+    pub(super) fn reset(&mut self, topology: &Topology) -> Result<()> {
+        let mut import = self.engine.import()?;
+        import.add(APPLIED.into(), (self.sequence, Stamp::default()).to_bytes())?;
+        import.add(TOPOLOGY.into(), topology.to_bytes())?;
+        self.engine.adopt(import)?;
+        self.index = Index { records_read: self.index.records_read.clone(), ..Index::default() };
+        (self.unopened, self.fresh, self.failure) = (None, None, None);
+        self.flushing.clear();
+        self.resets += 1;
+        Ok(())
+    }
+
+    pub(super) fn reader(&self) -> Result<Reader<'_, E>> {
+        self.check_open()?;
+        Ok(Reader { engine: &self.engine, index: &self.index })
+    }
+
+    pub(super) fn editor(&mut self) -> Result<Editor<'_, E>> {
+        self.check_open()?;
+        Ok(Editor { engine: &mut self.engine, index: &mut self.index })
+    }
+
+    fn check_open(&self) -> Result<()> {
+        let unread = || damage(Malformed("it is not opened"));
+        if self.is_open() { Ok(()) } else { Err(self.failure.clone().unwrap_or_else(unread)) }
+    }
+
+    /// Makes a record of the changes since the last, if there are any. `persist` returns its number in the log.
+    pub(super) fn commit(&mut self, persist: impl FnOnce(Record) -> u64) {
+        if self.index.unlogged.is_empty() {
+            return;
+        }
+        self.sequence += 1;
+        let applied = (self.sequence, self.index.newest).to_bytes();
+        let mut batch = Batch::default();
+        batch.put(APPLIED, applied);
+        let changes = std::mem::take(&mut self.index.unlogged).into_iter();
+        let changes = changes.chain(batch.changes().iter().cloned()).collect();
+        let batch = self.engine.write(&mut batch);
+        self.logged(persist(Record { sequence: self.sequence, changes }), batch);
+    }
+
+    fn logged(&mut self, number: u64, batch: BatchNumber) {
+        self.fresh = Some((self.fresh.map_or(number, |(first, _)| first), batch));
+    }
+
+    pub(super) fn has_fresh_records(&self) -> bool {
+        self.fresh.is_some()
+    }
+
+    pub(super) fn flush(&mut self) {
+        if let Some(fresh) = self.fresh.take() {
+            self.flushing.push_back(fresh);
+            self.engine.flush();
+        }
+    }
+
+    pub(super) fn poll(&mut self) {
+        let polled = self.engine.poll().map(|durable| self.flushing.retain(|it| it.1 > durable));
+        let errors = [self.index.failure.take(), polled.err()].into_iter().flatten();
+        let lasting = self.failure.take().filter(EngineError::is_damage);
+        self.failure = errors.chain(lasting).max_by_key(EngineError::is_damage);
+    }
+
+    pub(super) fn oldest_needed(&self) -> Option<u64> {
+        let unopened = self.unopened.as_ref().and_then(|log| log.0.first()).map(|it| it.0);
+        unopened.or(self.flushing.front().or(self.fresh.as_ref()).map(|it| it.0))
+    }
+}
+
+fn topology_in(record: &Record) -> Option<Topology> {
+    let (_, value) = record.changes.iter().find(|(key, _)| key == TOPOLOGY)?;
+    Topology::from_bytes(value.clone()?).ok()
+}
+
+public!(Record);
+
+impl Codec for Record {
+    fn put(&self, to: &mut Vec<u8>) {
+        self.sequence.put(to);
+        self.changes.put(to);
+    }
+
+    fn take(from: &mut Bytes) -> Result<Self, Malformed> {
+        let record = Record { sequence: Codec::take(from)?, changes: Codec::take(from)? };
+        let lengths = 1..=quorate_engine::KEY_BYTES_MAX;
+        let is_sound = record.changes.iter().all(|(key, _)| lengths.contains(&key.len()));
+        match is_sound && record.sequence < u64::MAX / 2 {
+            true => Ok(record),
+            false => Err(Malformed("a record is invalid")),
+        }
+    }
+}
+
+impl fmt::Debug for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Changes({})", self.sequence)
+    }
+}

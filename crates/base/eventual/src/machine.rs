@@ -1,0 +1,408 @@
+//! The state machine: its inputs, and what its host may ask of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_core::{Input, NodeId, Out, Protocol, RequestId, UnixMillis};
+use quorate_engine::{Engine, EngineError, MemoryEngine};
+
+use super::address::Partition;
+use super::cleanup::Cleanup;
+use super::clock::{Clock, Stamp};
+use super::coordinator::Requests;
+use super::disk::{Disk, TOPOLOGY};
+use super::element::{Actor, Epoch};
+use super::epochs::Standing;
+use super::handoff::Handoffs;
+use super::message::{Exchange, Run};
+use super::peers::Peer;
+use super::quorum::Answer;
+use super::task::{KeyTask, ScanTask, Task};
+use super::{
+    Body, Config, Counters, Durable, Error, Io, Message, PrefixId, Purpose, Record, Reply, Request,
+    Response, Ring, Stats, Topology,
+};
+
+/// The pause between two steps of long work.
+const WORK_PAUSE: Duration = Duration::from_millis(1);
+/// How many records of the log may wait for the disk until background work pauses.
+const UNSYNCED_MAX: u64 = 1024;
+
+/// The timers of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Timer {
+    /// Fires at each [`Config::tick_interval`]. All timeouts count ticks.
+    Tick,
+    /// Long work goes on, after other inputs have had their turn.
+    Work,
+}
+
+/// The eventual keys of one node. It does nothing until it has a topology with a prefix.
+#[derive(Clone, Debug)]
+pub struct Eventual<E = MemoryEngine> {
+    pub(super) config: Config,
+    pub(super) disk: Disk<E>,
+    pub(super) topology: Topology,
+    pub(super) ring: Ring,
+    pub(super) peers: BTreeMap<NodeId, Peer>,
+    /// Zero until the node has begun to work.
+    pub(super) run: Run,
+    pub(super) actor: Actor,
+    pub(super) clock: Clock,
+    pub(super) ticks: u64,
+    last_exchange: u64,
+    is_work_armed: bool,
+    /// The log numbers of this machine's last record, and of the last durable one.
+    pub(super) persisted: u64,
+    pub(super) synced: u64,
+    released: u64,
+    /// The last tick at which no record waited for a flush.
+    clean_at: u64,
+    pub(super) standing: Standing,
+    /// The tick at which this node entered its epoch.
+    pub(super) entered_at: u64,
+    /// The first epoch since which no member has restarted, and the topology has not changed.
+    pub(super) calm_from: Epoch,
+    /// The partitions that have had hints all through this epoch.
+    pub(super) undelivered: BTreeSet<Partition>,
+    /// The newest stamp on the disk when the node started.
+    pub(super) newest_at_start: Stamp,
+    pub(super) hint_bytes: u64,
+    pub(super) is_full: bool,
+    pub(super) requests: Requests,
+    pub(super) handoffs: Handoffs,
+    pub(super) cleanup: Cleanup,
+    pub(super) counters: Counters,
+}
+
+impl<E: Engine> Eventual<E> {
+    /// Adopts a topology, unless this node has one with the same or a higher version.
+    pub fn configure(&mut self, topology: Topology, out: &mut Out<'_, Self>) {
+        let is_idle = topology.prefixes.is_empty() && topology.dropped.is_empty();
+        if topology.version > self.topology.version && !(is_idle && self.run == Run::default()) {
+            self.adopt(topology, out);
+            self.save_topology(out);
+        }
+    }
+
+    /// The newest topology that this node has had, also before a restart.
+    pub fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
+    /// The homes of a key. None if the key is not eventual.
+    pub fn homes(&self, key: &[u8]) -> &[NodeId] {
+        self.ring.homes(key, self.topology.prefix_of(key).map_or(0, |prefix| prefix.quorums.n))
+    }
+
+    /// Tells what this node's clock shows.
+    pub fn note_time(&mut self, now: UnixMillis) {
+        self.clock.wall = Some(now);
+    }
+
+    /// While this is set, the node stores only removals.
+    pub fn set_full(&mut self, is_full: bool) {
+        self.is_full = is_full;
+    }
+
+    /// The number of the first record in the log that the engine may still lose.
+    pub fn oldest_needed(&self) -> Option<u64> {
+        self.disk.oldest_needed()
+    }
+
+    /// Begins to make the engine durable, so that the log can be released soon.
+    pub fn flush(&mut self) {
+        self.disk.flush();
+    }
+
+    /// The engine.
+    pub fn engine(&self) -> &E {
+        &self.disk.engine
+    }
+
+    /// The engine, for maintenance that leaves its content as it is.
+    pub fn engine_mut(&mut self) -> &mut E {
+        &mut self.disk.engine
+    }
+
+    /// The engine of a node that has stopped.
+    pub fn into_engine(self) -> E {
+        self.disk.engine
+    }
+
+    /// The engine's last error, as of the last tick.
+    pub fn failure(&self) -> Option<&EngineError> {
+        self.disk.failure.as_ref()
+    }
+
+    /// How many elements of a prefix are stored here, with hints and removed ones.
+    pub fn elements_of(&self, prefix: PrefixId) -> u64 {
+        let roots = self.disk.index.roots.iter().filter(|(it, _)| it.prefix == prefix);
+        roots.map(|(_, root)| root.elements).sum()
+    }
+
+    /// The state for metrics. It reads nothing from the engine.
+    pub fn stats(&self) -> Stats {
+        let oldest = self.peers.values().map(|peer| self.ticks - peer.repaired_at).max();
+        let oldest = u32::try_from(oldest.unwrap_or(0)).unwrap_or(u32::MAX);
+        let records_read = self.disk.index.records_read.get();
+        let mut stats = Stats {
+            repair_age: self.config.tick_interval.saturating_mul(oldest),
+            suspected_peers: self.peers.keys().filter(|it| self.is_suspected(**it)).count() as u64,
+            epoch: self.standing.epoch.0,
+            is_complete: self.standing.is_complete(),
+            is_clock_ignored: self.clock.wall.is_some_and(|own| own != self.agreed_time()),
+            counters: Counters { records_read, resets: self.disk.resets, ..self.counters },
+            ..Stats::default()
+        };
+        for (partition, root) in &self.disk.index.roots {
+            stats.elements += root.elements;
+            stats.bytes += root.bytes;
+            stats.tombstones += root.tombstones;
+            if self.is_foreign(*partition) {
+                stats.hints += root.elements;
+                stats.hint_bytes += root.bytes;
+            }
+        }
+        stats
+    }
+
+    /// Reads the engine. While that fails, the node coordinates requests and stores nothing.
+    fn open(&mut self, out: &mut Io<'_, E>) {
+        let Ok((topology, standing)) = self.disk.open() else { return };
+        (self.standing, self.newest_at_start) = (standing, self.disk.index.newest);
+        if standing.rollback.is_some() {
+            self.cleanup.check_rollback(self.disk.index.roots.keys().copied());
+        }
+        if topology.version < self.topology.version {
+            self.save_topology(out);
+            self.begin_run(out);
+        } else if topology.version > 0 {
+            self.run = Run::default();
+            self.adopt(topology, out);
+        }
+    }
+
+    fn adopt(&mut self, topology: Topology, out: &mut Io<'_, E>) {
+        let others = topology.members.iter().map(|it| it.node).filter(|it| *it != self.config.me);
+        let mut known = std::mem::take(&mut self.peers);
+        let peer = |node| (node, known.remove(&node).unwrap_or_else(|| Peer::new(self.ticks)));
+        self.peers = BTreeSet::from_iter(others).into_iter().map(peer).collect();
+        (self.ring, self.topology) = (Ring::new(&topology), topology);
+        if self.run == Run::default() {
+            return self.begin_run(out);
+        }
+        self.restart_passes();
+        self.wake_rounds();
+    }
+
+    fn save_topology(&mut self, out: &mut Io<'_, E>) {
+        if let Ok(mut editor) = self.disk.editor() {
+            editor.put(TOPOLOGY, &self.topology);
+            self.standing.complete_from = self.standing.epoch.plus(2);
+            self.save_standing(out);
+        }
+    }
+
+    /// Takes a new name among the peers, who then count on nothing that this node has confirmed before.
+    pub(super) fn begin_run(&mut self, out: &mut Io<'_, E>) {
+        self.run = Run(self.draw(out));
+        self.renew_actor(out);
+        self.restart_passes();
+        self.send_heartbeats(out);
+        out.arm(Timer::Tick, self.config.tick_interval..self.config.tick_interval);
+    }
+
+    pub(super) fn renew_actor(&mut self, out: &mut Io<'_, E>) {
+        let is_reused = self.config.mutants.has("reuses_actor");
+        self.actor = Actor(if is_reused { self.config.me.0 } else { self.draw(out) });
+        self.cleanup.keep_only_totals_of(self.actor);
+    }
+
+    /// A random number that is not zero.
+    fn draw(&self, out: &mut Io<'_, E>) -> u64 {
+        let drawn = u64::from(out.choose(u32::MAX)) << 32 | u64::from(out.choose(u32::MAX));
+        (drawn ^ quorate_placement::hash(self.config.me.0)).max(1)
+    }
+
+    pub(super) fn next_exchange(&mut self) -> Exchange {
+        self.last_exchange += 1;
+        Exchange(self.last_exchange)
+    }
+
+    /// Logs the changes of the engine.
+    pub(super) fn commit(&mut self, out: &mut Io<'_, E>) {
+        self.disk.commit(|record| {
+            self.persisted = out.persist(record);
+            self.persisted
+        });
+    }
+
+    fn on_request(&mut self, id: RequestId, request: Request, out: &mut Io<'_, E>) {
+        let task = match request {
+            Request::Configure(topology) => {
+                self.configure(topology, out);
+                return out.reply(id, Ok(Reply::Done));
+            }
+            Request::Key { key, command, now } => {
+                self.note_time(now);
+                let prefix = self.topology.prefix_of(&key).ok_or(Error::NoPrefix);
+                prefix.and_then(|prefix| KeyTask::new(prefix.id, key, command)).map(Task::Key)
+            }
+            Request::Scan { prefix, cursor, count } => {
+                Ok(Task::Scan(ScanTask::new(prefix, cursor, count)))
+            }
+        };
+        self.begin(id, task, out);
+    }
+
+    fn on_message(&mut self, from: NodeId, message: Message, out: &mut Io<'_, E>) {
+        if !self.admit(from, &message, out) {
+            return;
+        }
+        let (id, answer) = match message.body {
+            Body::Heartbeat(report) => return self.on_heartbeat(from, report),
+            Body::Forget(totals) => return self.forget_totals(&totals),
+            Body::Read(id, read) => (id, self.serve_read(&read).map(|it| Body::Found(id, it))),
+            Body::Store(id, delivery) => {
+                let stored = self.serve_store(&delivery, out);
+                if delivery.purpose == Purpose::ReadRepair {
+                    return;
+                }
+                (id, stored.map(|()| Body::Stored(id)))
+            }
+            Body::Compare(id, version, digests) => {
+                (id, self.serve_compare(version, &digests).map(|it| Body::Differing(id, it)))
+            }
+            Body::Found(id, page) => return self.on_answer(from, id, Answer::Found(page)),
+            Body::Differing(id, _) => return self.on_repair_answer(from, id, &message.body, out),
+            Body::Stored(id) | Body::Refused(id, _) => {
+                let refusal =
+                    if let Body::Refused(_, why) = message.body { Some(why) } else { None };
+                self.on_answer(from, id, refusal.map_or(Answer::Stored, Answer::Refused));
+                self.on_handoff_answer(from, id, refusal.is_none(), out);
+                return self.on_repair_answer(from, id, &message.body, out);
+            }
+        };
+        self.send(from, answer.unwrap_or_else(|why| Body::Refused(id, why)), out);
+    }
+
+    fn tick(&mut self, out: &mut Io<'_, E>) {
+        let interval = self.config.tick_interval;
+        out.arm(Timer::Tick, interval..interval);
+        self.ticks += 1;
+        self.clock.wall = self.clock.wall.map(|wall| wall.after(interval.as_millis() as u64));
+        match self.disk.is_open() {
+            true => self.tick_disk(out),
+            false => self.open(out),
+        }
+        self.replace_damaged(out);
+        self.tick_epochs(out);
+        self.tick_handoffs(out);
+        self.tick_repairs(out);
+        self.retry_rounds(out);
+        self.wake_rounds();
+    }
+
+    fn tick_disk(&mut self, out: &mut Io<'_, E>) {
+        if !self.disk.has_fresh_records() {
+            self.clean_at = self.ticks;
+        } else if self.ticks - self.clean_at >= self.config.ticks(self.config.flush_interval)
+            || self.disk.engine.size().fresh_bytes >= self.config.flush_bytes
+        {
+            self.disk.flush();
+            self.clean_at = self.ticks;
+        }
+        self.disk.poll();
+        let before = self.oldest_needed().unwrap_or(u64::MAX).min(self.synced + 1);
+        if before > self.released {
+            self.released = before;
+            out.release(before);
+        }
+    }
+}
+
+impl<E: Engine> Protocol for Eventual<E> {
+    type Config = Config;
+    type Message = Message;
+    type Timer = Timer;
+    type Record = Record;
+    type Durable = Durable<E>;
+    type Request = Request;
+    type Response = Response;
+
+    fn fold(durable: &mut Durable<E>, number: u64, record: Record) {
+        durable.log.fold(number, record);
+    }
+
+    fn recover(config: &Config, durable: Durable<E>, out: &mut Out<'_, Self>) -> Self {
+        let mut machine = Eventual {
+            config: config.clone(),
+            synced: durable.log.last_number(),
+            disk: Disk::new(durable),
+            topology: Topology::default(),
+            ring: Ring::new(&Topology::default()),
+            peers: BTreeMap::new(),
+            run: Run::default(),
+            actor: Actor::default(),
+            clock: Clock::default(),
+            ticks: 0,
+            last_exchange: 0,
+            is_work_armed: false,
+            persisted: 0,
+            released: 0,
+            clean_at: 0,
+            standing: Standing::default(),
+            entered_at: 0,
+            calm_from: Epoch::default(),
+            undelivered: BTreeSet::new(),
+            newest_at_start: Stamp::default(),
+            hint_bytes: 0,
+            is_full: false,
+            requests: Requests::default(),
+            handoffs: Handoffs::default(),
+            cleanup: Cleanup::default(),
+            counters: Counters::default(),
+        };
+        machine.open(out);
+        if !machine.disk.is_open() {
+            out.arm(Timer::Tick, config.tick_interval..config.tick_interval);
+        }
+        machine
+    }
+
+    fn step(&mut self, _: &Config, input: Input<Self>, out: &mut Out<'_, Self>) {
+        let (is_timer, is_tick) =
+            (matches!(input, Input::Fire(_)), matches!(input, Input::Fire(Timer::Tick)));
+        match input {
+            Input::Deliver { from, message } => self.on_message(from, message, out),
+            Input::Ask { id, request } => self.on_request(id, request, out),
+            Input::Fire(Timer::Tick) => self.tick(out),
+            Input::Fire(Timer::Work) => {}
+            Input::Synced { upto } => self.on_synced(upto),
+            Input::Lost { peer } => {
+                self.peers.entry(peer).and_modify(|peer| peer.is_disconnected = true);
+                self.wake_rounds();
+            }
+        }
+        // Background work waits for the disk, or a full disk would fill the memory with its records.
+        let may_clean = is_timer && self.persisted.saturating_sub(self.synced) < UNSYNCED_MAX;
+        let has_more = may_clean && self.clean_up(out);
+        self.run_rounds(out);
+        self.commit(out);
+        if is_tick && self.ticks.is_multiple_of(self.config.ticks(self.config.heartbeat_interval)) {
+            self.send_heartbeats(out);
+        }
+        // To arm it again would put it off, with every input.
+        self.is_work_armed &= !is_timer;
+        if (has_more || self.requests.has_work()) && !self.is_work_armed {
+            self.is_work_armed = true;
+            out.arm(Timer::Work, WORK_PAUSE..WORK_PAUSE);
+        }
+    }
+
+    fn view(&self) -> String {
+        let Stats { elements, hints, tombstones, epoch, .. } = self.stats();
+        format!("epoch {epoch}, {elements} elements, {hints} hints, {tombstones} tombstones")
+    }
+}

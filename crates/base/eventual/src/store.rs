@@ -1,0 +1,296 @@
+//! The elements of one node in its engine, with their Merkle trees and an index of tombstones.
+//!
+//! | key | value |
+//! |---|---|
+//! | `c` actor, address | the actor's own total of a counter; not in the log, since an actor ends with its run |
+//! | `e` prefix, position, key, member | the writes of an element |
+//! | `g` epoch, address | nothing: the element has a tombstone of that epoch |
+//! | `m` name | the number of the last record, the topology, the epoch |
+//! | `t` depth, prefix, position | the summary of a branch |
+//!
+//! Each change of an element is one batch with its index entries and branches, so they agree after any crash.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes};
+use quorate_engine::{Batch, Engine, EngineError, Result, View};
+
+use super::address::{Address, Partition, Span};
+use super::clock::Stamp;
+use super::codec::{Codec, Malformed};
+use super::element::{Element, Epoch, Write};
+use super::message::Page;
+use super::tree::{Branch, LEAF_ELEMENTS, Summary};
+
+const TOMBSTONES: u8 = b'g';
+/// A page ends with the element that takes it beyond this size.
+const PAGE_BYTES: usize = 256 << 10;
+
+/// What is known of an engine without reading it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Index {
+    /// The roots of the partitions that have elements.
+    pub(super) roots: BTreeMap<Partition, Summary>,
+    /// The newest stamp that was ever stored.
+    pub(super) newest: Stamp,
+    /// The changes that no record has yet.
+    pub(super) unlogged: BTreeMap<Bytes, Option<Bytes>>,
+    pub(super) records_read: Cell<u64>,
+    /// The last error of a read.
+    pub(super) failure: RefCell<Option<EngineError>>,
+}
+
+/// An engine that is being read.
+pub(super) struct Reader<'a, E> {
+    pub(super) engine: &'a E,
+    pub(super) index: &'a Index,
+}
+
+/// An engine that is being changed.
+pub(super) struct Editor<'a, E> {
+    pub(super) engine: &'a mut E,
+    pub(super) index: &'a mut Index,
+}
+
+/// Bytes that pass the engine's checksums and cannot be decoded are damage too.
+pub(super) fn damage(why: Malformed) -> EngineError {
+    EngineError::Corrupt { what: "the engine of eventual keys".into(), why: why.0.into() }
+}
+
+pub(super) fn decode_element(key: Bytes, value: Bytes) -> Result<Element> {
+    let element = || Element::of_parts(Address::parse(key)?, Codec::from_bytes(value)?);
+    element().map_err(damage)
+}
+
+/// The keys of the index entries of all tombstones up to and including an epoch.
+pub(super) fn tombstone_keys(upto: Epoch) -> Range<Bytes> {
+    tombstone_key(Epoch(0), &[])..tombstone_key(upto.plus(1), &[])
+}
+
+/// The element that an index entry is about.
+pub(super) fn tombstone_address(key: &Bytes) -> Result<Address> {
+    Address::parse(key.slice(key.len().min(9)..)).map_err(damage)
+}
+
+fn tombstone_key(epoch: Epoch, address: &[u8]) -> Bytes {
+    let mut key = vec![TOMBSTONES];
+    key.put_u64(epoch.0);
+    key.extend_from_slice(address);
+    key.into()
+}
+
+impl Index {
+    pub(super) fn load(engine: &impl View) -> Result<Self> {
+        let root = |pair: Result<(Bytes, Bytes)>| {
+            let (key, value) = pair?;
+            let partition = Branch::partition_in(&key).map_err(damage)?;
+            Ok((partition, Summary::from_bytes(value).map_err(damage)?))
+        };
+        let roots = engine.scan(Branch::root_keys()).map(root).collect::<Result<_>>()?;
+        Ok(Index { roots, ..Index::default() })
+    }
+}
+
+impl<E: Engine> Reader<'_, E> {
+    pub(super) fn get<T: Codec>(&self, key: &[u8]) -> Result<Option<T>> {
+        let decode = |value| T::from_bytes(value).map_err(damage);
+        self.count(self.engine.get(key).and_then(|value| value.map(decode).transpose()))
+    }
+
+    /// The element at an address. It has no writes if nothing is stored there.
+    pub(super) fn element(&self, address: &Address) -> Result<Element> {
+        let writes = self.get(address.bytes())?.unwrap_or_default();
+        Element::of_parts(address.clone(), writes).map_err(damage)
+    }
+
+    /// The first elements of some spans. Deleted keys that the engine passes count towards `limit`.
+    pub(super) fn page(&self, spans: &[Span], limit: usize) -> Result<Page> {
+        let (mut page, mut passed, mut bytes) = (Page::default(), 0, 0);
+        for span in spans {
+            let point = span.end.is_none().then(|| &span.start);
+            let point = point.map(|key| Ok((key.clone(), self.engine.get(key)?)));
+            let range = span.end.iter().map(|end| span.start.clone()..end.clone());
+            for pair in point.into_iter().chain(range.flat_map(|range| self.engine.pass(range))) {
+                let (key, value) = self.count(pair)?;
+                if passed >= limit.max(1) || bytes >= PAGE_BYTES {
+                    page.next = Some(key);
+                    return Ok(page);
+                }
+                passed += 1;
+                if let Some(value) = value {
+                    bytes += key.len() + value.len();
+                    page.elements.push(self.note(decode_element(key, value))?);
+                }
+            }
+        }
+        Ok(page)
+    }
+
+    /// The first keys of a range, and the key to go on with.
+    pub(super) fn keys(
+        &self,
+        range: Range<Bytes>,
+        limit: usize,
+    ) -> Result<(Vec<Bytes>, Option<Bytes>)> {
+        let mut keys = Vec::new();
+        for (passed, pair) in self.engine.pass(range).enumerate() {
+            match self.count(pair)? {
+                (key, _) if passed >= limit.max(1) => return Ok((keys, Some(key))),
+                (key, Some(_)) => keys.push(key),
+                (_, None) => {}
+            }
+        }
+        Ok((keys, None))
+    }
+
+    /// What is below any branch.
+    pub(super) fn summary(&self, branch: Branch) -> Result<Summary> {
+        if let Some(stored) = self.stored(branch)? {
+            return Ok(stored);
+        }
+        let mut summary = Summary::default();
+        if !branch.is_root() {
+            // Without a record the branch is empty, or lies below a leaf.
+            self.each_below(branch, |_, element| summary.add(&element))?;
+        }
+        Ok(summary)
+    }
+
+    /// The children of a branch that have elements.
+    pub(super) fn children(&self, branch: Branch) -> Result<BTreeMap<Branch, Summary>> {
+        let mut children = BTreeMap::<Branch, Summary>::new();
+        if self.stored(branch)?.is_some_and(|stored| stored.is_split) {
+            for child in branch.children() {
+                children.extend(self.stored(child)?.map(|summary| (child, summary)));
+            }
+        } else {
+            self.each_below(branch, |position, element| {
+                if let Some(child) = branch.child(position) {
+                    children.entry(child).or_default().add(&element);
+                }
+            })?;
+        }
+        Ok(children)
+    }
+
+    fn stored(&self, branch: Branch) -> Result<Option<Summary>> {
+        match branch.is_root() {
+            true => Ok(self.index.roots.get(&branch.partition()).copied()),
+            false => self.get(&branch.key()),
+        }
+    }
+
+    fn each_below(&self, branch: Branch, mut take: impl FnMut(u64, Summary)) -> Result<()> {
+        let Span { start, end } = branch.span();
+        for pair in self.engine.scan(start..end.unwrap_or_default()) {
+            let (key, value) = self.count(pair)?;
+            let element = self.note(decode_element(key, value.clone()))?;
+            take(element.address.position(), Summary::of(&element, &value));
+        }
+        Ok(())
+    }
+
+    fn count<T>(&self, read: Result<T>) -> Result<T> {
+        self.index.records_read.set(self.index.records_read.get() + 1);
+        self.note(read)
+    }
+
+    fn note<T>(&self, read: Result<T>) -> Result<T> {
+        read.inspect_err(|error| drop(self.index.failure.replace(Some(error.clone()))))
+    }
+}
+
+impl<E: Engine> Editor<'_, E> {
+    /// Changes an element. One without writes is deleted. After an error nothing has changed.
+    pub(super) fn update(
+        &mut self,
+        address: &Address,
+        change: impl FnOnce(&mut Element),
+    ) -> Result<()> {
+        let old = self.reader().element(address)?;
+        let mut new = old.clone();
+        change(&mut new);
+        if new == old {
+            return Ok(());
+        }
+        let path = self.path_to(address)?;
+        let value = new.writes.to_bytes();
+        let (before, after) =
+            (Summary::of(&old, &old.writes.to_bytes()), Summary::of(&new, &value));
+        let mut batch = Batch::default();
+        for (branch, mut summary) in path {
+            summary.subtract(&before);
+            summary.add(&after);
+            self.set_branch(branch, summary, &mut batch);
+        }
+        let epochs = |element: &Element| -> BTreeSet<Epoch> {
+            element.writes.iter().filter_map(Write::removed_in).collect()
+        };
+        let (had, has) = (epochs(&old), epochs(&new));
+        let entry = |epoch: &Epoch| tombstone_key(*epoch, address.bytes());
+        had.difference(&has).for_each(|epoch| batch.delete(entry(epoch)));
+        has.difference(&had).for_each(|epoch| batch.put(entry(epoch), Bytes::new()));
+        // A copy, so that the engine does not keep the whole message alive that the address is a part of.
+        let key = Bytes::copy_from_slice(address.bytes());
+        if new.writes.is_empty() {
+            batch.delete(key)
+        } else {
+            batch.put(key, value)
+        }
+        self.index.newest = new.writes.iter().map(|it| it.stamp).fold(self.index.newest, Ord::max);
+        self.write(batch);
+        Ok(())
+    }
+
+    /// Sets a key that is no element.
+    pub(super) fn put(&mut self, key: &'static [u8], value: &impl Codec) {
+        let mut batch = Batch::default();
+        batch.put(key, value.to_bytes());
+        self.write(batch);
+    }
+
+    /// The branches from the root to the leaf of an address. A full leaf on the way is split.
+    fn path_to(&mut self, address: &Address) -> Result<Vec<(Branch, Summary)>> {
+        let (mut path, mut next) = (Vec::new(), Some(Branch::root(address.partition())));
+        while let Some(branch) = next {
+            let mut summary = self.reader().stored(branch)?.unwrap_or_default();
+            let child = branch.child(address.position());
+            if !summary.is_split && summary.elements >= LEAF_ELEMENTS && child.is_some() {
+                let mut batch = Batch::default();
+                for (child, summary) in self.reader().children(branch)? {
+                    self.set_branch(child, summary, &mut batch);
+                }
+                summary.is_split = true;
+                self.set_branch(branch, summary, &mut batch);
+                self.write(batch);
+            }
+            path.push((branch, summary));
+            next = child.filter(|_| summary.is_split);
+        }
+        Ok(path)
+    }
+
+    fn set_branch(&mut self, branch: Branch, summary: Summary, batch: &mut Batch) {
+        let is_empty = summary.elements == 0;
+        match is_empty {
+            true => batch.delete(branch.key()),
+            false => batch.put(branch.key(), summary.to_bytes()),
+        }
+        if branch.is_root() && is_empty {
+            self.index.roots.remove(&branch.partition());
+        } else if branch.is_root() {
+            self.index.roots.insert(branch.partition(), summary);
+        }
+    }
+
+    fn write(&mut self, mut batch: Batch) {
+        self.index.unlogged.extend(batch.changes().iter().cloned());
+        self.engine.write(&mut batch);
+    }
+
+    fn reader(&self) -> Reader<'_, E> {
+        Reader { engine: self.engine, index: self.index }
+    }
+}
