@@ -14,6 +14,7 @@ mod scrape;
 mod shards;
 mod spans;
 mod storage;
+pub mod transactions;
 mod vitals;
 
 use std::borrow::Cow;

@@ -5,9 +5,11 @@
 //! | this one | the requests to shards |
 //! | `kafka/catalog.rs` | the topics and brokers at one moment |
 //! | `kafka/changes.rs` | changes of topics, the registration of brokers, and producer ids |
+//! | `kafka/transactions.rs` | brings the verdicts of transactions to their participants |
 
 mod catalog;
 mod changes;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -127,7 +129,12 @@ impl NodeClient {
     ) -> impl Future<Output = Result<log::Reply, Failure>> + use<> {
         let is_append = matches!(
             request,
-            log::Request::Partition(_, log::Command::Append(_) | log::Command::Copy(_))
+            log::Request::Partition(
+                _,
+                log::Command::Append(_)
+                    | log::Command::AppendInTransaction { .. }
+                    | log::Command::Copy(_)
+            )
         );
         let request = KafkaRequest::Partition { request, at: clock::steady() };
         let answer =
@@ -140,20 +147,22 @@ impl NodeClient {
         }
     }
 
-    /// Has a coordinator execute a command, on whichever node leads it.
+    /// Has a coordinator execute a command, on whichever node leads it. The command is sent now.
     ///
     /// # Errors
     /// [`Failure::NoShard`] until there are coordinators. After [`Failure::Unknown`] the command may have happened.
-    pub async fn ask_coordinator(
+    pub fn ask_coordinator(
         &self,
         request: groups::Request,
-    ) -> Result<groups::Reply, Failure> {
+    ) -> impl Future<Output = Result<groups::Reply, Failure>> + use<> {
         let shard = request.shard as usize;
         let event_loop = self.cached_catalog().coordinators.get(shard).map(|it| it.event_loop);
-        let event_loop = event_loop.ok_or(Failure::NoShard)?;
-        match self.post_kafka(event_loop, KafkaRequest::Coordinator(request)).await? {
-            KafkaResponse::Coordinator(reply) => reply,
-            other => unreachable!("the node answered for a coordinator with {other:?}"),
+        let answer = event_loop.map(|it| self.post_kafka(it, KafkaRequest::Coordinator(request)));
+        async move {
+            match answer.ok_or(Failure::NoShard)?.await? {
+                KafkaResponse::Coordinator(reply) => reply,
+                other => unreachable!("the node answered for a coordinator with {other:?}"),
+            }
         }
     }
 

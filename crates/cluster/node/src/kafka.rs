@@ -1,5 +1,7 @@
 //! The node's part in the Kafka API: its requests, and the two data models that execute them.
 
+pub mod transactions;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,6 +13,7 @@ use quorate_multiraft::directory::Directory;
 pub use quorate_multiraft::host::Leader;
 use quorate_multiraft::{Context, Failure, Host, Replica};
 use quorate_raft::Membership;
+use quorate_root::levels::KAFKA_TRANSACTIONS;
 
 use crate::node::{Models, Node};
 use crate::service::NodeResponse;
@@ -31,6 +34,11 @@ pub enum KafkaRequest {
     Leaders(Vec<GroupId>),
     /// To the first loop: what does its replica of root say? The answer is [`KafkaResponse::Cluster`].
     Cluster,
+    /// To every loop, several times a second: which transactions need help? The answer is [`KafkaResponse::Unfinished`].
+    Unfinished {
+        /// Whether participants are asked too. That visits all partitions.
+        with_doubts: bool,
+    },
 }
 
 /// The answer to a [`KafkaRequest`].
@@ -44,6 +52,8 @@ pub enum KafkaResponse {
     Leaders(BTreeMap<GroupId, Leader>),
     /// What root says.
     Cluster(Cluster),
+    /// The transactions that need help.
+    Unfinished(transactions::Unfinished),
 }
 
 /// What a replica of root says about topics, brokers and members. Cheap to clone.
@@ -55,6 +65,17 @@ pub struct Cluster {
     pub members: Arc<Membership>,
     /// The feature level.
     pub level: u32,
+}
+
+impl KafkaResponse {
+    /// Whether a participant confirms that it has the verdict of a transaction.
+    pub fn is_settled(&self) -> bool {
+        matches!(
+            self,
+            Self::Partition(Ok(log::Reply::Settled))
+                | Self::Coordinator(Ok(groups::Reply::Done(())))
+        )
+    }
 }
 
 impl From<KafkaResponse> for NodeResponse {
@@ -101,6 +122,17 @@ impl<E: Engine> Models<E> {
                 };
                 self.partitions.ask(id, request, now, cx);
                 None
+            }
+            // Partitions take nothing for a transaction without a coordinator's ticket or verdict.
+            KafkaRequest::Coordinator(request)
+                if request.command.is_of_transactions()
+                    && cx.host.root().level < KAFKA_TRANSACTIONS.0 =>
+            {
+                let refusal = Failure::Unsupported("transactions, until all members are upgraded");
+                Some(KafkaResponse::Coordinator(Err(refusal)))
+            }
+            KafkaRequest::Unfinished { with_doubts } => {
+                Some(KafkaResponse::Unfinished(self.unfinished(with_doubts, cx.host.directory())))
             }
             KafkaRequest::Coordinator(request) => {
                 self.coordinators.send(id, request, cx);

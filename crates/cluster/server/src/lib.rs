@@ -49,6 +49,7 @@ mod founders;
 mod founding;
 mod integrity;
 mod kafka;
+mod kafka_transactions;
 mod leader_log;
 mod maintenance;
 mod membership;

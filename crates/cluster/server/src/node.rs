@@ -366,6 +366,8 @@ async fn run(
     let (face, services) =
         crate::consul::attach(face, &config, (agent.clone(), cluster), &auth, &stopped);
     let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, vitals.clone()));
+    let transactions = Some(crate::kafka_transactions::start(&client) as _);
+    let face = face.with_api_metrics(transactions.filter(|_| config.kafka.is_some()));
     let kafka =
         kafka::serve(ports.kafka, &config, connections_max, node, users, &stopped, &mut faces);
     let node = (client, me, acl, vitals);

@@ -14,7 +14,7 @@ use quorate_kafka_wire::{ApiKey, ErrorCode, Message, RequestHeader, Response};
 use crate::access::{acls, credentials, sasl};
 use crate::context::{Context, Reply};
 use crate::errors::Close;
-use crate::{configs, fetch, groups, metadata, offsets, produce, topics};
+use crate::{configs, fetch, groups, metadata, offsets, produce, topics, transactions};
 
 /// The rest of a request that was begun. It gives no reply if the client wants none.
 pub(crate) type Replying = BoxFuture<'static, Result<Option<Reply>, Close>>;
@@ -94,6 +94,10 @@ static APIS: &[Api] = &[
     api!(DeleteRecordsRequest, 0..=2, offsets::delete_records, |it| items(&it.topics, |it| it.partitions.len())),
     api!(InitProducerIdRequest, 0..=5, produce::init_producer_id),
     api!(OffsetForLeaderEpochRequest, 2..=4, offsets::epoch_ends, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(AddPartitionsToTxnRequest, 0..=3, transactions::add_partitions, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(AddOffsetsToTxnRequest, 0..=4, transactions::add_offsets),
+    api!(EndTxnRequest, 0..=5, transactions::end),
+    api!(TxnOffsetCommitRequest, 0..=5, groups::txn_offset_commit, |it| items(&it.topics, |it| it.partitions.len())),
     api!(DescribeAclsRequest, 1..=3, acls::describe),
     api!(CreateAclsRequest, 1..=3, acls::create, |it| it.creations.len()),
     api!(DeleteAclsRequest, 1..=3, acls::delete, |it| it.filters.len() * acls::FILTER_WEIGHT),
@@ -110,6 +114,9 @@ static APIS: &[Api] = &[
     api!(AlterUserScramCredentialsRequest, 0..=0, credentials::alter, |it| it.deletions.len() + it.upsertions.len()),
     api!(DescribeClusterRequest, 0..=2, metadata::describe_cluster),
     api!(CopyRecordsRequest, 0..=0, crate::copies::copy, |it| it.partitions.len()),
+    api!(DescribeProducersRequest, 0..=0, transactions::describe_producers, |it| items(&it.topics, |it| it.partition_indexes.len())),
+    api!(DescribeTransactionsRequest, 0..=0, transactions::describe_transactions, |it| it.transactional_ids.len()),
+    api!(ListTransactionsRequest, 0..=1, transactions::list_transactions, |it| it.state_filters.len()),
 ];
 
 /// Answers an ApiVersions request that is too new, in the format that every client reads.
@@ -142,9 +149,19 @@ pub(crate) fn items<T>(topics: &[T], partitions: fn(&T) -> usize) -> usize {
 async fn api_versions(cx: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let name = &request.client_software_name;
     cx.session.is_java.store(name == "apache-kafka-java", Relaxed);
-    let is_librdkafka = name.contains("rdkafka") || name.starts_with("confluent-kafka");
-    cx.session.is_librdkafka.store(is_librdkafka, Relaxed);
-    versions()
+    let name = || TRANSACTION_VERSION.to_owned();
+    let supported = SupportedFeatureKey { name: name(), min_version: 0, max_version: 2 };
+    ApiVersionsResponse {
+        // Older clients cannot read a feature whose lowest level is 0.
+        supported_features: Vec::from_iter((cx.version >= 4).then_some(supported)),
+        finalized_features: vec![FinalizedFeatureKey {
+            name: name(),
+            min_version_level: 2,
+            max_version_level: 2,
+        }],
+        finalized_features_epoch: 1,
+        ..versions()
+    }
 }
 
 fn versions() -> ApiVersionsResponse {

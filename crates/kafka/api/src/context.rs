@@ -40,8 +40,6 @@ pub(crate) struct Session {
     pub(crate) admission: Admission,
     /// Whether ApiVersions has named Kafka's own Java client.
     pub(crate) is_java: AtomicBool,
-    /// Whether it has named librdkafka, or a client on top of it.
-    pub(crate) is_librdkafka: AtomicBool,
     address: SocketAddr,
     login_state: Mutex<LoginState>,
     /// What it may do, with the version of the users that says so.
@@ -73,7 +71,6 @@ impl Session {
         Session {
             admission: Admission::new(Some(service.users.clone())),
             is_java: AtomicBool::new(false),
-            is_librdkafka: AtomicBool::new(false),
             address,
             login_state: Mutex::default(),
             rights: Mutex::default(),

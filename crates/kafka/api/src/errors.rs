@@ -11,13 +11,16 @@ use quorate_node::error::Error;
 use quorate_node::kafka::log::Refusal;
 
 /// The codes that have a series in the metrics.
-const COUNTED: [ErrorCode; 19] = [
+const COUNTED: [ErrorCode; 24] = [
     ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+    ErrorCode::CONCURRENT_TRANSACTIONS,
     ErrorCode::CORRUPT_MESSAGE,
     ErrorCode::COORDINATOR_NOT_AVAILABLE,
     ErrorCode::FENCED_LEADER_EPOCH,
     ErrorCode::GROUP_AUTHORIZATION_FAILED,
+    ErrorCode::INVALID_PRODUCER_EPOCH,
     ErrorCode::INVALID_RECORD,
+    ErrorCode::INVALID_TXN_STATE,
     ErrorCode::KAFKA_STORAGE_ERROR,
     ErrorCode::LEADER_NOT_AVAILABLE,
     ErrorCode::MESSAGE_TOO_LARGE,
@@ -26,10 +29,12 @@ const COUNTED: [ErrorCode; 19] = [
     ErrorCode::NOT_LEADER_OR_FOLLOWER,
     ErrorCode::OFFSET_OUT_OF_RANGE,
     ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
+    ErrorCode::PRODUCER_FENCED,
     ErrorCode::REBALANCE_IN_PROGRESS,
     ErrorCode::REQUEST_TIMED_OUT,
     ErrorCode::SASL_AUTHENTICATION_FAILED,
     ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+    ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
 ];
 const OTHER: &str = "OTHER";
@@ -166,6 +171,10 @@ pub(crate) fn of_refusal(refusal: Refusal) -> ErrorCode {
         Refusal::OutOfOrderSequenceNumber => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         Refusal::InvalidProducerEpoch => ErrorCode::INVALID_PRODUCER_EPOCH,
         Refusal::InvalidRecord => ErrorCode::INVALID_RECORD,
+        Refusal::InvalidTxnState => ErrorCode::INVALID_TXN_STATE,
+        // The producer tries again, and the coordinator then says what has become of the transaction.
+        Refusal::StaleTicket => ErrorCode::NOT_ENOUGH_REPLICAS,
+        Refusal::TooManyTransactions => ErrorCode::POLICY_VIOLATION,
     }
 }
 

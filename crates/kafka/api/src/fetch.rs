@@ -8,16 +8,17 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, join_all, ready, select_all};
 use quorate_frontend::kafka::{Catalog, Shard};
 use quorate_kafka_wire::messages::{
-    FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
+    AbortedTransaction, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
+    FetchableTopicResponse, PartitionData,
 };
 use quorate_kafka_wire::{ErrorCode, Uuid};
-use quorate_node::kafka::log::{Command, Records, Reply, Request};
+use quorate_node::kafka::log::{Aborted, Command, Records, Reply, Request};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::access::{Operation, Resource};
 use crate::context::Context;
 use crate::errors::Close;
-use crate::offsets::{off_loop, partition, reply_to_read, unreadable};
+use crate::offsets::{READ_COMMITTED, off_loop, partition, reply_to_read, unreadable};
 
 /// The most records in one response, unless its first batch is larger.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -27,7 +28,6 @@ const WAIT_STEP: Duration = Duration::from_secs(1);
 /// The pause before a fetch looks again, if the node lacks the room for a wait or the memory for a reply.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 const TOPIC_IDS_VERSION: i16 = 13;
-const READ_COMMITTED: i8 = 1;
 
 /// One partition of a request.
 struct Wanted<'a> {
@@ -62,8 +62,9 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
     let checked_at = cx.session.service.users.version();
     let wanted = wanted(cx, &catalog, &request);
     let bytes_max = bytes(request.max_bytes).min(RESPONSE_BYTES_MAX);
+    let is_committed = request.isolation_level == READ_COMMITTED;
     let found = loop {
-        let mut found = find(cx, &wanted).await;
+        let mut found = find(cx, &wanted, is_committed).await;
         // Access may have ended during a wait, and the records may be from after that.
         cx.session.confirm().await?;
         if cx.session.service.users.version() != checked_at {
@@ -85,13 +86,13 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
     for (Wanted { topic, partition, .. }, found) in wanted.iter().zip(found) {
         let limit = bytes(partition.partition_max_bytes).min(bytes_max.saturating_sub(taken));
         let mut data = PartitionData { partition_index: partition.partition, ..Default::default() };
+        data.aborted_transactions = is_committed.then(Vec::new);
         match read(cx, found, (limit, taken), &mut data).await {
             Ok(fits) => has_memory &= fits,
             Err(code) => data.error_code = code,
         }
         cx.count(data.error_code);
         taken += data.records.as_ref().map_or(0, Bytes::len);
-        data.aborted_transactions = (request.isolation_level == READ_COMMITTED).then(Vec::new);
         let place = *places.entry(key(topic)).or_insert_with(|| {
             let (topic, topic_id) = (topic.topic.clone(), topic.topic_id);
             response.responses.push(FetchableTopicResponse { topic, topic_id, partitions: vec![] });
@@ -149,7 +150,11 @@ fn shard<'a>(
 }
 
 /// Asks all partitions together. Most answer in one request to their event loop, and the others are then asked singly.
-async fn find(cx: &Context, wanted: &[Wanted<'_>]) -> Vec<Result<Found, ErrorCode>> {
+async fn find(
+    cx: &Context,
+    wanted: &[Wanted<'_>],
+    is_committed: bool,
+) -> Vec<Result<Found, ErrorCode>> {
     let command = |partition: &FetchPartition| Command::Fetch {
         offset: partition.fetch_offset,
         bytes_max: bytes(partition.partition_max_bytes).min(RESPONSE_BYTES_MAX) as u32,
@@ -183,6 +188,7 @@ async fn find(cx: &Context, wanted: &[Wanted<'_>]) -> Vec<Result<Found, ErrorCod
     for reply in asked {
         found.push(match reply_to_read(reply).await {
             Ok(Reply::Fetched { start_offset, end_offset, records }) => {
+                let records = if is_committed { records.stable() } else { records };
                 Ok(Found { start_offset, end_offset, records })
             }
             Ok(_) => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
@@ -229,7 +235,8 @@ async fn read(
     data: &mut PartitionData,
 ) -> Result<bool, ErrorCode> {
     let Found { start_offset, end_offset, records } = found?;
-    let is_first = taken == 0;
+    let (is_first, is_committed) = (taken == 0, data.aborted_transactions.is_some());
+    let stable_offset = records.stable_offset();
     // Records are in memory twice while the response is encoded.
     let reserve = |more: usize| cx.reserve(2 * (taken + more), 2 * taken);
     let mut fits = true;
@@ -237,14 +244,25 @@ async fn read(
         fits = reserve(limit.min(records.bytes() as usize));
         if fits {
             let is_in_memory = records.is_in_memory();
-            let read = move || records.read(limit, is_first);
+            let read = move || match is_committed {
+                true => records.read_committed(limit, is_first),
+                false => records.read(limit, is_first).map(|bytes| (bytes, Vec::new())),
+            };
             let read = if is_in_memory { read() } else { off_loop(cx, read).await? };
-            let bytes = read.map_err(|error| unreadable(cx, &error))?;
+            let (bytes, aborted) = read.map_err(|error| unreadable(cx, &error))?;
             fits = reserve(bytes.len());
+            if let Some(all) = data.aborted_transactions.as_mut().filter(|_| fits) {
+                all.extend(aborted.into_iter().map(
+                    |Aborted { producer_id, first_offset, .. }| AbortedTransaction {
+                        producer_id,
+                        first_offset,
+                    },
+                ));
+            }
             data.records = Some(if fits { bytes } else { Bytes::new() });
         }
     }
-    (data.high_watermark, data.last_stable_offset) = (end_offset, end_offset);
+    (data.high_watermark, data.last_stable_offset) = (end_offset, stable_offset);
     data.log_start_offset = start_offset;
     Ok(fits)
 }

@@ -1,4 +1,4 @@
-//! The Kafka API: topics, records and consumer groups over TCP.
+//! The Kafka API: topics, records, consumer groups and transactions over TCP.
 //!
 //! What lives here: the meaning of each request, and Kafka's error codes and config names. `quorate-kafka-wire` has the bytes.
 //!
@@ -11,7 +11,7 @@
 //! | `apis.rs` | the table of APIs, for dispatch, ApiVersions and the docs |
 //! | `produce.rs`, `backpressure.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
 //! | `copies.rs`, `closed.rs` | write the topics that follow another cluster, and keep producers out |
-//! | `groups/` | consumer groups |
+//! | `groups/`, `transactions/` | consumer groups and transactions |
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
 //! | `access/` | logs a connection in, says what it may do, and changes ACLs and SCRAM verifiers |
 //! | `errors.rs`, `audit.rs` | turn failures into Kafka's codes, and describe changes for the audit log |
@@ -41,6 +41,7 @@ mod produce;
 mod serve;
 mod service;
 mod topics;
+mod transactions;
 
 pub use access::{Syncing, UserTable};
 pub use serve::{Serving, serve};

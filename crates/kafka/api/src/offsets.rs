@@ -27,6 +27,8 @@ pub(crate) const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
+/// The isolation level of a consumer that sees no open or aborted transaction.
+pub(crate) const READ_COMMITTED: i8 = 1;
 
 pub(crate) async fn list(cx: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let is_known = |catalog: &Catalog| {
@@ -35,6 +37,7 @@ pub(crate) async fn list(cx: &Context, request: ListOffsetsRequest) -> ListOffse
             .all(|it| has_all(catalog, &it.name, it.partitions.iter().map(|it| it.partition_index)))
     };
     let catalog = cx.catalog_that(is_known).await;
+    let is_committed = request.isolation_level == READ_COMMITTED;
     let (mut asked, mut seen) = (Vec::new(), BTreeSet::new());
     for topic in &request.topics {
         for wanted in &topic.partitions {
@@ -45,7 +48,7 @@ pub(crate) async fn list(cx: &Context, request: ListOffsetsRequest) -> ListOffse
                     if !seen.insert(shard.group) {
                         return Err(ErrorCode::INVALID_REQUEST);
                     }
-                    let target = target(cx.version, wanted.timestamp)?;
+                    let target = target(cx.version, wanted.timestamp, is_committed)?;
                     let leader_epoch = wanted.current_leader_epoch;
                     Ok(cx
                         .node()
@@ -62,7 +65,7 @@ pub(crate) async fn list(cx: &Context, request: ListOffsetsRequest) -> ListOffse
                 partition_index: wanted.partition_index,
                 ..Default::default()
             };
-            match offset_in(cx, reply_to_read(reply).await).await {
+            match offset_in(cx, reply_to_read(reply).await, is_committed).await {
                 // No record is in tiered storage.
                 Ok(Some(found)) if wanted.timestamp != LATEST_TIERED => {
                     (answer.offset, answer.timestamp) = (found.offset, found.timestamp);
@@ -79,9 +82,10 @@ pub(crate) async fn list(cx: &Context, request: ListOffsetsRequest) -> ListOffse
     response
 }
 
-fn target(version: i16, timestamp: i64) -> Result<Target, ErrorCode> {
+fn target(version: i16, timestamp: i64, is_committed: bool) -> Result<Target, ErrorCode> {
     match (timestamp, version) {
         (0.., _) => Ok(Target::Time(timestamp)),
+        (LATEST, _) if is_committed => Ok(Target::Stable),
         (LATEST, _) | (LATEST_TIERED, 9..) => Ok(Target::Latest),
         (EARLIEST, _) | (EARLIEST_LOCAL, 8..) => Ok(Target::Earliest),
         (MAX_TIMESTAMP, 7..) => Ok(Target::MaxTimestamp),
@@ -92,17 +96,19 @@ fn target(version: i16, timestamp: i64) -> Result<Target, ErrorCode> {
 async fn offset_in(
     cx: &Context,
     reply: Result<Reply, ErrorCode>,
+    is_committed: bool,
 ) -> Result<Option<Found>, ErrorCode> {
     match reply? {
         Reply::Offset(found) => Ok(Some(found)),
         Reply::Search(search) => {
+            let end = if is_committed { search.stable_offset() } else { i64::MAX };
             // A search looks inside batches.
             let turn = cx.session.service.decompressions.clone().acquire_owned().await;
             let found = off_loop(cx, move || {
                 let _turn = turn;
                 search.run()
             });
-            found.await?.map_err(|error| unreadable(cx, &error))
+            Ok(found.await?.map_err(|error| unreadable(cx, &error))?.filter(|it| it.offset < end))
         }
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_frontend::kafka::Catalog;
+use quorate_kafka_groups::transactions::Producer;
 use quorate_kafka_wire::batch::{self, BatchError, BatchHeader, Compression, Rules, Validated};
 use quorate_kafka_wire::messages::{
     BatchIndexAndErrorMessage, InitProducerIdRequest, InitProducerIdResponse, PartitionProduceData,
@@ -23,12 +24,12 @@ use crate::configs::table;
 use crate::context::{Context, deadline};
 use crate::errors::{self, Close, Refused};
 use crate::offsets::{has_all, partition};
+use crate::transactions::{self, Tickets};
 
 /// So much is checked on the connection's thread at a time, which is an event loop's too. It takes about a millisecond.
 const INLINE_BYTES_MAX: usize = 1 << 20;
 /// The first version whose clients know that consumers may lack zstd.
 const ZSTD_VERSION: i16 = 7;
-const NO_TRANSACTIONS: &str = "transactions are not supported";
 
 /// One batch of a request.
 struct Append {
@@ -54,13 +55,10 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
     let ProduceRequest { transactional_id, acks, timeout_ms, topic_data } =
         ProduceRequest::decode(body, cx.version)?;
     cx.admit_items(items(&topic_data, |topic| topic.partition_data.len()))?;
-    let refusal = match (acks, transactional_id) {
+    let refusal = match (acks, transactional_id.as_deref()) {
         (-1..=1, None) => None,
-        (-1..=1, Some(id)) => Some(match cx.check_producer(Some(id.as_str())) {
-            Ok(()) => Refused::new(ErrorCode::INVALID_TXN_STATE, NO_TRANSACTIONS),
-            Err(code) => code.into(),
-        }),
-        _ => Some(ErrorCode::INVALID_REQUIRED_ACKS.into()),
+        (-1..=1, id) => cx.check_producer(id).err(),
+        _ => Some(ErrorCode::INVALID_REQUIRED_ACKS),
     };
     let is_known = |catalog: &Catalog| {
         let mut topics = topic_data.iter();
@@ -68,6 +66,10 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
             && !topic_data.iter().any(|it| closed::is_closed(catalog, &it.name))
     };
     let catalog = cx.catalog_that(is_known).await;
+    let tickets = match transactional_id.filter(|_| refusal.is_none()) {
+        Some(id) => Some(Tickets::get(&cx, &catalog, &id, &topic_data).await),
+        None => None,
+    };
     let (mut topics, mut checked_bytes) = (Vec::new(), 0);
     for topic in topic_data {
         let mut appends = Vec::new();
@@ -78,9 +80,9 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
             }
             checked_bytes += data.records.as_ref().map_or(0, Bytes::len);
             let (index, entry) = (data.index, cx.audit("Produce", &topic.name));
-            let sent = match &refusal {
-                Some(refused) => Err(refused.clone().into()),
-                None => send(&cx, &catalog, &topic.name, data).await,
+            let sent = match refusal {
+                Some(code) => Err(code.into()),
+                None => send(&cx, &catalog, &topic.name, data, tickets.as_ref()).await,
             };
             appends.push(Append { index, sent, entry });
         }
@@ -111,19 +113,26 @@ async fn send(
     catalog: &Catalog,
     name: &str,
     data: PartitionProduceData,
+    tickets: Option<&Tickets>,
 ) -> Result<Appending, Rejection> {
     cx.check(Operation::Write, Resource::Topic(name))?;
     let (topic, shard) = partition(catalog, name, data.index)?;
     closed::check(&topic.settings)?;
     let batch = data.records.unwrap_or_default();
     let Validated { header, bytes } = validate(cx, batch, table::rules(&topic.settings)).await?;
-    if header.is_transactional() {
-        return Err(Refused::new(ErrorCode::INVALID_TXN_STATE, NO_TRANSACTIONS).into());
-    }
     if cx.version < ZSTD_VERSION && header.compression() == Ok(Compression::Zstd) {
         return Err(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE.into());
     }
-    let append = || cx.node().command_partition(shard, Command::Append(bytes));
+    let command = match tickets {
+        _ if !header.is_transactional() => Command::Append(bytes),
+        None => return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.into()),
+        Some(tickets) => Command::AppendInTransaction {
+            batch: bytes,
+            ticket: tickets.of(shard.group, &header)?,
+            begins_at_zero: transactions::begins_at_zero(cx),
+        },
+    };
+    let append = || cx.node().command_partition(shard, command);
     Ok(cx.session.service.backpressure.admit(shard.group, header.size_bytes, append).await)
 }
 
@@ -171,7 +180,7 @@ async fn finish(cx: &Context, append: Append, deadline: Instant) -> PartitionPro
     response
 }
 
-/// A producer that names its old id gets a new one too, as in Kafka.
+/// Without a transactional id, a producer that names its old id gets a new one too, as in Kafka.
 pub(crate) async fn init_producer_id(
     cx: &Context,
     request: InitProducerIdRequest,
@@ -179,17 +188,18 @@ pub(crate) async fn init_producer_id(
     let transactional_id = request.transactional_id.as_deref();
     let id = match transactional_id {
         _ if let Err(code) = cx.check_producer(transactional_id) => Err(code),
-        Some("") => Err(ErrorCode::INVALID_REQUEST),
-        Some(_) => Err(ErrorCode::UNSUPPORTED_VERSION),
-        None if (request.producer_id == -1) != (request.producer_epoch == -1) => {
+        _ if (request.producer_id == -1) != (request.producer_epoch == -1) => {
             Err(ErrorCode::INVALID_REQUEST)
         }
-        None => {
-            cx.node().new_producer_id().await.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
-        }
+        Some(id) => transactions::init(cx, id, &request).await,
+        None => transactions::spare_id(cx).await.map(|id| Producer { id, epoch: 0 }),
     };
     match id {
-        Ok(producer_id) => InitProducerIdResponse { producer_id, ..Default::default() },
+        Ok(Producer { id, epoch }) => InitProducerIdResponse {
+            producer_id: id,
+            producer_epoch: epoch as i16,
+            ..Default::default()
+        },
         Err(error_code) => {
             cx.count(error_code);
             InitProducerIdResponse { error_code, producer_epoch: -1, ..Default::default() }

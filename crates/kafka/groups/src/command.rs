@@ -3,20 +3,21 @@
 use bytes::Bytes;
 
 use crate::shard_of;
+use crate::transactions::{End, Enlist, Hold, Init, Stage, Ticket, Verdict};
 
 /// A command with its shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The shard, by its place among the coordinators.
     pub shard: u32,
-    /// The group's id. It is empty for [`Command::List`].
+    /// The group's id, or the transactional id. It is empty in a command for the whole shard.
     pub group: String,
     /// The command.
     pub command: Command,
 }
 
 impl Request {
-    /// A command for a group.
+    /// A command for a group or a transactional id.
     pub fn new(group: impl Into<String>, command: Command) -> Self {
         let group = group.into();
         Request { shard: shard_of(&group), group, command }
@@ -24,11 +25,16 @@ impl Request {
 
     /// Lists the groups of a shard.
     pub fn list(shard: u32) -> Self {
-        Request { shard, group: String::new(), command: Command::List(()) }
+        Request::to_shard(shard, Command::List(()))
+    }
+
+    /// A command for a whole shard.
+    pub fn to_shard(shard: u32, command: Command) -> Self {
+        Request { shard, group: String::new(), command }
     }
 }
 
-/// What can be done with a group. Each command may also get [`Reply::Refused`](crate::Reply::Refused).
+/// What a shard can do. Each command may also get [`Reply::Refused`](crate::Reply::Refused).
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum Command {
     /// Joins the next generation. The reply is `Joined`, or `Pending` and then [`Command::AwaitJoin`] follows.
@@ -69,6 +75,51 @@ pub enum Command {
     /// The reply is `Listing`.
     #[prost(message, tag = "12")]
     List(()),
+    /// Gives a transactional id a new producer, and fences the earlier ones. The reply is `Producer`. After `Ending`, the
+    /// command is repeated once that transaction is complete.
+    #[prost(message, tag = "16")]
+    Init(Init),
+    /// Adds participants to a transaction, or begins it. The reply is `Ticket`.
+    #[prost(message, tag = "17")]
+    Enlist(Enlist),
+    /// Checks that the ongoing transaction has these participants. The reply is `Ticket`.
+    #[prost(message, tag = "18")]
+    Verify(Enlist),
+    /// Decides a transaction. The reply is `Ending`, or `Producer` if no participant waits for the verdict.
+    #[prost(message, tag = "19")]
+    End(End),
+    /// Says that all participants have the verdict. The reply is `Done`.
+    #[prost(message, tag = "20")]
+    Complete(Ticket),
+    /// Stores a group's offsets, to take effect if a transaction commits. The reply is `Done`.
+    #[prost(message, tag = "21")]
+    Stage(Box<Stage>),
+    /// For the shard: commits or drops the offsets of a transaction. The reply is `Done`.
+    #[prost(message, tag = "22")]
+    Settle(Verdict),
+    /// For the shard: asks for a verdict that has not come. The reply is `Verdict`, or `Pending` if it is yet to come.
+    #[prost(message, tag = "23")]
+    Inquire(Ticket),
+    /// For the shard: neither decides nor completes a commit for a while. The reply is the `Count` of both so far.
+    #[prost(message, tag = "24")]
+    Hold(Hold),
+    /// The reply is `Transactions`, with this id alone.
+    #[prost(message, tag = "25")]
+    DescribeTransaction(()),
+    /// For the shard. The reply is `Transactions`.
+    #[prost(message, tag = "26")]
+    ListTransactions(()),
+}
+
+impl Command {
+    /// Whether it belongs to transactions, and so needs their feature level.
+    pub fn is_of_transactions(&self) -> bool {
+        use Command::*;
+        matches!(
+            self,
+            Init(_) | Enlist(_) | Verify(_) | End(_) | Complete(_) | Stage(_) | Settle(_)
+        ) || matches!(self, Inquire(_) | Hold(_) | DescribeTransaction(()) | ListTransactions(()))
+    }
 }
 
 /// Names a member.

@@ -12,8 +12,11 @@ use quorate_multiraft::{
 use quorate_raft::Term;
 
 use crate::entry::{self, Entry};
+use crate::store::Store;
 use crate::table::Table;
 use crate::timers::Timers;
+use crate::transactions::duties::Duties;
+use crate::transactions::{Census, Ending, Ticket};
 use crate::{Client, Command, GroupState, Reply, Request, limits};
 
 /// For how long a leader holds a request that waits for a rebalance. The sender then asks again, which renews the session.
@@ -33,6 +36,8 @@ pub struct Options {
     pub initial_rebalance_delay: Duration,
     /// How long unused offsets are kept.
     pub offsets_retention: Duration,
+    /// How long unused transactional ids are kept.
+    pub transactional_id_retention: Duration,
 }
 
 /// The coordinators of one event loop.
@@ -44,6 +49,8 @@ pub struct Coordinators<E: Engine> {
     /// The requests that wait for a read index, and are held if they are still pending then.
     awaiting: BTreeMap<RequestId, (GroupId, Request)>,
     last_tick: u64,
+    /// The transactions that have ended under the leaders here.
+    ended: Census,
 }
 
 /// The memory of a leader that has applied all entries of earlier terms.
@@ -52,6 +59,7 @@ struct Leader {
     /// The shard's time.
     now_ms: u64,
     timers: Timers,
+    duties: Duties,
     /// By their groups, the requests that wait for a rebalance, with the times until which they are held.
     held: BTreeMap<String, Vec<(RequestId, Request, u64)>>,
     held_count: usize,
@@ -62,6 +70,7 @@ impl Default for Options {
         Options {
             initial_rebalance_delay: Duration::from_millis(500),
             offsets_retention: Duration::from_secs(7 * 24 * 3600),
+            transactional_id_retention: Duration::from_secs(7 * 24 * 3600),
         }
     }
 }
@@ -83,6 +92,7 @@ impl<E: Engine> Coordinators<E> {
             leaders: BTreeMap::new(),
             awaiting: BTreeMap::new(),
             last_tick: 0,
+            ended: Census::default(),
         }
     }
 
@@ -90,6 +100,29 @@ impl<E: Engine> Coordinators<E> {
     pub fn send(&mut self, id: RequestId, request: Request, cx: &mut Context<'_>) {
         let timeout = self.shards.config().raft.request_timeout + Duration::from_millis(HOLD_MS);
         self.shards.send(Client { id, shard: request.shard }, request, timeout, cx);
+    }
+
+    /// The decided transactions of the leaders here that seem to be left unfinished. Each comes again until it is complete.
+    pub fn endings(&mut self) -> Vec<Ending> {
+        let mut endings = Vec::new();
+        for (shard, leader) in &mut self.leaders {
+            let Some(replica) = self.shards.get(*shard) else { continue };
+            endings.extend(leader.duties.endings(&replica.state.store, leader.now_ms));
+        }
+        endings
+    }
+
+    /// The transactions whose offsets have waited long for a verdict, with the shards that have them.
+    pub fn doubts(&self) -> impl Iterator<Item = (GroupId, Ticket)> {
+        self.led()
+            .flat_map(|(shard, store, now_ms)| store.doubts(now_ms).map(move |it| (shard, it)))
+    }
+
+    /// Counts the transactions of the leaders here.
+    pub fn census(&self) -> Census {
+        let mut census = self.ended;
+        self.led().for_each(|(_, store, now_ms)| census += store.census(now_ms));
+        census
     }
 
     /// Handles events until a request has its answer. At the end of each step it is called until it returns none.
@@ -115,6 +148,14 @@ impl<E: Engine> Coordinators<E> {
                 Event::Tick(_) => {}
             }
         }
+    }
+
+    /// The shards that are led from here, with their times.
+    fn led(&self) -> impl Iterator<Item = (GroupId, &Store<E>, u64)> {
+        let leaders = self.leaders.iter();
+        leaders.filter_map(|(shard, it)| {
+            Some((*shard, &self.shards.get(*shard)?.state.store, it.now_ms))
+        })
     }
 
     fn serve(
@@ -159,21 +200,24 @@ impl<E: Engine> Coordinators<E> {
         }
         let replica = self.shards.get(shard)?;
         let store = &replica.state.store;
+        let is_new = match &request.command {
+            Command::Join(_) | Command::Commit(_) | Command::Stage(_) => {
+                !store.groups.contains_key(&request.group)
+            }
+            Command::Init(_) => !store.ids.has(&request.group),
+            _ => false,
+        };
         match &request.command {
             // A deposed leader may wrongly agree, but must not refuse: the member would join again, and cause a rebalance.
             Command::Heartbeat(membership) if self.leaders.contains_key(&shard) => {
                 store.group(&request.group).heartbeat(membership).ok().map(Ok)
             }
             // The groups that exist go on, so that their topics can be read and then deleted.
-            Command::Join(_) | Command::Commit(_)
-                if replica.is_full() && !store.groups.contains_key(&request.group) =>
-            {
-                Some(Err(if replica.has_caught_up() {
-                    Failure::NoSpace
-                } else {
-                    Failure::Unavailable
-                }))
-            }
+            _ if is_new && replica.is_full() => Some(Err(if replica.has_caught_up() {
+                Failure::NoSpace
+            } else {
+                Failure::Unavailable
+            })),
             Command::Commit(commit) if store.mutants.has("fences_only_before_proposing") => {
                 store.may_commit(&request.group, commit).err().map(|it| Ok(Reply::Refused(it)))
             }
@@ -201,8 +245,9 @@ impl<E: Engine> Coordinators<E> {
         let Some(replica) = self.shards.get_mut(shard) else { return };
         let (answers, store) = (std::mem::take(&mut replica.answers), &mut replica.state.store);
         let changed = store.changed.as_mut().map(std::mem::take).unwrap_or_default();
-        let mut due = BTreeSet::new();
+        let (mut due, ended) = (BTreeSet::new(), std::mem::take(&mut store.ids.ended));
         if let Some(leader) = self.leaders.get_mut(&shard) {
+            self.ended += ended;
             for id in changed {
                 leader.timers.follow(&id, store.group(&id), leader.now_ms, &self.options);
                 due.insert(id);
@@ -242,9 +287,10 @@ impl<E: Engine> Coordinators<E> {
             store.changed = term.map(|_| BTreeSet::new());
             if let Some(term) = term {
                 let (now_ms, timers) = (store.now_ms, Timers::start(store, &self.options));
+                let duties = Duties::start(now_ms, &self.options);
                 self.leaders.insert(
                     shard,
-                    Leader { term, now_ms, timers, held: BTreeMap::new(), held_count: 0 },
+                    Leader { term, now_ms, timers, duties, held: BTreeMap::new(), held_count: 0 },
                 );
             }
         }
@@ -285,7 +331,9 @@ impl<E: Engine> Coordinators<E> {
                 continue;
             };
             leader.now_ms += tick_ms;
-            let timeouts = leader.timers.due(&replica.state.store, leader.now_ms, &self.options);
+            let store = &replica.state.store;
+            let mut timeouts = leader.timers.due(store, leader.now_ms, &self.options);
+            timeouts.extend(leader.duties.due(store, leader.now_ms, &self.options));
             let overdue = leader.held.iter().filter(|(_, held)| {
                 held.first().is_some_and(|(.., until_ms)| *until_ms <= leader.now_ms)
             });
@@ -309,6 +357,7 @@ fn sender(command: &Command) -> Option<&str> {
         Command::AwaitJoin(who) => who,
         Command::Sync(sync) => &sync.membership.who,
         Command::Commit(commit) => &commit.membership.who,
+        Command::Stage(stage) => &stage.commit.membership.who,
         Command::Heartbeat(membership) | Command::AwaitAssignment(membership) => &membership.who,
         _ => return None,
     };

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
+use crate::transactions::Ticket;
 use crate::{Command, Reply, Request};
 
 const FORMAT: u8 = 1;
@@ -10,9 +11,12 @@ const FORMAT: u8 = 1;
 /// An entry of the log. It has a command or a timeout.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Entry {
-    #[prost(oneof = "Command", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(
+        oneof = "Command",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
+    )]
     pub(crate) command: Option<Command>,
-    #[prost(oneof = "Timeout", tags = "32, 33, 34, 35, 36")]
+    #[prost(oneof = "Timeout", tags = "32, 33, 34, 35, 36, 37, 38")]
     pub(crate) timeout: Option<Timeout>,
     #[prost(string, tag = "14")]
     pub(crate) group: String,
@@ -39,11 +43,17 @@ pub(crate) enum Timeout {
     /// Only time has passed.
     #[prost(message, tag = "36")]
     Tick(()),
+    /// This transaction has been ongoing for too long.
+    #[prost(message, tag = "37")]
+    Transaction(Ticket),
+    /// The transactional ids that were unused for so many milliseconds expire.
+    #[prost(uint64, tag = "38")]
+    Idle(u64),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WholeReply {
-    #[prost(oneof = "Reply", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "Reply", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
     reply: Option<Reply>,
 }
 

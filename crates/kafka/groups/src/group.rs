@@ -70,6 +70,9 @@ pub(crate) struct Head {
     /// The highest [`Commit::newest_topic`](crate::Commit::newest_topic) so far.
     #[prost(uint64, tag = "10")]
     pub(crate) newest_topic: u64,
+    /// The size of the offsets that open transactions have for the group.
+    #[prost(uint64, tag = "11")]
+    pub(crate) staged_bytes: u64,
 }
 
 /// The record of a member. That of a reserved id has only a session timeout.

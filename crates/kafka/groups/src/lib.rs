@@ -1,4 +1,4 @@
-//! The coordinator of Kafka's consumer groups, as a data model of `quorate-multiraft`.
+//! The coordinator of Kafka's consumer groups and transactions, as a data model of `quorate-multiraft`.
 //!
 //! The keyspace has 16 shards, and a hash of a group's id chooses one. Members, generations, assignments and offsets
 //! are all in the log, also during a rebalance. The leader keeps only timers in memory, and a timeout is an entry too. So a
@@ -9,7 +9,8 @@
 //! | [`Command`], [`Reply`] | what a shard is asked, and what it answers |
 //! | [`Coordinators`] | the replicas of one event loop, and the requests to them |
 //! | [`GroupState`] | the state of one replica |
-//! | [`limits`] | how large groups may be |
+//! | [`transactions`] | transactional ids, and the offsets of open transactions |
+//! | [`limits`] | how large groups and transactions may be |
 //!
 //! What must never live here: Kafka's wire format, topics, or reading a clock, a socket, a file or randomness.
 //!
@@ -30,6 +31,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod timers;
+pub mod transactions;
 
 pub use command::{
     Assignment, Command, Commit, DeleteOffsets, Fetch, Identity, Join, Leave, Membership, Offset,
@@ -51,9 +53,13 @@ pub const MUTANTS: &[&str] = &[
     "new_coordinator_starts_no_timers",
     "keeps_assignments_only_in_memory",
     "takes_assignments_of_old_generation",
+    "ignores_pending_offsets",
+    "stages_after_the_verdict",
+    "late_end_ends_the_next_transaction",
+    "new_coordinator_forgets_markers",
 ];
 
-/// The shard that has a group.
+/// The shard that has a group or a transactional id.
 pub fn shard_of(group: &str) -> u32 {
     crc32c::crc32c(group.as_bytes()) % quorate_multiraft::directory::COORDINATORS
 }

@@ -1,8 +1,8 @@
-//! How large groups may be. Replicas check these limits when they apply an entry, so a change needs a feature level.
+//! How large groups and transactions may be. Replicas check these limits when they apply an entry, so a change needs a feature level.
 
 use std::ops::RangeInclusive;
 
-use crate::{Command, Identity, Join, Partition, Refusal, Request};
+use crate::{Command, Commit, Identity, Join, Partition, Refusal, Request};
 
 /// The longest id of a group, a member or an instance, and the longest name of a client, a protocol or a topic.
 pub const NAME_BYTES_MAX: usize = 1024;
@@ -24,12 +24,46 @@ pub const OFFSETS_BYTES_MAX: u64 = 8 << 20;
 pub const PARTITIONS_MAX: usize = 65_536;
 /// Kafka's defaults for `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
 pub const SESSION_TIMEOUT_MS: RangeInclusive<u32> = 6_000..=1_800_000;
+/// The timeouts of transactions. The last is Kafka's default `transaction.max.timeout.ms`.
+pub const TRANSACTION_TIMEOUT_MS: RangeInclusive<u32> = 1..=900_000;
+/// The most bytes in the transactional ids of a shard. Each replica has them in memory.
+pub const TRANSACTORS_BYTES_MAX: usize = 32 << 20;
+/// The most participants of a transaction.
+pub const PARTICIPANTS_MAX: usize = 8192;
+/// The most bytes in the participants of a shard's transactions. Each replica has them in memory.
+pub const PARTICIPANTS_BYTES_MAX: usize = 32 << 20;
+/// The most open transactions with offsets in a shard.
+pub const STAGING_PRODUCERS_MAX: usize = 8192;
+/// The most groups of one shard for which a transaction has offsets.
+pub const STAGED_GROUPS_MAX: usize = 8;
+/// The longest hold of commits.
+pub const HOLD_MS_MAX: u64 = 30_000;
+/// The most holds at one time.
+pub const HOLDS_MAX: usize = 64;
 
 /// Checks what does not depend on the state.
 pub(crate) fn check(Request { group, command, .. }: &Request) -> Result<(), Refusal> {
-    ensure(is_name(group), Refusal::INVALID_GROUP_ID)?;
-    let is_partition = |partition: &Partition| is_name(&partition.topic);
     match command {
+        Command::Init(init) => {
+            ensure(!group.is_empty() && is_name(group), Refusal::INVALID_REQUEST)?;
+            let is_valid = TRANSACTION_TIMEOUT_MS.contains(&init.timeout_ms);
+            ensure(is_valid, Refusal::INVALID_TRANSACTION_TIMEOUT)
+        }
+        Command::Enlist(_) | Command::Verify(_) | Command::End(_)
+            if group.is_empty() || !is_name(group) =>
+        {
+            Err(Refusal::INVALID_REQUEST)
+        }
+        Command::DescribeTransaction(()) => ensure(!group.is_empty(), Refusal::INVALID_REQUEST),
+        _ if !is_name(group) => Err(Refusal::INVALID_GROUP_ID),
+        Command::Enlist(enlist) | Command::Verify(enlist) => {
+            ensure(enlist.participants.len() <= PARTICIPANTS_MAX, Refusal::POLICY_VIOLATION)?;
+            ensure(
+                enlist.participants.iter().all(|it| is_name(&it.topic)),
+                Refusal::INVALID_REQUEST,
+            )
+        }
+        Command::Stage(stage) => check_commit(&stage.commit),
         Command::Join(join) => {
             ensure(!group.is_empty(), Refusal::INVALID_GROUP_ID)?;
             check_join(join)
@@ -42,19 +76,7 @@ pub(crate) fn check(Request { group, command, .. }: &Request) -> Result<(), Refu
             leave.members.len() <= MEMBERS_MAX && leave.members.iter().all(is_identity),
             Refusal::INVALID_REQUEST,
         ),
-        Command::Commit(commit) => {
-            let offsets = &commit.offsets;
-            ensure(
-                offsets.len() <= PARTITIONS_MAX
-                    && prost::Message::encoded_len(commit) as u64 <= OFFSETS_BYTES_MAX,
-                Refusal::INVALID_COMMIT_OFFSET_SIZE,
-            )?;
-            ensure(offsets.iter().all(|it| is_partition(&it.partition)), Refusal::INVALID_REQUEST)?;
-            ensure(
-                offsets.iter().all(|it| it.metadata.len() <= OFFSET_METADATA_BYTES_MAX),
-                Refusal::OFFSET_METADATA_TOO_LARGE,
-            )
-        }
+        Command::Commit(commit) => check_commit(commit),
         Command::DeleteOffsets(delete) => ensure(
             delete.partitions.len() <= PARTITIONS_MAX
                 && prost::Message::encoded_len(delete) as u64 <= OFFSETS_BYTES_MAX
@@ -67,6 +89,20 @@ pub(crate) fn check(Request { group, command, .. }: &Request) -> Result<(), Refu
         ),
         _ => Ok(()),
     }
+}
+
+fn check_commit(commit: &Commit) -> Result<(), Refusal> {
+    let offsets = &commit.offsets;
+    ensure(
+        offsets.len() <= PARTITIONS_MAX
+            && prost::Message::encoded_len(commit) as u64 <= OFFSETS_BYTES_MAX,
+        Refusal::INVALID_COMMIT_OFFSET_SIZE,
+    )?;
+    ensure(offsets.iter().all(|it| is_partition(&it.partition)), Refusal::INVALID_REQUEST)?;
+    ensure(
+        offsets.iter().all(|it| it.metadata.len() <= OFFSET_METADATA_BYTES_MAX),
+        Refusal::OFFSET_METADATA_TOO_LARGE,
+    )
 }
 
 fn check_join(join: &Join) -> Result<(), Refusal> {
@@ -89,6 +125,10 @@ fn check_join(join: &Join) -> Result<(), Refusal> {
     )?;
     let bytes: usize = protocols.iter().map(|it| it.metadata.len()).sum();
     ensure(bytes <= METADATA_BYTES_MAX, Refusal::MESSAGE_TOO_LARGE)
+}
+
+fn is_partition(partition: &Partition) -> bool {
+    is_name(&partition.topic)
 }
 
 fn is_identity(who: &Identity) -> bool {

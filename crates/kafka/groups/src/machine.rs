@@ -166,13 +166,24 @@ impl<E: Engine> Model for GroupState<E> {
             | Command::Leave(_)
             | Command::Commit(_)
             | Command::DeleteOffsets(_)
-            | Command::Delete(()) => Access::Write,
+            | Command::Delete(())
+            | Command::Init(_)
+            | Command::Enlist(_)
+            | Command::End(_)
+            | Command::Complete(_)
+            | Command::Stage(_)
+            | Command::Settle(_)
+            | Command::Hold(_) => Access::Write,
             Command::Heartbeat(_)
             | Command::AwaitJoin(_)
             | Command::AwaitAssignment(_)
             | Command::Fetch(_)
             | Command::Describe(())
-            | Command::List(()) => Access::Read,
+            | Command::List(())
+            | Command::Verify(_)
+            | Command::Inquire(_)
+            | Command::DescribeTransaction(())
+            | Command::ListTransactions(()) => Access::Read,
         }
     }
 
@@ -187,6 +198,7 @@ impl<E: Engine> Model for GroupState<E> {
     /// The state may be old, and its generations could come again. Without its members, no earlier membership counts.
     fn restored(&mut self, _: &ShardEntry, _: u64) -> Result<(), EngineError> {
         self.store.dismiss_all();
+        self.store.retire_producers();
         Ok(())
     }
 }

@@ -9,11 +9,12 @@ use quorate_engine::{Engine, EngineError};
 use crate::group::Group;
 use crate::limits::{OFFSETS_BYTES_MAX, ensure};
 use crate::store::{OFFSET, Store, damaged, decode, key, take_name};
+use crate::transactions::staged::committed_key;
 use crate::{Commit, Offset, Offsets, Outcomes, Partition, Phase, Refusal, Reply};
 
 /// The record of an offset. Its numbers have fixed sizes, so that a commit seldom changes the group's record.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Record {
+pub(crate) struct Record {
     #[prost(bytes = "bytes", tag = "1")]
     topic_id: Bytes,
     #[prost(sfixed64, required, tag = "2")]
@@ -24,13 +25,16 @@ struct Record {
     metadata: String,
     /// The shard's time.
     #[prost(fixed64, required, tag = "5")]
-    committed_at_ms: u64,
+    pub(crate) committed_at_ms: u64,
     #[prost(uint64, optional, tag = "6")]
     retention_ms: Option<u64>,
+    /// How often the shard had staged offsets, up to and with this one. It orders this offset among the staged ones.
+    #[prost(fixed64, tag = "7")]
+    pub(crate) stagings: u64,
 }
 
 /// Keys with their new records; none for those that are deleted.
-type Changes = BTreeMap<Bytes, Option<Bytes>>;
+pub(crate) type Changes = BTreeMap<Bytes, Option<Bytes>>;
 
 impl<E: Engine> Store<E> {
     pub(crate) fn may_commit(&self, id: &str, commit: &Commit) -> Result<(), Refusal> {
@@ -57,15 +61,11 @@ impl<E: Engine> Store<E> {
         if commit.only_advances {
             commit.offsets = self.advancing(id, std::mem::take(&mut commit.offsets))?;
         }
-        let (committed_at_ms, retention_ms) = (self.now_ms, commit.retention_ms);
-        let change = |Offset { partition, topic_id, offset, leader_epoch, metadata }| {
-            let record =
-                Record { topic_id, offset, leader_epoch, metadata, committed_at_ms, retention_ms };
-            (offset_key(id, &partition), Some(record.encode_to_vec().into()))
-        };
-        let reply = self.write_offsets(id, commit.offsets.into_iter().map(change).collect())?;
-        if reply == Reply::Done(()) && commit.newest_topic > self.group(id).head.newest_topic {
-            self.shrink(id, |group| group.head.newest_topic = commit.newest_topic);
+        let newest_topic = commit.newest_topic;
+        let reply =
+            self.write_offsets(id, self.changes_for(id, commit, self.ids.counters.stagings))?;
+        if reply == Reply::Done(()) && newest_topic > self.group(id).head.newest_topic {
+            self.shrink(id, |group| group.head.newest_topic = newest_topic);
         }
         Ok(reply)
     }
@@ -83,8 +83,26 @@ impl<E: Engine> Store<E> {
         Ok(kept)
     }
 
+    /// The records of a commit's offsets.
+    pub(crate) fn changes_for(&self, id: &str, commit: Commit, stagings: u64) -> Changes {
+        let (committed_at_ms, retention_ms) = (self.now_ms, commit.retention_ms);
+        let change = |Offset { partition, topic_id, offset, leader_epoch, metadata }| {
+            let record = Record {
+                topic_id,
+                offset,
+                leader_epoch,
+                metadata,
+                committed_at_ms,
+                retention_ms,
+                stagings,
+            };
+            (offset_key(id, &partition), Some(record.encode_to_vec().into()))
+        };
+        commit.offsets.into_iter().map(change).collect()
+    }
+
     /// Refuses a commit that may be meant for a deleted topic. Clients name a topic only by its name, which another may have now.
-    fn fence_by_topics(&mut self, id: &str, commit: &Commit) -> Result<(), Refusal> {
+    pub(crate) fn fence_by_topics(&mut self, id: &str, commit: &Commit) -> Result<(), Refusal> {
         let group = self.group(id);
         // It could replace an offset of the new topic with one that does not count.
         ensure(
@@ -119,7 +137,15 @@ impl<E: Engine> Store<E> {
             Refusal::NONE
         };
         let each = partitions.iter().map(delete).collect();
+        let staged =
+            self.staged(id)?.into_keys().filter(|it| changes.contains_key(&committed_key(it)));
+        let dropped: Changes = staged.map(|key| (key, None)).collect();
+        let staged_bytes = self.bytes_after(group.head.staged_bytes, &dropped)?;
         self.write_offsets(id, changes)?;
+        if !dropped.is_empty() {
+            dropped.into_keys().for_each(|key| self.table.set(key, None));
+            self.shrink(id, |group| group.head.staged_bytes = staged_bytes);
+        }
         Ok(Reply::Outcomes(Outcomes { each }))
     }
 
@@ -140,7 +166,7 @@ impl<E: Engine> Store<E> {
                 offsets.push(Offset { partition, topic_id, offset, leader_epoch, metadata });
             }
         }
-        Ok(Offsets { offsets })
+        Ok(Offsets { offsets, unstable: self.unstable(id)? })
     }
 
     /// Whether [`Store::expire_offsets`] would change anything.
@@ -171,6 +197,7 @@ impl<E: Engine> Store<E> {
             group.phase() == Phase::Empty
                 && group.reserved.is_empty()
                 && group.head.offsets_bytes == 0
+                && group.head.staged_bytes == 0
         };
         self.groups.get(id).is_some_and(is_unused)
     }
@@ -180,7 +207,9 @@ impl<E: Engine> Store<E> {
     fn expired(&self, id: &str, now_ms: u64, retention_ms: u64) -> Result<Changes, EngineError> {
         let (group, mut expired) = (self.group(id), Changes::new());
         let used_at_ms = match group.phase() {
-            _ if group.head.offsets_bytes == 0 => return Ok(expired),
+            _ if group.head.offsets_bytes == 0 || group.head.staged_bytes > 0 => {
+                return Ok(expired);
+            }
             Phase::Empty => group.head.emptied_at_ms,
             Phase::Stable => 0,
             Phase::PreparingRebalance | Phase::CompletingRebalance => return Ok(expired),
@@ -199,21 +228,32 @@ impl<E: Engine> Store<E> {
         Ok(expired)
     }
 
-    /// Makes all changes, or none.
-    fn write_offsets(&mut self, id: &str, changes: Changes) -> Result<Reply, EngineError> {
-        let before = self.group(id).head.offsets_bytes;
+    /// The size of some records after changes to them.
+    pub(crate) fn bytes_after(&self, before: u64, changes: &Changes) -> Result<u64, EngineError> {
         let mut after = before;
-        for (key, record) in &changes {
+        for (key, record) in changes {
             let bytes =
                 |record: Option<&Bytes>| record.map_or(0, |it| (key.len() + it.len()) as u64);
             after = (after + bytes(record.as_ref()))
                 .saturating_sub(bytes(self.table.get(key)?.as_ref()));
         }
+        Ok(after)
+    }
+
+    /// Makes all changes, or none.
+    fn write_offsets(&mut self, id: &str, changes: Changes) -> Result<Reply, EngineError> {
+        let before = self.group(id).head.offsets_bytes;
+        let after = self.bytes_after(before, &changes)?;
         if after != before {
             let too_large = Refusal::INVALID_COMMIT_OFFSET_SIZE;
             let resize = |group: &mut Group| {
                 group.head.offsets_bytes = after;
-                if after > OFFSETS_BYTES_MAX { Err(too_large) } else { Ok(Reply::Done(())) }
+                // Transactions that were open together may have passed the limit.
+                if after > OFFSETS_BYTES_MAX.max(before) {
+                    Err(too_large)
+                } else {
+                    Ok(Reply::Done(()))
+                }
             };
             if let refused @ Reply::Refused(_) = self.change(id, too_large, resize) {
                 return Ok(refused);
@@ -224,13 +264,13 @@ impl<E: Engine> Store<E> {
     }
 }
 
-fn offset_key(group: &str, partition: &Partition) -> Bytes {
+pub(crate) fn offset_key(group: &str, partition: &Partition) -> Bytes {
     let mut key = key(OFFSET, &[group, &partition.topic]);
     key.put_i32(partition.index);
     key.into()
 }
 
-fn partition_in(key: &[u8]) -> Result<Partition, EngineError> {
+pub(crate) fn partition_in(key: &[u8]) -> Result<Partition, EngineError> {
     let mut rest = &key[1..];
     take_name(&mut rest)?;
     let topic = take_name(&mut rest)?;

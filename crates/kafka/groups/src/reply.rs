@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::{Identity, Offset};
+use crate::transactions::{Ending, Producer, Ticket, Transactions, Verdict};
+use crate::{Identity, Offset, Partition};
 
 /// The answer to a [`Command`](crate::Command).
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
@@ -35,6 +36,24 @@ pub enum Reply {
     /// The groups of a shard.
     #[prost(message, tag = "9")]
     Listing(Listing),
+    /// The id and the epoch for the next transaction.
+    #[prost(message, tag = "10")]
+    Producer(Producer),
+    /// The participants may take data for this transaction.
+    #[prost(message, tag = "11")]
+    Ticket(Ticket),
+    /// The transaction is decided, and the receiver should spread the verdict.
+    #[prost(message, tag = "12")]
+    Ending(Ending),
+    /// How a transaction has ended.
+    #[prost(message, tag = "13")]
+    Verdict(Verdict),
+    /// Transactional ids.
+    #[prost(message, tag = "14")]
+    Transactions(Transactions),
+    /// See [`Command::Hold`](crate::Command::Hold).
+    #[prost(uint64, tag = "15")]
+    Count(u64),
 }
 
 /// Why a command did not happen, as Kafka names it.
@@ -52,7 +71,7 @@ impl Refusal {
     pub const MESSAGE_TOO_LARGE: Self = Refusal { code: 10 };
     /// The note of an offset is too long.
     pub const OFFSET_METADATA_TOO_LARGE: Self = Refusal { code: 12 };
-    /// A commit was overtaken by one for a topic that its sender did not know. It may be repeated.
+    /// A commit was overtaken by one for a topic that its sender did not know, or by its verdict. It may be repeated.
     pub const COORDINATOR_LOAD_IN_PROGRESS: Self = Refusal { code: 14 };
     /// The group has another generation, or its assignments are older than a commit's topic.
     pub const ILLEGAL_GENERATION: Self = Refusal { code: 22 };
@@ -70,6 +89,16 @@ impl Refusal {
     pub const INVALID_COMMIT_OFFSET_SIZE: Self = Refusal { code: 28 };
     /// A name or a list is too long.
     pub const INVALID_REQUEST: Self = Refusal { code: 42 };
+    /// The shard has no room for another transactional id, participant or hold.
+    pub const POLICY_VIOLATION: Self = Refusal { code: 44 };
+    /// There is no transaction to end, or it has ended in the other way.
+    pub const INVALID_TXN_STATE: Self = Refusal { code: 48 };
+    /// The transactional id is unknown, or has another producer id.
+    pub const INVALID_PRODUCER_ID_MAPPING: Self = Refusal { code: 49 };
+    /// The timeout of transactions is out of range.
+    pub const INVALID_TRANSACTION_TIMEOUT: Self = Refusal { code: 50 };
+    /// The previous transaction is not complete, or commits are held. It may be repeated.
+    pub const CONCURRENT_TRANSACTIONS: Self = Refusal { code: 51 };
     /// The group has members.
     pub const NON_EMPTY_GROUP: Self = Refusal { code: 68 };
     /// There is no such group.
@@ -82,6 +111,12 @@ impl Refusal {
     pub const FENCED_INSTANCE_ID: Self = Refusal { code: 82 };
     /// A member reads the topic.
     pub const GROUP_SUBSCRIBED_TO_TOPIC: Self = Refusal { code: 86 };
+    /// The transactional id has another epoch.
+    pub const PRODUCER_FENCED: Self = Refusal { code: 90 };
+    /// There is no such transactional id.
+    pub const TRANSACTIONAL_ID_NOT_FOUND: Self = Refusal { code: 105 };
+    /// A participant was not added to the transaction.
+    pub const TRANSACTION_ABORTABLE: Self = Refusal { code: 120 };
 }
 
 impl From<Result<Reply, Refusal>> for Reply {
@@ -141,6 +176,9 @@ pub struct Offsets {
     /// Those of one topic are adjacent.
     #[prost(message, repeated, tag = "1")]
     pub offsets: Vec<Offset>,
+    /// The partitions of any topic for which an open transaction has an offset.
+    #[prost(message, repeated, tag = "2")]
+    pub unstable: Vec<Partition>,
 }
 
 /// A group without its members.

@@ -2,11 +2,16 @@
 //!
 //! | key | record |
 //! |---|---|
+//! | `c` | the counters and holds of transactions |
 //! | `g`, group | [`Head`](crate::group::Head) |
 //! | `m`, group, member | [`Member`](crate::group::Member) |
 //! | `o`, group, topic, partition in 4 bytes | an offset |
+//! | `p`, producer id in 8 bytes | the producer's last transaction with offsets here |
 //! | `r`, group, member | a reserved id |
+//! | `s`, group, topic, partition, producer id | an offset of an open transaction |
 //! | `t` | the shard's time |
+//! | `x`, transactional id | its producer and its newest transaction |
+//! | `y`, transactional id, topic, serial in 8 bytes, partition | a participant |
 //!
 //! Each name has its length in 2 bytes before it. Numbers in keys are big-endian, and records are protocol buffers.
 
@@ -23,17 +28,26 @@ use crate::entry::Timeout;
 use crate::group::{Group, Member, Members};
 use crate::limits::{self, GROUP_BYTES_MAX, SHARD_BYTES_MAX};
 use crate::table::Table;
+use crate::transactions::ids::Ids;
+use crate::transactions::staged::Stakes;
 use crate::{Command, Listing, Phase, Refusal, Reply, Request};
 
 const HEAD: u8 = b'g';
 const MEMBER: u8 = b'm';
 pub(crate) const OFFSET: u8 = b'o';
 const RESERVED: u8 = b'r';
+pub(crate) const STAKE: u8 = b'p';
+pub(crate) const STAGED: u8 = b's';
+pub(crate) const TRANSACTOR: u8 = b'x';
+pub(crate) const PARTICIPANT: u8 = b'y';
+pub(crate) const COUNTERS_KEY: &[u8] = b"c";
 const TIME_KEY: &[u8] = b"t";
 
 pub(crate) struct Store<E> {
     pub(crate) table: Table<E>,
     pub(crate) groups: BTreeMap<String, Group>,
+    pub(crate) ids: Ids,
+    pub(crate) stakes: Stakes,
     /// For how long the shard has had leaders. No wall clock counts, so a wrong one expires nothing.
     pub(crate) now_ms: u64,
     /// The groups that have changed, for the leader's timers. It is none until they run.
@@ -51,6 +65,8 @@ impl<E: Engine> Store<E> {
         Store {
             table: Table::new(engine),
             groups: BTreeMap::new(),
+            ids: Ids::default(),
+            stakes: Stakes::default(),
             now_ms: 0,
             changed: None,
             mutants,
@@ -77,6 +93,7 @@ impl<E: Engine> Store<E> {
             }
         }
         self.bytes = self.groups.iter().map(|(id, group)| group.bytes(id)).sum();
+        (self.ids, self.stakes) = (Ids::load(&self.table)?, Stakes::load(&self.table)?);
         Ok(())
     }
 
@@ -120,6 +137,13 @@ impl<E: Engine> Store<E> {
                 Some(Phase::Empty) => self.delete(id).map(Reply::Done),
                 Some(_) => Ok(Reply::Refused(Refusal::NON_EMPTY_GROUP)),
             },
+            Command::Init(init) => Ok(self.init_producer(id, init).into()),
+            Command::Enlist(enlist) => Ok(self.enlist(id, enlist).into()),
+            Command::End(end) => Ok(self.end_transaction(id, end).into()),
+            Command::Complete(ticket) => Ok(self.complete(id, ticket).into()),
+            Command::Stage(stage) => self.stage(id, *stage),
+            Command::Settle(verdict) => self.settle(verdict).map(Reply::Done),
+            Command::Hold(hold) => Ok(self.hold(hold).into()),
             _ => self.read(&request),
         }
     }
@@ -139,6 +163,10 @@ impl<E: Engine> Store<E> {
                 let groups = self.groups.iter().map(|(id, group)| group.summary(id)).collect();
                 Ok(Reply::Listing(Listing { groups }))
             }
+            Command::Verify(enlist) => self.ids.verify(id, enlist),
+            Command::Inquire(ticket) => Ok(self.ids.inquire(*ticket)),
+            Command::DescribeTransaction(()) => self.ids.describe(id),
+            Command::ListTransactions(()) => Ok(self.ids.list()),
             _ => Err(Refusal::INVALID_REQUEST),
         }))
     }
@@ -150,6 +178,11 @@ impl<E: Engine> Store<E> {
             Timeout::Sync(generation) => self.shrink(id, |group| group.end_syncing(generation)),
             Timeout::Offsets(retention_ms) => self.expire_offsets(id, retention_ms)?,
             Timeout::Tick(()) => {}
+            Timeout::Transaction(ticket) => self.time_out_transaction(id, ticket),
+            Timeout::Idle(retention_ms) => {
+                self.expire_ids(retention_ms);
+                self.expire_stakes();
+            }
         }
         Ok(())
     }
@@ -193,7 +226,8 @@ impl<E: Engine> Store<E> {
     }
 
     fn delete(&mut self, id: &str) -> Result<(), EngineError> {
-        for key in self.table.scan(&key(OFFSET, &[id]))?.into_keys() {
+        let staged = self.staged(id)?.into_keys();
+        for key in self.table.scan(&key(OFFSET, &[id]))?.into_keys().chain(staged) {
             self.table.set(key, None);
         }
         self.replace(id, None);

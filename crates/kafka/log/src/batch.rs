@@ -1,7 +1,7 @@
 //! A record batch with its place in a partition.
 
-use bytes::Bytes;
-use quorate_kafka_wire::batch::{self, BatchHeader};
+use bytes::{Buf, Bytes};
+use quorate_kafka_wire::batch::{self, BatchHeader, Marker, Records};
 
 /// A batch. Its bytes may be those of a log entry, so the offset and the epoch are put into them only when they are copied.
 #[derive(Clone)]
@@ -11,7 +11,37 @@ pub(crate) struct Batch {
     pub(crate) end_offset: i64,
     pub(crate) leader_epoch: i32,
     pub(crate) max_timestamp: i64,
+    /// Whether it is the marker of an [`Aborted`] transaction.
+    pub(crate) is_abort: bool,
     bytes: Bytes,
+}
+
+/// A transaction that has records in a partition, and was aborted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Aborted {
+    /// Its producer.
+    pub producer_id: i64,
+    /// The offset of its first record.
+    pub first_offset: i64,
+    /// The offset of its marker.
+    pub marker_offset: i64,
+    /// All transactions that have begun below this offset had ended with that marker.
+    pub(crate) stable_offset: i64,
+}
+
+impl Aborted {
+    /// What the marker holds beside Kafka's fields.
+    pub(crate) fn note(first_offset: i64, stable_offset: i64) -> Vec<u8> {
+        [first_offset, stable_offset].map(i64::to_be_bytes).concat()
+    }
+
+    fn in_marker(bytes: &[u8], marker_offset: i64) -> Option<Self> {
+        let records = Records::of(bytes).ok()?;
+        let mut note = records.iter().next()?.ok()?.value?.get(Marker::NOTE_AT..)?;
+        let (first_offset, stable_offset) = (note.try_get_i64().ok()?, note.try_get_i64().ok()?);
+        let producer_id = records.header().producer_id;
+        Some(Aborted { producer_id, first_offset, marker_offset, stable_offset })
+    }
 }
 
 impl Batch {
@@ -27,7 +57,8 @@ impl Batch {
     pub(crate) fn new(bytes: Bytes, header: &BatchHeader, base_offset: i64, epoch: i32) -> Self {
         let end_offset = base_offset.saturating_add(i64::from(header.last_offset_delta) + 1);
         let max_timestamp = header.max_timestamp;
-        Batch { base_offset, end_offset, leader_epoch: epoch, max_timestamp, bytes }
+        let is_abort = header.is_control() && Aborted::in_marker(&bytes, base_offset).is_some();
+        Batch { base_offset, end_offset, leader_epoch: epoch, max_timestamp, is_abort, bytes }
     }
 
     /// The header, if the bytes are exactly one batch.
@@ -35,6 +66,21 @@ impl Batch {
         let header = BatchHeader::parse(bytes).ok()?;
         let has_length = header.size_bytes == bytes.len() && bytes.len() <= Batch::BYTES_MAX;
         (has_length && header.last_offset_delta >= 0).then_some(header)
+    }
+
+    /// The transaction that this marker aborts, if that has records.
+    pub(crate) fn aborted(&self) -> Option<Aborted> {
+        self.is_abort.then(|| Aborted::in_marker(&self.bytes, self.base_offset))?
+    }
+
+    pub(crate) fn is_marker(&self) -> bool {
+        BatchHeader::parse(&self.bytes).is_ok_and(|it| it.is_control())
+    }
+
+    /// The producer, if these are records of a transaction.
+    pub(crate) fn transactional_producer(&self) -> Option<i64> {
+        let header = BatchHeader::parse(&self.bytes).ok()?;
+        (header.is_transactional() && !header.is_control()).then_some(header.producer_id)
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -2,6 +2,7 @@
 
 use bytes::{Buf, Bytes};
 use prost::Message as _;
+use quorate_kafka_groups::transactions::{Ticket, Verdict};
 
 use crate::store::VERSION;
 
@@ -9,7 +10,7 @@ use crate::store::VERSION;
 pub(crate) struct Entry {
     #[prost(uint64, tag = "1")]
     pub(crate) time_ms: u64,
-    #[prost(oneof = "Change", tags = "2, 3, 4, 15")]
+    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 15")]
     pub(crate) change: Option<Change>,
 }
 
@@ -23,6 +24,8 @@ pub(crate) enum Change {
     Copy(crate::copies::Copied),
     #[prost(message, tag = "4")]
     Clean(Clean),
+    #[prost(message, tag = "5")]
+    Settle(Settle),
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -37,6 +40,25 @@ pub(crate) struct Append {
     pub(crate) first_new_producer: i64,
     /// No producer id from here on was given out yet.
     #[prost(int64, tag = "5")]
+    pub(crate) next_producer: i64,
+    /// The batch's transaction.
+    #[prost(message, optional, tag = "6")]
+    pub(crate) ticket: Option<Ticket>,
+    /// Whether a producer that is unknown here begins at sequence 0, however old its id is.
+    #[prost(bool, tag = "7")]
+    pub(crate) begins_at_zero: bool,
+}
+
+/// The end of a transaction. The other fields are those of an [`Append`].
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Settle {
+    #[prost(message, required, tag = "1")]
+    pub(crate) verdict: Verdict,
+    #[prost(uint64, tag = "2")]
+    pub(crate) segment_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) segment_ms: u64,
+    #[prost(int64, tag = "4")]
     pub(crate) next_producer: i64,
 }
 

@@ -3,7 +3,7 @@
 //! | part | what it is |
 //! |---|---|
 //! | [`Partitions`] | the replicas on one event loop: takes a [`Request`], keeps long polls, proposes retention and compaction |
-//! | [`Partition`] | the state machine: offsets, producers and leader epochs |
+//! | [`Partition`] | the state machine: offsets, producers, open transactions and leader epochs |
 //! | [`Volume`], [`Folders`] | segments and a checkpoint for each replica, over a `Vfs` |
 //! | [`Records`], [`Search`] | reads that the caller runs off the event loop |
 //!
@@ -22,17 +22,21 @@ mod producers;
 mod reads;
 mod request;
 mod retention;
+mod routed;
 mod settings;
 mod store;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod waits;
 
+pub use batch::Aborted;
 pub use copies::Stretch;
 pub use partition::{Partition, Query};
 pub use partitions::Partitions;
 pub use reads::{Records, Search};
-pub use request::{Command, Found, Refusal, Reply, Request, Target};
+pub use request::{Command, Found, KnownProducer, Refusal, Reply, Request, Target};
+pub use routed::Routed;
 pub use store::{Folders, LogExport, LogImport, Position, Spawn, Volume};
 
 /// The names of the deliberate bugs.
@@ -51,4 +55,10 @@ pub const MUTANTS: &[&str] = &[
     "keeps_its_prefix_after_a_missed_compaction",
     "builds_on_a_damaged_state",
     "transfer_restarts_from_zero",
+    "ignores_the_last_stable_offset",
+    "omits_aborted_ranges_of_later_segments",
+    "old_marker_ends_the_next_transaction",
+    "appends_after_the_marker",
+    "exports_without_open_transactions",
+    "aborted_record_wins",
 ];

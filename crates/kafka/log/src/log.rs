@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::Mutants;
+use quorate_kafka_wire::batch::BatchHeader;
 
 use crate::batch::Batch;
 use crate::entry::{Append, Clean};
 use crate::producers::{Appended, Claim, Producers};
 use crate::store::{Folder, Segment, Span};
+use crate::transactions::Transactions;
 use crate::{Refusal, Reply};
 
 /// Of more leader epochs the oldest are forgotten. They then seem to end later, which makes no consumer go back.
@@ -25,6 +27,7 @@ pub(crate) struct Log {
     /// The epochs that have records, in order.
     pub(crate) epochs: Vec<EpochStart>,
     pub(crate) producers: Producers,
+    pub(crate) transactions: Transactions,
     /// The newest compaction that was applied.
     pub(crate) goal: Clean,
     /// The compactions whose tombstones are still there, in order.
@@ -121,31 +124,48 @@ impl Log {
         {
             return Ok(self.reply(first_copy));
         }
-        let (base_offset, leader_epoch) = (self.end_offset, self.leader_epoch(stamp.term));
+        self.admit(&header, &append, mutants)?;
+        let base_offset = self.end_offset;
+        if let Some(ticket) = append.ticket {
+            self.transactions.note(ticket, base_offset, stamp.time_ms);
+        }
         let append_time_ms = if header.has_log_append_time() { header.max_timestamp } else { -1 };
         let appended = Appended { first_sequence, last_sequence, base_offset, append_time_ms };
         claim.into_iter().for_each(|claim| self.producers.record(claim, appended, stamp.time_ms));
         self.producers.expire(stamp.time_ms, append.next_producer);
+        self.store(append.batch, &header, (append.segment_bytes, append.segment_ms), stamp, folder);
+        Ok(self.reply(appended))
+    }
+
+    /// Puts a batch at the end offset, in a new segment if the last has reached the size or the age.
+    pub(crate) fn store(
+        &mut self,
+        batch: Bytes,
+        header: &BatchHeader,
+        (segment_bytes, segment_ms): (u64, u64),
+        stamp: Stamp,
+        folder: &Arc<Folder>,
+    ) {
+        let (base_offset, leader_epoch) = (self.end_offset, self.leader_epoch(stamp.term));
         if self.epochs.last().is_none_or(|it| it.epoch < leader_epoch) {
             self.epochs.drain(..self.epochs.len().saturating_sub(EPOCHS_MAX - 1));
             self.epochs.push(EpochStart { epoch: leader_epoch, offset: base_offset });
         }
         let has_room = |Segment { span, .. }: &Segment| {
-            span.bytes + append.batch.len() as u64 <= append.segment_bytes
-                && stamp.time_ms.saturating_sub(span.first_time_ms) < append.segment_ms
+            span.bytes + batch.len() as u64 <= segment_bytes
+                && stamp.time_ms.saturating_sub(span.first_time_ms) < segment_ms
         };
         // A batch below the start was trimmed ahead.
         let is_kept = base_offset >= self.start_offset;
         if is_kept && !self.segments.last().is_some_and(has_room) {
             self.segments.push(Segment::new(folder, Span::beginning(base_offset, stamp.time_ms)));
         }
-        let batch = Batch::new(append.batch, &header, base_offset, leader_epoch);
+        let batch = Batch::new(batch, header, base_offset, leader_epoch);
         self.end_offset = batch.end_offset;
         if let Some(last) = self.segments.last_mut().filter(|_| is_kept) {
             last.span.add(&batch, stamp.time_ms);
             last.tail.push(batch);
         }
-        Ok(self.reply(appended))
     }
 
     /// Moves the start offset, and drops the segments before it. Producers stay, or a retry could be appended again.

@@ -1,10 +1,8 @@
 //! A partition as a model of `quorate-multiraft`.
 
 use std::cmp::Ordering;
-use std::convert::Infallible;
 
-use bytes::Bytes;
-use quorate_core::{GroupId, Mutants};
+use quorate_core::{GroupId, Mutants, RequestId};
 use quorate_engine::EngineError;
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
@@ -15,7 +13,7 @@ use quorate_raft::{Raft, Term};
 
 use crate::entry::{Change, Entry};
 use crate::log::Stamp;
-use crate::{Found, Records, Refusal, Reply, Search, Target, Volume};
+use crate::{Found, Records, Refusal, Reply, Routed, Search, Target, Volume, routed};
 
 /// The state of one replica of a partition.
 pub struct Partition {
@@ -36,6 +34,7 @@ pub(crate) enum Question {
     Fetch { offset: i64, bytes_max: u32 },
     Offset(Target),
     EpochEnd(i32),
+    Producers,
 }
 
 impl Partition {
@@ -47,6 +46,11 @@ impl Partition {
     /// The offset of the next record.
     pub fn end_offset(&self) -> i64 {
         self.volume.log().end_offset
+    }
+
+    /// The last stable offset: all transactions below it have ended.
+    pub fn stable_offset(&self) -> i64 {
+        self.volume.log().stable_offset()
     }
 
     /// This replica's batches from an offset on, however far it is behind.
@@ -81,6 +85,10 @@ impl Partition {
             },
             Question::Offset(Target::Earliest) => at(start_offset),
             Question::Offset(Target::Latest) => at(end_offset),
+            Question::Offset(Target::Stable) => at(log.stable_offset()),
+            Question::Producers => {
+                Reply::Producers(log.producers.describe(|id| log.transactions.first_offset_of(id)))
+            }
             Question::Offset(Target::MaxTimestamp) => Reply::Search(Search::new(log, None)),
             Question::Offset(Target::Time(time)) => Reply::Search(Search::new(log, Some(time))),
             Question::EpochEnd(epoch) => {
@@ -103,6 +111,7 @@ impl StateMachine for Partition {
         let result = self.volume.change(|log, folder| match change {
             Change::Append(append) => Some(log.append(append, stamp, folder, mutants)),
             Change::Copy(copied) => Some(log.copy(copied, stamp, folder, mutants)),
+            Change::Settle(settle) => Some(Ok(log.settle(settle, stamp, folder, mutants))),
             Change::Trim(trim) => Some(log.trim(trim.offset)),
             Change::Clean(clean) => {
                 log.clean(clean, time_ms);
@@ -118,16 +127,17 @@ impl StateMachine for Partition {
     }
 }
 
-/// Nothing is routed: see [`Request`](crate::Request).
+/// The requests of clients are not routed: see [`Request`](crate::Request).
 impl Model for Partition {
     const KIND: Kind = Kind::TOPIC;
-    const COMMAND: Codec<Infallible> = Codec { encode: |it| match *it {}, decode: |_| None };
-    const REPLY: Codec<Option<Reply>> = Codec { encode: |_| Bytes::new(), decode: |_| None };
+    const COMMAND: Codec<Routed> = Codec { encode: routed::encode, decode: routed::decode };
+    const REPLY: Codec<Option<Reply>> =
+        Codec { encode: routed::encode_reply, decode: routed::decode_reply };
 
     type Volume = Volume;
     type Options = Mutants;
-    type Command = Infallible;
-    type Caller = Infallible;
+    type Command = Routed;
+    type Caller = (RequestId, GroupId);
     type Purpose = ();
 
     fn open(mut volume: Volume, mutants: &Mutants) -> Opened<Self> {
@@ -140,12 +150,17 @@ impl Model for Partition {
         self.volume
     }
 
-    fn access(command: &Infallible) -> Access {
-        match *command {}
+    /// This access lets the router repeat a command.
+    fn access(_: &Routed) -> Access {
+        Access::Read
     }
 
-    fn locate(caller: &Infallible, _: &Directory, _: &Shards<Self>) -> Option<GroupId> {
-        match *caller {}
+    fn locate(
+        (_, group): &Self::Caller,
+        directory: &Directory,
+        _: &Shards<Self>,
+    ) -> Option<GroupId> {
+        directory.shard(*group).map(ShardEntry::group)
     }
 
     fn describe(&self) -> Description {

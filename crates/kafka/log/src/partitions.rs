@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId, UnixMillis};
+use quorate_kafka_groups::transactions::{Producer, Ticket};
 use quorate_kafka_wire::batch::set_log_append_time;
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{
@@ -16,11 +17,11 @@ use quorate_raft::Membership;
 
 use crate::batch::Batch;
 use crate::copies::Copied;
-use crate::entry::{Append, Change, Entry, Trim};
+use crate::entry::{Append, Change, Entry, Settle, Trim};
 use crate::partition::Question;
 use crate::settings::Settings;
 use crate::waits::Waits;
-use crate::{Command, Partition, Query, Refusal, Reply, Request, Volume, retention};
+use crate::{Command, Partition, Query, Refusal, Reply, Request, Routed, Volume, retention};
 
 /// A partition with so many segments begins a new one only when the last is full. Each checkpoint lists them all.
 const TIMED_SEGMENTS_MAX: usize = 4_096;
@@ -43,6 +44,8 @@ pub struct Partitions {
     settings: (BTreeMap<GroupId, Arc<Settings>>, u64),
     /// The first producer id that this directory has not given out.
     next_producer: i64,
+    /// The cluster time at the last tick or request, for the requests of other nodes.
+    now: Option<UnixMillis>,
 }
 
 impl Partitions {
@@ -57,12 +60,23 @@ impl Partitions {
             maintenance: BTreeMap::new(),
             settings: (BTreeMap::new(), 0),
             next_producer: 0,
+            now: None,
         }
     }
 
     /// Takes a request. [`Partitions::run`] gives exactly one answer to it. Appends take effect in the order of the calls.
     pub fn ask(&mut self, id: RequestId, request: Request, now: UnixMillis, cx: &mut Context<'_>) {
+        self.now = Some(now);
         let answer = match request {
+            Request::Routed(group, command) => {
+                let timeout = self.shards.config().raft.request_timeout;
+                self.shards.send((id, group), command, timeout, cx);
+                Ok(None)
+            }
+            Request::Tickets(all) => {
+                let tickets = all.iter().map(|(group, producer)| self.ticket(*group, *producer));
+                Ok(Some(Reply::Tickets(tickets.collect())))
+            }
             Request::Partition(group, command) => self.execute(id, group, command, now, cx),
             Request::Peek(fetches) => {
                 let replies = fetches.iter().map(|(group, fetch)| self.peek(*group, fetch));
@@ -84,11 +98,28 @@ impl Partitions {
         last.map(|it| UnixMillis(it.span.last_time_ms))
     }
 
+    /// The transactions that have waited long for their marker, with the partitions that are led from here.
+    pub fn doubts(&self) -> Vec<(GroupId, Ticket)> {
+        let mut doubts = Vec::new();
+        for (group, replica) in self.shards.iter().filter(|(_, it)| it.raft.is_leader()) {
+            let open = &replica.state.volume.log().transactions;
+            doubts.extend(
+                self.now.into_iter().flat_map(|now| open.doubts(now.0)).map(|it| (group, it)),
+            );
+        }
+        doubts
+    }
+
     /// Handles events until a client is to be answered. The node repeats this at the end of each step until there is none.
     pub fn run(&mut self, cx: &mut Context<'_>) -> Option<(RequestId, Answer)> {
         while self.answers.is_empty() {
             match self.shards.next_event(cx)? {
                 Event::Wanted { group, initial_members } => self.create(group, initial_members, cx),
+                Event::Request { group, origin, command } => self.serve(group, origin, command, cx),
+                Event::Finished((client, _), result) => {
+                    self.answers
+                        .push_back((client, result.and_then(|it| it.ok_or(Failure::Unknown))));
+                }
                 Event::Stepped(group) => self.after_step(group, cx),
                 Event::Transfer(group, to) => {
                     self.shards.with(group, cx, |replica, cx| replica.transfer_leadership(to, cx));
@@ -105,6 +136,7 @@ impl Partitions {
 
     /// Does the regular work, after each [`Timer::Tick`](quorate_multiraft::Timer::Tick).
     pub fn tick(&mut self, now: UnixMillis, cx: &mut Context<'_>) {
+        self.now = Some(now);
         let overdue = self.waits.end_overdue(self.shards.ticks());
         self.answers.extend(overdue.into_iter().map(|id| (id, Ok(Reply::Waited))));
         // A replica that was removed answers none of its requests.
@@ -140,6 +172,39 @@ impl Partitions {
         self.settings.0.get(&group).map(|it| **it).filter(|_| !self.shards.is_behind(host))
     }
 
+    /// The settings for an entry that adds a batch.
+    fn settings_to_append(&mut self, group: GroupId, host: &Host) -> Option<Settings> {
+        let mut settings = self.settings(group, host)?;
+        if self.shards.get(group)?.state.volume.log().segments.len() >= TIMED_SEGMENTS_MAX {
+            settings.segment_ms = u64::MAX;
+        }
+        Some(settings)
+    }
+
+    /// A deposed leader may give an old ticket. The append is then refused.
+    fn ticket(&self, group: GroupId, producer: Producer) -> Option<Ticket> {
+        let replica = self.leader(group).filter(|it| it.has_caught_up())?;
+        replica.state.volume.log().transactions.ticket_of(producer)
+    }
+
+    /// Executes a command that the router has brought. A full disk takes markers too, or nothing could be trimmed.
+    fn serve(&mut self, group: GroupId, origin: Origin<()>, command: Routed, cx: &mut Context<'_>) {
+        let settings = self.settings_to_append(group, cx.host);
+        let (Some(settings), Some(now), Some(_)) = (settings, self.now, self.leader(group)) else {
+            return self.shards.answer(group, origin, Err(Failure::Unavailable), cx);
+        };
+        let (Settings { segment_bytes, segment_ms, .. }, next_producer) =
+            (settings, self.next_producer);
+        let change = match command {
+            Routed::Settle(verdict) => {
+                Change::Settle(Settle { verdict, segment_bytes, segment_ms, next_producer })
+            }
+        };
+        let id = self.shards.accept(group, origin);
+        let payload = Entry { time_ms: now.0, change: Some(change) }.to_bytes();
+        self.shards.propose(group, id, payload, Replies::Applied, cx);
+    }
+
     /// Answers a fetch from the applied records, which never change. Only a read index shows that an offset is beyond the end.
     fn peek(&self, group: GroupId, command: &Command) -> Option<Reply> {
         let Command::Fetch { offset, bytes_max, leader_epoch } = *command else { return None };
@@ -161,10 +226,18 @@ impl Partitions {
         if let Some(reply) = self.peek(group, &command) {
             return Ok(Some(reply));
         }
-        let settings = self.settings(group, cx.host);
+        let settings = self.settings_to_append(group, cx.host);
+        let (ticket, begins_at_zero) = match command {
+            Command::AppendInTransaction { ticket, begins_at_zero, .. } => {
+                (Some(ticket), begins_at_zero)
+            }
+            _ => (None, false),
+        };
         let replica = self.leader(group).ok_or(Failure::Unavailable)?;
         let (question, leader_epoch) = match command {
-            Command::Append(_) if replica.is_full() => return Err(Failure::NoSpace),
+            Command::Append(_) | Command::AppendInTransaction { .. } if replica.is_full() => {
+                return Err(Failure::NoSpace);
+            }
             Command::Append(batch)
                 if self.shards.config().mutants().has("fences_producers_only_before_proposing")
                     && Batch::header_of(&batch).is_some_and(|it| {
@@ -174,14 +247,13 @@ impl Partitions {
             {
                 return Ok(Some(Reply::Refused(Refusal::InvalidProducerEpoch)));
             }
-            Command::Append(batch) => {
-                let mut settings = settings.ok_or(Failure::Unavailable)?;
-                if replica.state.volume.log().segments.len() >= TIMED_SEGMENTS_MAX {
-                    settings.segment_ms = u64::MAX;
-                }
-                let Some(append) = prepare(batch, &settings, self.next_producer, now) else {
+            Command::Append(batch) | Command::AppendInTransaction { batch, .. } => {
+                let settings = settings.ok_or(Failure::Unavailable)?;
+                let Some(append) = prepare((batch, ticket), &settings, self.next_producer, now)
+                else {
                     return Ok(Some(Reply::Refused(Refusal::InvalidRecord)));
                 };
+                let append = Append { begins_at_zero, ..append };
                 let id = self.propose(group, Change::Append(append), now, cx);
                 self.clients.insert(id, client);
                 return Ok(None);
@@ -206,6 +278,7 @@ impl Partitions {
                 (Question::Offset(target), leader_epoch)
             }
             Command::EpochEnd { epoch, leader_epoch } => (Question::EpochEnd(epoch), leader_epoch),
+            Command::Producers => (Question::Producers, -1),
         };
         let query = Query { question, leader_epoch, term: replica.raft.term() };
         if self.shards.config().mutants().has("reads_without_an_index") {
@@ -266,7 +339,8 @@ impl Partitions {
     fn after_step(&mut self, group: GroupId, cx: &mut Context<'_>) {
         let answers = self.shards.get_mut(group).map(|it| std::mem::take(&mut it.answers));
         for (id, result) in answers.into_iter().flatten() {
-            self.shards.finish(id, Ok(None), cx);
+            let is_routed = matches!(self.shards.origin(id), Some(Origin::Router(_)));
+            self.shards.finish(id, if is_routed { result.clone() } else { Ok(None) }, cx);
             let answer = result.and_then(|reply| reply.ok_or(Failure::Unavailable));
             self.answers.extend(self.clients.remove(&id).map(|client| (client, answer)));
         }
@@ -305,17 +379,29 @@ impl Partitions {
 
 /// The entry for a batch; none if the batch cannot be appended.
 fn prepare(
-    mut batch: Bytes,
+    (mut batch, ticket): (Bytes, Option<Ticket>),
     settings: &Settings,
     next_producer: i64,
     now: UnixMillis,
 ) -> Option<Append> {
-    Batch::header_of(&batch).filter(|it| !it.is_transactional() && !it.is_control())?;
+    let header = Batch::header_of(&batch).filter(|it| !it.is_control())?;
+    let producer = Producer { id: header.producer_id, epoch: header.producer_epoch.into() };
+    if header.is_transactional().then_some(producer) != ticket.map(|it| it.producer) {
+        return None;
+    }
     if settings.has_append_time {
         let mut stamped = Vec::from(batch);
         set_log_append_time(&mut stamped, now.0.try_into().ok()?).ok()?;
         batch = stamped.into();
     }
     let Settings { segment_bytes, segment_ms, first_new_producer, .. } = *settings;
-    Some(Append { batch, segment_bytes, segment_ms, first_new_producer, next_producer })
+    Some(Append {
+        batch,
+        segment_bytes,
+        segment_ms,
+        first_new_producer,
+        next_producer,
+        ticket,
+        begins_at_zero: false,
+    })
 }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::Mutants;
+use quorate_kafka_groups::transactions::{self, Ticket};
 
-use crate::Refusal;
 use crate::settings::DAY_MS;
+use crate::{KnownProducer, Refusal};
 
 /// Clients have at most so many batches in flight.
 const BATCHES_KEPT: usize = 5;
@@ -33,6 +34,9 @@ pub(crate) struct Producer {
     /// Oldest first.
     #[prost(message, repeated, tag = "4")]
     batches: Vec<Appended>,
+    /// The highest number of a transaction whose verdict has come.
+    #[prost(uint64, tag = "5")]
+    ended: u64,
 }
 
 /// A batch of a producer, with the reply that it got.
@@ -77,6 +81,36 @@ impl Producers {
     /// Whether a producer has written with a later epoch.
     pub(crate) fn is_fenced(&self, id: i64, epoch: i32) -> bool {
         self.by_id.get(&id).is_some_and(|known| epoch < known.epoch)
+    }
+
+    /// The highest number of a producer's transactions that has ended; none if the producer is unknown.
+    pub(crate) fn ended(&self, id: i64) -> Option<u64> {
+        self.by_id.get(&id).map(|it| it.ended)
+    }
+
+    /// All producers, with the first offsets of their open transactions.
+    pub(crate) fn describe(&self, open_from: impl Fn(i64) -> Option<i64>) -> Vec<KnownProducer> {
+        let describe = |it: &Producer| KnownProducer {
+            producer: transactions::Producer { id: it.id, epoch: it.epoch },
+            last_sequence: it.batches.last().map(|it| it.last_sequence),
+            last_time_ms: it.last_time_ms,
+            has_marker: it.ended > 0,
+            open_from: open_from(it.id),
+        };
+        self.by_id.values().map(describe).collect()
+    }
+
+    /// Refuses a transaction's batches from now on, and those of earlier epochs than its verdict's.
+    pub(crate) fn end(&mut self, ticket: Ticket, time_ms: u64) {
+        let transactions::Producer { id, epoch } = ticket.producer;
+        let producer = self.by_id.entry(id).or_default();
+        self.by_time.remove(&(producer.last_time_ms, id));
+        if producer.epoch < epoch {
+            (producer.epoch, producer.batches) = (epoch, Vec::new());
+        }
+        producer.ended = producer.ended.max(ticket.number);
+        (producer.id, producer.last_time_ms) = (id, time_ms);
+        self.by_time.insert((time_ms, id));
     }
 
     /// Whether a batch may be appended. Returns its first copy if it is a retry.

@@ -8,9 +8,9 @@ use quorate_core::Mutants;
 use quorate_engine::EngineError;
 use quorate_kafka_wire::batch;
 
-use crate::Found;
 use crate::log::Log;
-use crate::store::Segment;
+use crate::store::{Aborts, Segment};
+use crate::{Aborted, Found};
 
 /// A fetch reads from at most so many segments.
 const SEGMENTS_MAX: usize = 16;
@@ -20,6 +20,10 @@ const SEGMENTS_MAX: usize = 16;
 pub struct Records {
     view: View,
     bytes: u64,
+    stable_offset: i64,
+    /// No batch from this offset on is read.
+    upto: i64,
+    aborts: Aborts,
 }
 
 /// A search by time that is yet to run.
@@ -28,6 +32,7 @@ pub struct Search {
     view: View,
     /// None for the highest one.
     timestamp: Option<i64>,
+    stable_offset: i64,
 }
 
 /// Segments, of which the records from an offset on count.
@@ -66,7 +71,40 @@ impl Records {
                 break;
             }
         }
-        Records { view: View { segments: segments.into(), offset }, bytes: bytes + estimated }
+        let stable_offset = match mutants.has("ignores_the_last_stable_offset") {
+            true => log.end_offset,
+            false => log.stable_offset(),
+        };
+        let end_of = |it: &Segment| it.tail.last().map_or(it.extent.end_offset, |it| it.end_offset);
+        let end = segments.iter().map(end_of).fold(offset, i64::max);
+        // A transaction's marker may be far beyond the records that are read.
+        let marking = match mutants.has("omits_aborted_ranges_of_later_segments") {
+            true => &log.segments_from(offset)[..segments.len().min(1)],
+            false => log.segments_from(offset),
+        };
+        let aborts = Aborts::of(marking, offset..end.min(stable_offset));
+        let view = View { segments: segments.into(), offset };
+        Records { view, bytes: bytes + estimated, stable_offset, upto: i64::MAX, aborts }
+    }
+
+    /// The last stable offset: all transactions below it had ended.
+    pub fn stable_offset(&self) -> i64 {
+        self.stable_offset
+    }
+
+    /// Only the batches below the last stable offset, for a consumer of committed records.
+    pub fn stable(mut self) -> Self {
+        self.upto = self.stable_offset;
+        if self.view.offset >= self.upto {
+            (self.view.segments, self.bytes) = (Arc::default(), 0);
+        }
+        for Segment { span, extent, tail, .. } in self.view.segments.iter() {
+            let unstable =
+                tail.iter().filter(|it| it.base_offset >= self.upto).map(|it| it.len() as u64);
+            let on_disk = if span.base_offset >= self.upto { extent.bytes } else { 0 };
+            self.bytes = self.bytes.saturating_sub(on_disk + unstable.sum::<u64>());
+        }
+        self
     }
 
     /// Whether there is no batch.
@@ -90,21 +128,52 @@ impl Records {
     /// # Errors
     /// If a file cannot be read, or the replica has left. The replica learns of damage, and fetches a snapshot.
     pub fn read(&self, bytes_max: usize, at_least_one: bool) -> Result<Bytes, EngineError> {
+        self.read_with_end(bytes_max, at_least_one).map(|(bytes, _)| bytes)
+    }
+
+    /// The same for [stable](Records::stable) batches, with the aborted transactions among them.
+    ///
+    /// # Errors
+    /// As [`Records::read`].
+    pub fn read_committed(
+        &self,
+        bytes_max: usize,
+        at_least_one: bool,
+    ) -> Result<(Bytes, Vec<Aborted>), EngineError> {
+        let (bytes, end) = self.read_with_end(bytes_max, at_least_one)?;
+        let aborted = if bytes.is_empty() {
+            Vec::new()
+        } else {
+            self.aborts.within(self.view.offset..end)?
+        };
+        Ok((bytes, aborted))
+    }
+
+    /// The batches, and the offset after them.
+    fn read_with_end(
+        &self,
+        bytes_max: usize,
+        at_least_one: bool,
+    ) -> Result<(Bytes, i64), EngineError> {
         let View { segments, offset } = &self.view;
         let mut output = Vec::with_capacity(bytes_max.min(self.bytes as usize));
+        let mut end = *offset;
         for segment in segments.iter() {
             let mut reader = segment.noting(segment.read_near(*offset))?;
             while let Some(batch) = segment.noting(reader.next())? {
                 if batch.end_offset <= *offset {
                     continue;
                 }
-                if output.len() + batch.len() > bytes_max && !(at_least_one && output.is_empty()) {
-                    return Ok(output.into());
+                let fits =
+                    output.len() + batch.len() <= bytes_max || (at_least_one && output.is_empty());
+                if !fits || batch.base_offset >= self.upto {
+                    return Ok((output.into(), end));
                 }
                 batch.write_to(&mut output);
+                end = batch.end_offset;
             }
         }
-        Ok(output.into())
+        Ok((output.into(), end))
     }
 }
 
@@ -117,7 +186,16 @@ impl Search {
             None => others.rev().max_by_key(|it| it.span.max_timestamp),
         };
         let segments = first.into_iter().chain(other).cloned().collect();
-        Search { view: View { segments, offset: log.start_offset }, timestamp }
+        Search {
+            view: View { segments, offset: log.start_offset },
+            timestamp,
+            stable_offset: log.stable_offset(),
+        }
+    }
+
+    /// The last stable offset. A consumer of committed records must not be told of a record from there on.
+    pub fn stable_offset(&self) -> i64 {
+        self.stable_offset
     }
 
     /// The record that was looked for; none if there is no such record.

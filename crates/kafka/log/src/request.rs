@@ -1,20 +1,25 @@
 //! What a partition is asked, and what it answers.
 //!
-//! Kafka's clients find a partition's leader themselves, so no request is forwarded. That also keeps the order of a connection's
+//! Kafka's clients find a partition's leader themselves, so their requests are not forwarded. That also keeps the order of a connection's
 //! appends. Another node answers [`Failure::Unavailable`](quorate_multiraft::Failure::Unavailable): it did not happen.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::GroupId;
+use quorate_kafka_groups::transactions::{Producer, Ticket};
 
-use crate::{Records, Search};
+use crate::{Records, Routed, Search};
 
 /// A request to the partitions of one event loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// A command for the partition that is this shard.
     Partition(GroupId, Command),
+    /// A command for the leader of a partition, on whichever node that is.
+    Routed(GroupId, Routed),
+    /// Which of these producers have an open transaction in their partition? [`Reply::Tickets`] comes without a wait.
+    Tickets(Vec<(GroupId, Producer)>),
     /// Many [`Command::Fetch`]es at the cost of one request. [`Reply::Peeked`] comes without a wait.
     Peek(Vec<(GroupId, Command)>),
     /// A long poll. [`Reply::Waited`] comes when a partition has a record at or after its offset, or is not led from here.
@@ -31,6 +36,17 @@ pub enum Request {
 pub enum Command {
     /// Appends one record batch. The caller has validated it, and its header has the right maximum timestamp.
     Append(Bytes),
+    /// The same for a batch of a transaction.
+    AppendInTransaction {
+        /// The batch.
+        batch: Bytes,
+        /// From the coordinator, or from [`Request::Tickets`].
+        ticket: Ticket,
+        /// Whether a producer that is unknown here begins at sequence 0, as those of KIP-890 do.
+        begins_at_zero: bool,
+    },
+    /// Lists the producers, linearizably.
+    Producers,
     /// Finds the records from an offset on. It does not wait for new ones.
     Fetch {
         /// The first offset that is wanted.
@@ -68,6 +84,8 @@ pub enum Target {
     Earliest,
     /// The end offset.
     Latest,
+    /// The last stable offset.
+    Stable,
     /// The first record with the highest timestamp.
     MaxTimestamp,
     /// The first record whose timestamp is at least this.
@@ -90,12 +108,12 @@ pub enum Reply {
     Fetched {
         /// The partition's start offset.
         start_offset: i64,
-        /// The offset of the next record: the high watermark, and the last stable offset.
+        /// The offset of the next record: the high watermark.
         end_offset: i64,
         /// The records, which the caller reads off the event loop.
         records: Records,
     },
-    /// The answer to [`Target::Earliest`] and [`Target::Latest`].
+    /// The answer to [`Target::Earliest`], [`Target::Latest`] and [`Target::Stable`].
     Offset(Found),
     /// The answer to the other targets, which the caller runs off the event loop.
     Search(Search),
@@ -118,6 +136,12 @@ pub enum Reply {
     },
     /// The answer to [`Request::Peek`], in its order. None stands for a command that needs a request of its own.
     Peeked(Vec<Option<Reply>>),
+    /// The answer to [`Request::Tickets`], in its order.
+    Tickets(Vec<Option<Ticket>>),
+    /// The answer to [`Command::Producers`].
+    Producers(Vec<KnownProducer>),
+    /// The partition has the marker of a transaction.
+    Settled,
     /// A [`Request::Wait`] has ended.
     Waited,
     /// The command changed nothing.
@@ -135,7 +159,22 @@ pub struct Found {
     pub leader_epoch: i32,
 }
 
-/// Why a command changed nothing. The variants have the names of Kafka's errors.
+/// A producer that a partition remembers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KnownProducer {
+    /// Its id and newest epoch.
+    pub producer: Producer,
+    /// The last sequence number in that epoch.
+    pub last_sequence: Option<i32>,
+    /// The leader's time at its last batch or marker.
+    pub last_time_ms: u64,
+    /// Whether one of its transactions has ended here.
+    pub has_marker: bool,
+    /// Where its open transaction begins.
+    pub open_from: Option<i64>,
+}
+
+/// Why a command changed nothing. Most variants have the names of Kafka's errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The offset is before the start, or after the end.
@@ -148,6 +187,12 @@ pub enum Refusal {
     OutOfOrderSequenceNumber,
     /// The producer has written with a newer epoch.
     InvalidProducerEpoch,
-    /// The bytes are not one record batch, or it belongs to a transaction.
+    /// The bytes are not one record batch, or it is transactional and has no ticket.
     InvalidRecord,
+    /// The batch belongs to no transaction, and its producer has one open.
+    InvalidTxnState,
+    /// The batch's transaction has ended, or another of its producer is open. Only the coordinator knows more.
+    StaleTicket,
+    /// The partition has no room for another open transaction.
+    TooManyTransactions,
 }

@@ -23,7 +23,7 @@ fn due_trim(log: &Log, settings: &Settings, now_ms: u64) -> Option<i64> {
         settings.retention_bytes.is_some_and(|bytes| left >= bytes)
             || settings.retention_ms.is_some_and(|ms| age_ms(span, now_ms) > ms)
     };
-    spans(log).take_while(is_due).last().map(|it| it.end_offset)
+    stable_spans(log).take_while(is_due).last().map(|it| it.end_offset)
 }
 
 fn due_clean(log: &Log, rules: Compaction, segment_bytes: u64, now_ms: u64) -> Option<Clean> {
@@ -31,7 +31,7 @@ fn due_clean(log: &Log, rules: Compaction, segment_bytes: u64, now_ms: u64) -> O
     if log.needs_cleaning() {
         return None;
     }
-    let closed = spans(log).take(log.segments.len().checked_sub(1)?);
+    let closed = stable_spans(log).take(log.segments.len().checked_sub(1)?);
     let (mut clean_bytes, mut dirty_bytes, mut upto, mut is_overdue) = (0, 0, log.goal.upto, false);
     for span in closed {
         if span.base_offset < log.goal.upto {
@@ -55,6 +55,12 @@ fn due_clean(log: &Log, rules: Compaction, segment_bytes: u64, now_ms: u64) -> O
 
 fn spans(log: &Log) -> impl Iterator<Item = &Span> {
     log.segments.iter().map(|it| &it.span)
+}
+
+/// The segments before the first open transaction. No consumer of committed records can have read the others.
+fn stable_spans(log: &Log) -> impl Iterator<Item = &Span> {
+    let stable_offset = log.stable_offset();
+    spans(log).take_while(move |it| it.end_offset <= stable_offset)
 }
 
 /// The age of a segment's newest record, by its timestamp if it has one.

@@ -36,7 +36,7 @@ pub use pool::Spawn;
 use pool::{Job, Pool};
 use received::{Held, Piece, Received};
 use segment::Files;
-pub(crate) use segment::{Segment, Span};
+pub(crate) use segment::{Aborts, Segment, Span};
 
 /// After so many new bytes a partition flushes by itself.
 const FLUSH_BYTES: u64 = 8 << 20;
@@ -186,6 +186,8 @@ impl Volume {
         if has(received::NAME) {
             self.received.load(&self.folder, &mut files)?;
         }
+        let lists = numbered().filter(|(_, name)| Files::is_aborted_name(name));
+        lists.filter_map(|(number, _)| files.get(&number)).for_each(|it| it.note_aborted_file());
         let strays = numbered().filter(|(number, _)| !files.contains_key(number));
         self.strays = strays.map(|(_, name)| name.clone()).collect();
         self.error = loaded.as_ref().err().cloned();
@@ -298,7 +300,8 @@ impl Volume {
         if let Some(damage) = self.damage().or(self.error.as_ref().filter(|it| it.is_damage())) {
             return Err(damage.clone());
         }
-        if self.state.log.needs_cleaning() && self.cleaner.step(&mut self.state.log, &self.folder) {
+        let log = &mut self.state.log;
+        if log.needs_cleaning() && self.cleaner.step(log, &self.folder, self.mutants) {
             self.newest.0 += 1;
             self.wanted = self.newest;
         }

@@ -164,7 +164,9 @@ fn kafka(request: &KafkaRequest) -> String {
         }
         KafkaRequest::Partition { request, .. } => format!("{request:?}"),
         KafkaRequest::Coordinator(request) => format!("{}: {:?}", request.group, request.command),
-        KafkaRequest::Leaders(_) | KafkaRequest::Cluster => format!("{request:?}"),
+        KafkaRequest::Leaders(_) | KafkaRequest::Cluster | KafkaRequest::Unfinished { .. } => {
+            format!("{request:?}")
+        }
     }
 }
 

@@ -9,9 +9,8 @@ use crate::configs::table::SPECS;
 /// The APIs of Kafka's clients that are not served, by feature.
 const REFUSED: &[(&str, &str)] = &[
     (
-        "transactions",
-        "AddPartitionsToTxn AddOffsetsToTxn EndTxn WriteTxnMarkers TxnOffsetCommit DescribeProducers DescribeTransactions \
-         ListTransactions",
+        "aborting a transaction in one partition; [none hangs](transactions.md#operate)",
+        "WriteTxnMarkers",
     ),
     (
         "delegation tokens",

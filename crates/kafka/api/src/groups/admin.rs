@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use quorate_frontend::kafka::Catalog;
 use quorate_kafka_groups::{Command, Description, Reply, Request, Summary};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
@@ -91,13 +92,8 @@ pub(crate) async fn list_groups(cx: &Context, request: ListGroupsRequest) -> Lis
 async fn list(cx: &Context, request: &ListGroupsRequest) -> Result<Vec<ListedGroup>, ErrorCode> {
     let catalog =
         cx.node().catalog(true).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-    if !cx.session.is_java.load(Relaxed) {
-        if catalog.has_new_lister(LISTING_WITHIN) {
-            return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
-        }
-        if catalog.lister != Some(cx.config().me) {
-            return Ok(Vec::new());
-        }
+    if !cx.session.is_java.load(Relaxed) && !is_lister(cx, &catalog)? {
+        return Ok(Vec::new());
     }
     let passes = |filter: &[String], name: &str| {
         filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(name))
@@ -125,6 +121,14 @@ async fn list(cx: &Context, request: &ListGroupsRequest) -> Result<Vec<ListedGro
         check_room(cx, bytes)?;
     }
     Ok(groups)
+}
+
+/// Whether this broker gives whole lists. It fails while a client may have asked the former one.
+pub(crate) fn is_lister(cx: &Context, catalog: &Catalog) -> Result<bool, ErrorCode> {
+    match catalog.has_new_lister(LISTING_WITHIN) {
+        true => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+        false => Ok(catalog.lister == Some(cx.config().me)),
+    }
 }
 
 fn listed(summary: Summary) -> ListedGroup {

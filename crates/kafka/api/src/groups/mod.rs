@@ -7,8 +7,6 @@ mod admin;
 mod members;
 mod offsets;
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use quorate_frontend::kafka::{Broker, Catalog, Failure};
 use quorate_kafka_groups::{Command, Refusal, Reply, Request, shard_of};
 use quorate_kafka_wire::ErrorCode;
@@ -16,9 +14,11 @@ use quorate_kafka_wire::messages::{Coordinator, FindCoordinatorRequest, FindCoor
 
 use crate::access::{Operation, Resource};
 use crate::context::Context;
-pub(crate) use admin::{delete_groups, describe_groups, list_groups};
+pub(crate) use admin::{delete_groups, describe_groups, is_lister, list_groups};
 pub(crate) use members::{heartbeat, join_group, leave_group, sync_group};
-pub(crate) use offsets::{fetched_items, offset_commit, offset_delete, offset_fetch};
+pub(crate) use offsets::{
+    fetched_items, offset_commit, offset_delete, offset_fetch, txn_offset_commit,
+};
 
 /// Kafka's numbers for a group and a transactional id among the keys of coordinators.
 const GROUP_KEY: i8 = 0;
@@ -26,7 +26,7 @@ const TRANSACTION_KEY: i8 = 1;
 /// After about so many bytes of groups in one response, further groups get an error.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// Names the leader of the group's shard. That saves a hop, and a node that is cut off from the others is not named for long.
+/// Names the leader of the key's shard. That saves a hop, and a node that is cut off from the others is not named for long.
 pub(crate) async fn find_coordinator(
     cx: &Context,
     request: FindCoordinatorRequest,
@@ -39,15 +39,14 @@ pub(crate) async fn find_coordinator(
             _ => Resource::Group(key),
         };
         cx.check(Operation::Describe, resource).map_err(|code| (code, None))?;
-        if request.key_type != GROUP_KEY {
-            // After any other error, librdkafka keeps retrying and shows no message.
-            let code = match request.key_type {
-                TRANSACTION_KEY if cx.session.is_librdkafka.load(Relaxed) => {
-                    ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-                }
-                _ => ErrorCode::INVALID_REQUEST,
-            };
-            return Err((code, Some("Quorate has no transactions or share groups")));
+        match request.key_type {
+            GROUP_KEY => {}
+            TRANSACTION_KEY if catalog.has_transactions() => {}
+            TRANSACTION_KEY => {
+                let why = "transactions begin once all members run a version that has them";
+                return Err((ErrorCode::COORDINATOR_NOT_AVAILABLE, Some(why)));
+            }
+            _ => return Err((ErrorCode::INVALID_REQUEST, Some("Quorate has no share groups"))),
         }
         let shard = shard_of(key);
         let leader = catalog.coordinators.get(shard as usize).and_then(|it| leaders.get(&it.group));
@@ -110,7 +109,8 @@ async fn ask(cx: &Context, group: &str, command: Command) -> Result<Reply, Error
     reply
 }
 
-async fn send(cx: &Context, request: Request) -> Result<Reply, ErrorCode> {
+/// Has a coordinator execute a command. A refusal is an error.
+pub(crate) async fn send(cx: &Context, request: Request) -> Result<Reply, ErrorCode> {
     let deletes = matches!(request.command, Command::Delete(()) | Command::DeleteOffsets(_));
     match cx.node().ask_coordinator(request).await {
         Ok(Reply::Refused(refusal)) => Err(code_of(refusal)),
@@ -122,7 +122,7 @@ async fn send(cx: &Context, request: Request) -> Result<Reply, ErrorCode> {
 }
 
 /// Fails unless a response that has so many bytes may take another group.
-fn check_room(cx: &Context, bytes: usize) -> Result<(), ErrorCode> {
+pub(crate) fn check_room(cx: &Context, bytes: usize) -> Result<(), ErrorCode> {
     match bytes < RESPONSE_BYTES_MAX {
         true if cx.reserve(bytes, 0) => Ok(()),
         true => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),

@@ -1,4 +1,4 @@
-//! OffsetCommit, OffsetFetch and OffsetDelete.
+//! OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete.
 //!
 //! An offset is stored with its topic's id, and counts only while the topic has that id. The catalog is read linearizably: with
 //! an old one, a commit would be lost, or a consumer would begin again.
@@ -12,38 +12,80 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_frontend::kafka::{Catalog, Topic};
 use quorate_kafka_groups::limits::{NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use quorate_kafka_groups::transactions::Stage;
 use quorate_kafka_groups::{
     Command, Commit, DeleteOffsets, Fetch, Identity, Membership, Offset, Partition, Reply,
 };
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
-    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
-    OffsetCommitResponseTopic, OffsetDeleteRequest, OffsetDeleteResponse,
-    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic, OffsetFetchRequest,
-    OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
-    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+    OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
+    OffsetDeleteResponseTopic, OffsetFetchRequest, OffsetFetchRequestGroup,
+    OffsetFetchRequestTopics, OffsetFetchResponse, OffsetFetchResponseGroup,
+    OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
+    OffsetFetchResponseTopics, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 
 use super::{ask, check_room, code_of, failed, outcome};
 use crate::access::{Operation, Resource};
 use crate::apis::items;
 use crate::context::Context;
+use crate::transactions::ticket_for_offsets;
 
 /// About what an offset takes of memory beside its note.
 const OFFSET_BYTES: usize = 64;
 
-/// A group's offsets, by topic and partition.
-type Committed = BTreeMap<String, BTreeMap<i32, Offset>>;
+/// A group's offsets, by topic and partition. None stands for one that an open transaction may replace.
+type Committed = BTreeMap<String, BTreeMap<i32, Option<Offset>>>;
 
 pub(crate) async fn offset_commit(
     cx: &Context,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
+    let topics = commit(cx, request, None).await;
+    OffsetCommitResponse { topics, ..Default::default() }
+}
+
+pub(crate) async fn txn_offset_commit(
+    cx: &Context,
+    mut request: TxnOffsetCommitRequest,
+) -> TxnOffsetCommitResponse {
+    let topics = std::mem::take(&mut request.topics).into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|it| OffsetCommitRequestPartition {
+            partition_index: it.partition_index,
+            committed_offset: it.committed_offset,
+            committed_leader_epoch: it.committed_leader_epoch,
+            committed_metadata: it.committed_metadata,
+        });
+        OffsetCommitRequestTopic { name: topic.name, partitions: partitions.collect() }
+    });
+    let plain = OffsetCommitRequest {
+        group_id: request.group_id.clone(),
+        generation_id_or_member_epoch: request.generation_id,
+        member_id: request.member_id.clone(),
+        group_instance_id: request.group_instance_id.clone(),
+        topics: topics.collect(),
+        ..Default::default()
+    };
+    TxnOffsetCommitResponse {
+        topics: commit(cx, plain, Some(&request)).await,
+        ..Default::default()
+    }
+}
+
+/// Commits the offsets that pass the checks, now or with a transaction.
+async fn commit(
+    cx: &Context,
+    request: OffsetCommitRequest,
+    transaction: Option<&TxnOffsetCommitRequest>,
+) -> Vec<OffsetCommitResponseTopic> {
     let catalog = newest_catalog(cx).await;
     let is_member = request.generation_id_or_member_epoch >= 0;
     let (mut offsets, mut topics, mut newest_topic) = (BTreeMap::new(), Vec::new(), 0);
-    let permission = cx.check(Operation::Read, Resource::Group(&request.group_id));
+    let permission = (transaction
+        .map_or(Ok(()), |it| cx.check_producer(Some(&it.transactional_id))))
+    .and_then(|()| cx.check(Operation::Read, Resource::Group(&request.group_id)));
     for topic in request.topics {
         let catalog = permission
             .and_then(|()| cx.check(Operation::Read, Resource::Topic(&topic.name)))
@@ -99,17 +141,31 @@ pub(crate) async fn offset_commit(
             topics_created: catalog.map_or(0, |it| it.directory().topics_created()),
             newest_topic,
         };
-        let answer = match ask(cx, &request.group_id, Command::Commit(commit)).await {
-            Err(ErrorCode::GROUP_ID_NOT_FOUND) if cx.version < 9 => {
-                Err(ErrorCode::ILLEGAL_GENERATION)
-            }
-            answer => answer,
-        };
+        let answer = store(cx, &request.group_id, commit, transaction).await;
         let (code, partitions) =
             (outcome(cx, answer), topics.iter_mut().flat_map(|it| &mut it.partitions));
         partitions.filter(|it| !it.error_code.is_error()).for_each(|it| it.error_code = code);
     }
-    OffsetCommitResponse { topics, ..Default::default() }
+    topics
+}
+
+async fn store(
+    cx: &Context,
+    group: &str,
+    commit: Commit,
+    transaction: Option<&TxnOffsetCommitRequest>,
+) -> Result<Reply, ErrorCode> {
+    let command = match transaction {
+        Some(request) => Command::Stage(Box::new(Stage {
+            ticket: ticket_for_offsets(cx, request).await?,
+            commit,
+        })),
+        None => Command::Commit(commit),
+    };
+    match ask(cx, group, command).await {
+        Err(ErrorCode::GROUP_ID_NOT_FOUND) if cx.version < 9 => Err(ErrorCode::ILLEGAL_GENERATION),
+        answer => answer,
+    }
 }
 
 /// The number of groups, topics and partitions in a request.
@@ -122,11 +178,11 @@ pub(crate) fn fetched_items(request: &OffsetFetchRequest) -> usize {
 }
 
 pub(crate) async fn offset_fetch(cx: &Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
-    let mut bytes = 0;
+    let (mut bytes, is_stable) = (0, request.require_stable);
     if cx.version >= 8 {
         let mut groups = Vec::new();
         for group in request.groups {
-            groups.push(fetch_group(cx, group.group_id, group.topics, &mut bytes).await);
+            groups.push(fetch_group(cx, group.group_id, group.topics, is_stable, &mut bytes).await);
         }
         return OffsetFetchResponse { groups, ..Default::default() };
     }
@@ -139,7 +195,7 @@ pub(crate) async fn offset_fetch(cx: &Context, request: OffsetFetchRequest) -> O
             })
             .collect()
     });
-    let group = fetch_group(cx, request.group_id, wanted, &mut bytes).await;
+    let group = fetch_group(cx, request.group_id, wanted, is_stable, &mut bytes).await;
     let partition = |it: OffsetFetchResponsePartitions| OffsetFetchResponsePartition {
         partition_index: it.partition_index,
         committed_offset: it.committed_offset,
@@ -163,13 +219,15 @@ async fn fetch_group(
     cx: &Context,
     group_id: String,
     wanted: Option<Vec<OffsetFetchRequestTopics>>,
+    is_stable: bool,
     bytes: &mut usize,
 ) -> OffsetFetchResponseGroup {
-    let read = read(cx, &group_id, wanted.as_deref(), bytes).await.map_err(|code| match code {
-        // Older clients know only this code as a reason to find the coordinator again.
-        ErrorCode::COORDINATOR_NOT_AVAILABLE => ErrorCode::NOT_COORDINATOR,
-        code => code,
-    });
+    let read =
+        read(cx, &group_id, wanted.as_deref(), is_stable, bytes).await.map_err(|code| match code {
+            // Older clients know only this code as a reason to find the coordinator again.
+            ErrorCode::COORDINATOR_NOT_AVAILABLE => ErrorCode::NOT_COORDINATOR,
+            code => code,
+        });
     let (committed, error_code) = match read {
         Ok(committed) => (committed, ErrorCode::NONE),
         // Version 1 has errors only for partitions.
@@ -184,7 +242,7 @@ async fn fetch_group(
     };
     let all = || {
         let partitions_of =
-            |(name, offsets): (&String, &BTreeMap<i32, Offset>)| OffsetFetchRequestTopics {
+            |(name, offsets): (&String, &BTreeMap<i32, _>)| OffsetFetchRequestTopics {
                 name: name.clone(),
                 partition_indexes: offsets.keys().copied().collect(),
             };
@@ -196,7 +254,10 @@ async fn fetch_group(
         let denial = cx.check(Operation::Describe, Resource::Topic(&name)).err();
         let error_code = denial.filter(|_| !error_code.is_error()).unwrap_or(error_code);
         let partitions = partition_indexes.into_iter().filter_map(|partition_index| {
-            let offset = committed.get(&name).and_then(|it| it.get(&partition_index));
+            let known = committed.get(&name).and_then(|it| it.get(&partition_index));
+            let error_code =
+                if known == Some(&None) { ErrorCode::UNSTABLE_OFFSET_COMMIT } else { error_code };
+            let offset = known.and_then(Option::as_ref);
             let metadata = offset.map_or("", |it| &it.metadata);
             *bytes += OFFSET_BYTES;
             offset.is_none_or(|it| answered.insert(&it.partition)).then(|| {
@@ -219,6 +280,7 @@ async fn read(
     cx: &Context,
     group: &str,
     wanted: Option<&[OffsetFetchRequestTopics]>,
+    is_stable: bool,
     bytes: &mut usize,
 ) -> Result<Committed, ErrorCode> {
     cx.check(Operation::Describe, Resource::Group(group))?;
@@ -238,7 +300,15 @@ async fn read(
         *bytes += OFFSET_BYTES + topic.len() + offset.metadata.len();
         let is_current = find(&catalog, &topic, index).is_ok_and(|it| offset.topic_id == it.id[..]);
         if is_current && cx.may(Operation::Describe, Resource::Topic(&topic)) {
-            committed.entry(topic).or_default().insert(index, offset);
+            committed.entry(topic).or_default().insert(index, Some(offset));
+        }
+    }
+    for Partition { topic, index } in stored.unstable.into_iter().filter(|_| is_stable) {
+        *bytes += OFFSET_BYTES + topic.len();
+        if find(&catalog, &topic, index).is_ok()
+            && cx.may(Operation::Describe, Resource::Topic(&topic))
+        {
+            committed.entry(topic).or_default().insert(index, None);
         }
     }
     Ok(committed)

@@ -24,6 +24,7 @@ use super::segment::{Extent, Files, Segment, Span, Writer, unless_damaged};
 use crate::entry::Clean;
 use crate::log::{Compacted, EpochStart, Log, Marked, Trimmed};
 use crate::producers::{Producer, Producers};
+use crate::transactions::{Open, Transactions};
 
 pub(super) const NAME: &str = "checkpoint";
 const TRIMMED: &str = ".trimmed";
@@ -59,6 +60,8 @@ pub(super) struct Summary {
     goal: Clean,
     #[prost(message, repeated, tag = "8")]
     compactions: Vec<Compacted>,
+    #[prost(message, repeated, tag = "9")]
+    pub(super) transactions: Vec<Open>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -109,6 +112,7 @@ impl Checkpoint {
             first_new_producer: log.producers.first_new_id,
             goal: log.goal,
             compactions: log.compactions.clone(),
+            transactions: log.transactions.to_vec(),
         };
         let segments = log.segments.iter().map(SegmentRecord::of).collect();
         Checkpoint { marker: marker.clone(), summary, cleaned: log.cleaned, segments }
@@ -123,6 +127,7 @@ impl Checkpoint {
             epoch_base: summary.epoch_base,
             epochs: summary.epochs,
             producers: Producers::new(summary.producers, summary.first_new_producer),
+            transactions: Transactions::new(summary.transactions),
             goal: summary.goal,
             compactions: summary.compactions,
             cleaned,

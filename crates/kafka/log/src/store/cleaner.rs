@@ -2,11 +2,15 @@
 //!
 //! A pass maps the keys of the records that were never compacted to their last offsets. If there are too many keys, it stops
 //! early, and another pass follows.
+//!
+//! The goal is never beyond the last stable offset. Aborted records are removed and replace no others. A marker goes when a
+//! tombstone in its place would.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
 
+use quorate_core::Mutants;
 use quorate_engine::EngineError;
 use quorate_kafka_wire::batch::{self, BatchHeader, Record, Records};
 use sha2::{Digest as _, Sha256};
@@ -14,7 +18,7 @@ use tracing::warn;
 
 use super::folder::Folder;
 use super::pool::{Job, Pool};
-use super::segment::{Cursor, Segment, Span, Writer};
+use super::segment::{Aborts, Cursor, Segment, Span, Writer};
 use crate::batch::Batch;
 use crate::entry::Clean;
 use crate::log::Log;
@@ -44,6 +48,8 @@ struct Pass {
     start_offset: i64,
     cleaned: Clean,
     goal: Clean,
+    aborts: Aborts,
+    mutants: Mutants,
 }
 
 struct Rewritten {
@@ -63,7 +69,7 @@ impl Cleaner {
     }
 
     /// Starts a pass, or takes its result. Returns whether the log has changed.
-    pub(super) fn step(&mut self, log: &mut Log, folder: &Arc<Folder>) -> bool {
+    pub(super) fn step(&mut self, log: &mut Log, folder: &Arc<Folder>, mutants: Mutants) -> bool {
         let Some(job) = &self.job else {
             self.pause = self.pause.saturating_sub(1);
             if self.pause == 0 {
@@ -71,7 +77,8 @@ impl Cleaner {
                     log.segments.iter().take_while(|it| it.span.base_offset < log.goal.upto);
                 let (segments, folder) = (below.cloned().collect(), folder.clone());
                 let Log { start_offset, cleaned, goal, .. } = *log;
-                let pass = Pass { folder, segments, start_offset, cleaned, goal };
+                let aborts = Aborts::of(&log.segments, 0..goal.upto);
+                let pass = Pass { folder, segments, start_offset, cleaned, goal, aborts, mutants };
                 self.job = Some(self.pool.start(move || pass.run()));
             }
             return false;
@@ -109,12 +116,20 @@ impl Pass {
         };
         let mut done = Rewritten { cleaned, end_offset: 0, segments: Vec::new() };
         let mut open: Option<(Segment, Writer)> = None;
-        let mut unchecked_bytes = 0;
+        let (mut unchecked_bytes, mut sieve) = (0, self.aborts.sieve());
         for old in self.segments.iter().take_while(|it| it.span.base_offset < upto) {
             let mut reader = old.read(Cursor::default());
             while let Some(batch) = old.noting(reader.next())? {
-                let is_wanted = batch.end_offset > self.start_offset;
-                let Some(batch) = is_wanted.then(|| thin(batch, keeps)).flatten() else { continue };
+                if batch.end_offset <= self.start_offset
+                    || (batch.base_offset < upto && sieve.is_aborted(&batch)?)
+                {
+                    continue;
+                }
+                let kept = match batch.is_marker() {
+                    true => Some(batch).filter(|it| it.end_offset > cleaned.tombstones_below),
+                    false => thin(batch, keeps),
+                };
+                let Some(batch) = kept else { continue };
                 let is_full = |(it, _): &mut (Segment, _)| {
                     it.span.bytes + batch.len() as u64 > self.goal.segment_bytes
                 };
@@ -142,6 +157,8 @@ impl Pass {
     /// The last offset of each key since the last pass, and up to which offset that is complete.
     fn map_keys(&self) -> Result<(BTreeMap<KeyHash, i64>, i64), EngineError> {
         let (mut last_offsets, first) = (BTreeMap::new(), self.cleaned.upto);
+        let (mut sieve, counts_aborted) =
+            (self.aborts.sieve(), self.mutants.has("aborted_record_wins"));
         for segment in self.segments.iter().filter(|it| it.span.end_offset > first) {
             let mut reader = segment.noting(segment.read_near(first))?;
             while let Some(batch) = segment.noting(reader.next())? {
@@ -150,6 +167,9 @@ impl Pass {
                 }
                 if last_offsets.len() >= KEYS_MAX {
                     return Ok((last_offsets, batch.base_offset));
+                }
+                if batch.is_marker() || (sieve.is_aborted(&batch)? && !counts_aborted) {
+                    continue;
                 }
                 if let Ok(records) = Records::of(&batch.to_vec()) {
                     let keyed =

@@ -67,6 +67,9 @@ impl LogExport {
         if volume.mutants.has("exports_without_producers") {
             checkpoint.summary.producers.clear();
         }
+        if volume.mutants.has("exports_without_open_transactions") {
+            checkpoint.summary.transactions.clear();
+        }
         held.pieces.sort_by_key(|it| it.base_offset);
         let mut segments = Vec::new();
         for (segment, record) in log.segments.iter().zip(&mut checkpoint.segments) {

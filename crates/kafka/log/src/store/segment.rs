@@ -4,9 +4,12 @@
 //! |---|---|
 //! | `N.log` | frames: the version (1 byte), the batch's length (4), a checksum (4), and the batch as a fetch returns it |
 //! | `N.index` | for every 16 KiB: a base offset (8), its position (8), the highest timestamp before it (8), a checksum (4) |
+//! | `N.aborted` | for each aborted transaction: its producer, first offset, marker and stable offset (8 each), a checksum (4) |
 //!
 //! A checksum also covers N and the position, so it finds a write that has gone to the wrong place. A damaged index is written
-//! again from its segment. Until then reads begin earlier.
+//! again from its segment. Until then reads begin earlier. The same holds for the list of aborted transactions.
+
+mod aborted;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -17,7 +20,9 @@ use tracing::warn;
 
 use super::folder::{File, Folder, VERSION};
 use crate::batch::Batch;
+pub(crate) use aborted::Aborts;
 
+const ABORTED_SUFFIX: &str = ".aborted";
 const FRAME_HEADER_BYTES: usize = 9;
 const INDEX_ENTRY_BYTES: usize = 28;
 const INDEX_INTERVAL_BYTES: u64 = 16 << 10;
@@ -44,6 +49,9 @@ pub(crate) struct Span {
     /// The leader's time at the last append.
     #[prost(uint64, tag = "6")]
     pub(crate) last_time_ms: u64,
+    /// The lowest first offset of the transactions that its markers abort.
+    #[prost(int64, optional, tag = "7")]
+    aborted_from: Option<i64>,
 }
 
 /// The part of a segment that is in its files. The files may be longer after a crash; the next flush overwrites the rest.
@@ -60,9 +68,11 @@ pub(crate) struct Extent {
     max_timestamp: i64,
     #[prost(int64, tag = "5")]
     pub(crate) end_offset: i64,
+    #[prost(uint64, tag = "6")]
+    aborted_entries: u64,
 }
 
-/// The two files of a segment. They are deleted when no checkpoint names them and no reader holds them.
+/// The files of a segment. They are deleted when no checkpoint names them and no reader holds them.
 pub(crate) struct Files {
     folder: Arc<Folder>,
     pub(crate) number: u64,
@@ -74,6 +84,8 @@ pub(crate) struct Files {
     is_reindexing: AtomicBool,
     /// Whether the last one has failed. Only the scrub then tries again, because each attempt reads the whole segment.
     has_failed_to_reindex: AtomicBool,
+    /// Whether there may be a list of aborted transactions. Most segments have none.
+    has_aborted_file: AtomicBool,
 }
 
 /// A segment. A clone is a view that later entries do not change.
@@ -115,6 +127,7 @@ pub(crate) struct Writer {
     extent: Extent,
     log: Appender,
     index: Appender,
+    aborted: Appender,
 }
 
 struct Appender {
@@ -130,7 +143,14 @@ impl Span {
     pub(crate) fn beginning(base_offset: i64, time_ms: u64) -> Self {
         let (first_time_ms, last_time_ms) = (time_ms, time_ms);
         let end_offset = base_offset;
-        Span { base_offset, end_offset, bytes: 0, max_timestamp: -1, first_time_ms, last_time_ms }
+        Span {
+            base_offset,
+            end_offset,
+            max_timestamp: -1,
+            first_time_ms,
+            last_time_ms,
+            ..Span::default()
+        }
     }
 
     pub(crate) fn add(&mut self, batch: &Batch, time_ms: u64) {
@@ -138,15 +158,27 @@ impl Span {
         self.bytes += batch.len() as u64;
         self.max_timestamp = self.max_timestamp.max(batch.max_timestamp);
         self.last_time_ms = time_ms;
+        let aborted_from = batch.aborted().map(|it| it.first_offset);
+        self.aborted_from = self.aborted_from.into_iter().chain(aborted_from).min();
     }
 }
 
 impl Extent {
-    pub(crate) const EMPTY: Extent =
-        Extent { bytes: 0, index_entries: 0, indexed_at: 0, max_timestamp: -1, end_offset: 0 };
+    pub(crate) const EMPTY: Extent = Extent {
+        bytes: 0,
+        index_entries: 0,
+        indexed_at: 0,
+        max_timestamp: -1,
+        end_offset: 0,
+        aborted_entries: 0,
+    };
 
     pub(crate) fn disk_bytes(&self) -> u64 {
-        self.bytes + self.index_bytes()
+        self.bytes + self.index_bytes() + self.aborted_bytes()
+    }
+
+    fn aborted_bytes(&self) -> u64 {
+        self.aborted_entries * aborted::ENTRY_BYTES
     }
 
     fn index_bytes(&self) -> u64 {
@@ -162,13 +194,29 @@ impl Files {
 
     pub(crate) fn numbered(folder: &Arc<Folder>, number: u64, is_named: bool) -> Arc<Self> {
         let (folder, is_named) = (folder.clone(), AtomicBool::new(is_named));
-        let (damage, is_reindexing, has_failed_to_reindex) = Default::default();
-        Arc::new(Files { folder, number, is_named, damage, is_reindexing, has_failed_to_reindex })
+        let (damage, is_reindexing, has_failed_to_reindex, has_aborted_file) = Default::default();
+        Arc::new(Files {
+            folder,
+            number,
+            is_named,
+            damage,
+            is_reindexing,
+            has_failed_to_reindex,
+            has_aborted_file,
+        })
     }
 
     /// The number in the name of a segment's file.
     pub(crate) fn number_in(name: &str) -> Option<u64> {
-        name.strip_suffix(".log").or(name.strip_suffix(".index"))?.parse().ok()
+        [".log", ".index", ABORTED_SUFFIX].iter().find_map(|it| name.strip_suffix(it))?.parse().ok()
+    }
+
+    pub(crate) fn is_aborted_name(name: &str) -> bool {
+        name.ends_with(ABORTED_SUFFIX)
+    }
+
+    pub(crate) fn note_aborted_file(&self) {
+        self.has_aborted_file.store(true, Ordering::Release);
     }
 
     pub(crate) fn is_named(&self) -> bool {
@@ -183,9 +231,18 @@ impl Files {
         format!("{number}.log")
     }
 
-    /// Deletes both files on this thread.
+    /// Deletes the files on this thread.
     pub(crate) fn remove(&self) -> Result<(), EngineError> {
-        [self.log_name(), self.index_name()].iter().try_for_each(|it| self.folder.remove(it))
+        self.names().iter().try_for_each(|it| self.folder.remove(it))
+    }
+
+    fn names(&self) -> Vec<String> {
+        let aborted = self.has_aborted_file.load(Ordering::Acquire).then(|| self.aborted_name());
+        [self.log_name(), self.index_name()].into_iter().chain(aborted).collect()
+    }
+
+    fn aborted_name(&self) -> String {
+        format!("{}{ABORTED_SUFFIX}", self.number)
     }
 
     fn log_name(&self) -> String {
@@ -205,7 +262,7 @@ impl Files {
 impl Drop for Files {
     fn drop(&mut self) {
         if !*self.is_named.get_mut() {
-            let (folder, names) = (self.folder.clone(), [self.log_name(), self.index_name()]);
+            let (folder, names) = (self.folder.clone(), self.names());
             // Deleting a large file takes long. One that stays is deleted at the next start.
             self.folder.pool.submit(move || names.iter().for_each(|it| drop(folder.remove(it))));
         }
@@ -266,8 +323,9 @@ impl Segment {
         if file.len()? < self.extent.bytes { Err(file.damage("it ends early")) } else { Ok(()) }
     }
 
-    /// Checks all entries of the index, and has it rebuilt if one is damaged.
+    /// Checks all entries of the index and of the aborted transactions, and has them rebuilt if one is damaged.
     pub(crate) fn check_index(&self) -> Result<(), EngineError> {
+        self.mending_index(self.check_aborted(), true)?;
         if self.extent.index_entries == 0 {
             return Ok(());
         }
@@ -392,6 +450,7 @@ impl Writer {
         Writer {
             log: appender(files.log_name(), true, extent.bytes),
             index: appender(files.index_name(), false, extent.index_bytes()),
+            aborted: appender(files.aborted_name(), false, extent.aborted_bytes()),
             files: files.clone(),
             extent: *extent,
         }
@@ -399,7 +458,9 @@ impl Writer {
 
     /// Whether a file was created, whose name is yet to be made durable.
     pub(crate) fn has_created(&self, before: &Extent) -> bool {
-        before.bytes == 0 || (before.index_entries == 0 && self.extent.index_entries > 0)
+        before.bytes == 0
+            || (before.index_entries == 0 && self.extent.index_entries > 0)
+            || (before.aborted_entries == 0 && self.extent.aborted_entries > 0)
     }
 
     pub(crate) fn push(&mut self, batch: &Batch) -> Result<(), EngineError> {
@@ -428,6 +489,10 @@ impl Writer {
             entries.put_u32(self.files.checksum(start + begin as u64, &entries[begin..]));
             (extent.index_entries, extent.indexed_at) = (extent.index_entries + 1, extent.bytes);
         }
+        if let Some(aborted) = batch.aborted() {
+            self.aborted.put_aborted(&self.files, aborted);
+            extent.aborted_entries += 1;
+        }
         extent.bytes += (FRAME_HEADER_BYTES + batch.len()) as u64;
         extent.max_timestamp = extent.max_timestamp.max(batch.max_timestamp);
         extent.end_offset = batch.end_offset;
@@ -437,13 +502,19 @@ impl Writer {
     pub(crate) fn write(&mut self) -> Result<Extent, EngineError> {
         self.log.write(&self.files.folder)?;
         self.index.write(&self.files.folder)?;
+        self.aborted.write(&self.files.folder)?;
         Ok(self.extent)
     }
 
     /// Writes all batches, and makes them durable.
     pub(crate) fn sync(&mut self) -> Result<Extent, EngineError> {
         self.write()?;
-        self.log.file.iter().chain(&self.index.file).try_for_each(File::sync)?;
+        self.log
+            .file
+            .iter()
+            .chain(&self.index.file)
+            .chain(&self.aborted.file)
+            .try_for_each(File::sync)?;
         if !self.files.folder.is_cached() {
             self.log.file.iter().for_each(File::evict);
         }

@@ -20,6 +20,9 @@ pub struct Marker {
 }
 
 impl Marker {
+    /// Where the note of [`Marker::to_batch_with`] begins in the record's value.
+    pub const NOTE_AT: usize = 6;
+
     /// The marker in the batch at the start of `batch`. None for other batches, and for a marker that compaction has emptied.
     ///
     /// # Errors
@@ -48,13 +51,27 @@ impl Marker {
 
     /// The batch, with the base offset 0.
     pub fn to_batch(self, timestamp_ms: i64) -> Vec<u8> {
-        self.spanning(0, 0, timestamp_ms)
+        self.to_batch_with(timestamp_ms, &[])
+    }
+
+    /// The same, with a note at the end of the record's value. Clients do not read it.
+    pub fn to_batch_with(self, timestamp_ms: i64, note: &[u8]) -> Vec<u8> {
+        self.build((0, 0), timestamp_ms, note)
     }
 
     /// A batch that covers several offsets. The marker has the last.
     pub(super) fn spanning(self, base_offset: i64, last_delta: i32, timestamp_ms: i64) -> Vec<u8> {
+        self.build((base_offset, last_delta), timestamp_ms, &[])
+    }
+
+    fn build(
+        self,
+        (base_offset, last_delta): (i64, i32),
+        timestamp_ms: i64,
+        note: &[u8],
+    ) -> Vec<u8> {
         let key = [VERSION, [0, self.commits.into()]].concat();
-        let value = [&VERSION[..], &self.coordinator_epoch.to_be_bytes()].concat();
+        let value = [&VERSION[..], &self.coordinator_epoch.to_be_bytes(), note].concat();
         let mut builder = Builder::default();
         builder.producer(self.producer_id, self.producer_epoch, -1);
         if self.producer_id >= 0 {

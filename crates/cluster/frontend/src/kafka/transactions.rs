@@ -1,0 +1,92 @@
+//! Brings the verdicts of transactions to their participants. Any number of nodes may do that at once, for the same one too.
+
+use std::time::Duration;
+
+use quorate_node::directory::COORDINATORS;
+use quorate_node::kafka::groups::transactions::{Ending, Hold, Participant, Ticket, Verdict};
+use quorate_node::kafka::groups::{Command, Reply, Request};
+use quorate_node::kafka::transactions::{Delivery, Unfinished};
+use quorate_node::kafka::{KafkaRequest, KafkaResponse};
+
+use super::{EventLoop, Failure};
+use crate::clock;
+use crate::node_client::NodeClient;
+
+impl NodeClient {
+    /// Delivers a verdict to all participants of its transaction, and then asks the coordinator to complete it.
+    ///
+    /// The result gives the coordinator's reply. It need not be awaited: later requests from this node follow it.
+    ///
+    /// # Errors
+    /// If a participant has not confirmed. The coordinator's node then tries again.
+    pub async fn finish_transaction(
+        &self,
+        ending: &Ending,
+    ) -> Result<impl Future<Output = Result<Reply, Failure>> + use<>, Failure> {
+        self.deliver(ending.verdict, &ending.participants).await?;
+        Ok(self.ask_coordinator(Request::new(&ending.id, Command::Complete(ending.verdict.ticket))))
+    }
+
+    /// Asks what has become of a transaction, and tells a participant if its verdict will not come otherwise.
+    ///
+    /// # Errors
+    /// If either shard has not answered.
+    pub async fn resolve_doubt(&self, ticket: Ticket, of: Participant) -> Result<(), Failure> {
+        let inquiry = Request::to_shard(ticket.coordinator, Command::Inquire(ticket));
+        match self.ask_coordinator(inquiry).await? {
+            Reply::Verdict(verdict) => self.deliver(verdict, &[of]).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// What the leaders on this node want done; none if the node has stopped.
+    pub async fn unfinished_transactions(&self, with_doubts: bool) -> Option<Unfinished> {
+        let mut all = Unfinished::default();
+        for number in 0..=self.event_loops().running().len() as u32 {
+            let answer =
+                self.post_kafka(EventLoop(number), KafkaRequest::Unfinished { with_doubts });
+            let KafkaResponse::Unfinished(some) = answer.await.ok()? else { return None };
+            all.endings.extend(some.endings);
+            all.doubts.extend(some.doubts);
+            all.census += some.census;
+        }
+        Some(all)
+    }
+
+    /// Makes all coordinators put off commits for a time, or ends that if it is zero. A holder's call replaces its earlier one.
+    ///
+    /// Returns a count that rises with each step of a commit. If two calls give the same, views of the coordinators and then of the
+    /// partitions that were taken between them tear no transaction.
+    ///
+    /// # Errors
+    /// If a coordinator has not confirmed. The others may hold.
+    pub async fn hold_commits(&self, holder: u64, time: Duration) -> Result<u64, Failure> {
+        let hold = Hold { holder, time_ms: time.as_millis().try_into().unwrap_or(u64::MAX) };
+        let ask = |shard| self.ask_coordinator(Request::to_shard(shard, Command::Hold(hold)));
+        let mut sum = 0;
+        for answer in (0..COORDINATORS).map(ask).collect::<Vec<_>>() {
+            let Reply::Count(count) = answer.await? else { return Err(Failure::Overloaded) };
+            sum += count;
+        }
+        Ok(sum)
+    }
+
+    /// Asks all participants together. One that fails does not keep the others waiting.
+    async fn deliver(&self, verdict: Verdict, participants: &[Participant]) -> Result<(), Failure> {
+        let (catalog, at) = (self.cached_catalog(), clock::steady());
+        let (mut answers, mut is_done) = (Vec::new(), true);
+        for participant in participants {
+            match Delivery::of(verdict, participant, catalog.directory(), at) {
+                Delivery::Ask(event_loop, request) => {
+                    answers.push(self.post_kafka(event_loop, *request))
+                }
+                Delivery::Needless => {}
+                Delivery::NotYet => is_done = false,
+            }
+        }
+        for answer in answers {
+            is_done &= answer.await.is_ok_and(|it| it.is_settled());
+        }
+        is_done.then_some(()).ok_or(Failure::Unavailable)
+    }
+}

@@ -1,0 +1,81 @@
+//! What a process needs to finish transactions. Their shards may be in several event loops, so no loop does that by itself.
+
+use std::collections::BTreeMap;
+
+use quorate_core::UnixMillis;
+use quorate_engine::Engine;
+use quorate_kafka_groups::transactions::{Census, Ending, Participant, Ticket, Verdict};
+use quorate_kafka_groups::{Command, Request};
+use quorate_kafka_log as log;
+use quorate_multiraft::EventLoop;
+use quorate_multiraft::directory::Directory;
+
+use super::KafkaRequest;
+use crate::node::Models;
+
+/// What the leaders of one event loop want done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unfinished {
+    /// Their verdicts are to be [delivered](Delivery), and then each is [completed](Command::Complete).
+    pub endings: Vec<Ending>,
+    /// Their coordinators are to be [asked](Command::Inquire), and a verdict is delivered to the participant.
+    pub doubts: Vec<(Ticket, Participant)>,
+    /// The numbers for metrics.
+    pub census: Census,
+}
+
+/// How a verdict reaches a participant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// By a request to this event loop of any node. It has arrived once the answer [says so](super::KafkaResponse::is_settled).
+    Ask(EventLoop, Box<KafkaRequest>),
+    /// Its topic was deleted.
+    Needless,
+    /// The directory is too old to say.
+    NotYet,
+}
+
+impl Delivery {
+    /// The way to a participant by a directory, which may be old. `at` is this node's steady time.
+    pub fn of(verdict: Verdict, to: &Participant, directory: &Directory, at: UnixMillis) -> Self {
+        let shards = match to.is_partition() {
+            false => directory.coordinators(),
+            true => match directory.topics().find(|it| it.serial == to.serial) {
+                Some(topic) => &topic.shards[..],
+                None if directory.topics_created() >= to.serial => return Delivery::Needless,
+                None => return Delivery::NotYet,
+            },
+        };
+        let Some(shard) = shards.get(to.index as usize) else { return Delivery::NotYet };
+        let request = if to.is_partition() {
+            let request = log::Request::Routed(shard.group(), log::Routed::Settle(verdict));
+            KafkaRequest::Partition { request, at }
+        } else {
+            KafkaRequest::Coordinator(Request::to_shard(to.index, Command::Settle(verdict)))
+        };
+        Delivery::Ask(directory.event_loop_of(shard), Box::new(request))
+    }
+}
+
+impl<E: Engine> Models<E> {
+    pub(super) fn unfinished(&mut self, with_doubts: bool, directory: &Directory) -> Unfinished {
+        let (mut doubts, mut participants) = (Vec::new(), BTreeMap::new());
+        if with_doubts {
+            for (group, ticket) in
+                self.partitions.doubts().into_iter().chain(self.coordinators.doubts())
+            {
+                let participant = participants.entry(group).or_insert_with(|| {
+                    let (keyspace, index) = directory.partition_of(group)?;
+                    let topic = keyspace.topic_name().unwrap_or_default().into();
+                    Some(Participant { serial: keyspace.serial, index, topic })
+                });
+                doubts.extend(participant.clone().map(|it| (ticket, it)));
+            }
+        }
+        Unfinished {
+            endings: self.coordinators.endings(),
+            doubts,
+            census: self.coordinators.census(),
+        }
+    }
+}

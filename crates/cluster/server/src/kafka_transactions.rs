@@ -1,0 +1,72 @@
+//! Finishes the Kafka transactions that no client's request finishes: after a timeout, a crash or a restore.
+//!
+//! It also runs without the Kafka API, because such a node may lead a coordinator for a while.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_admin::metrics::transactions::TransactionMetrics;
+use quorate_frontend::node_client::NodeClient;
+use quorate_node::kafka::groups::transactions::{DOUBT_AFTER_MS, Participant, Ticket};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+const ASK_EVERY: Duration = Duration::from_millis(200);
+const DOUBT_EVERY: Duration = Duration::from_millis(DOUBT_AFTER_MS / 4);
+/// How many doubts are resolved at a time.
+const INQUIRIES_MAX: usize = 64;
+
+/// Starts the task, which ends when the node stops.
+pub(crate) fn start(client: &NodeClient) -> Arc<TransactionMetrics> {
+    let metrics = Arc::<TransactionMetrics>::default();
+    tokio::spawn(run(client.clone(), metrics.clone()));
+    metrics
+}
+
+async fn run(client: NodeClient, metrics: Arc<TransactionMetrics>) {
+    let (mut endings, mut in_flight) = (JoinSet::new(), BTreeSet::new());
+    let (mut inquiries, mut doubt_at) = (JoinSet::new(), Instant::now());
+    while client.cached_catalog().coordinators.is_empty() {
+        sleep(DOUBT_EVERY / 10).await;
+    }
+    loop {
+        inquiries.try_join_next();
+        let with_doubts = inquiries.is_empty() && doubt_at <= Instant::now();
+        let Some(unfinished) = client.unfinished_transactions(with_doubts).await else { return };
+        metrics.set(unfinished.census);
+        for ending in
+            unfinished.endings.into_iter().filter(|it| in_flight.insert(it.verdict.ticket))
+        {
+            let client = client.clone();
+            endings.spawn(async move {
+                // After a failure, the coordinator gives it out again.
+                if let Ok(completion) = client.finish_transaction(&ending).await {
+                    completion.await.ok();
+                }
+                ending.verdict.ticket
+            });
+        }
+        if with_doubts {
+            doubt_at = Instant::now() + DOUBT_EVERY;
+            inquiries.spawn(resolve(client.clone(), unfinished.doubts));
+        }
+        sleep(ASK_EVERY).await;
+        while let Some(Ok(ticket)) = endings.try_join_next() {
+            in_flight.remove(&ticket);
+        }
+    }
+}
+
+/// A doubt that is not resolved comes again.
+async fn resolve(client: NodeClient, doubts: Vec<(Ticket, Participant)>) {
+    let mut tasks = JoinSet::new();
+    for (ticket, participant) in doubts {
+        if tasks.len() >= INQUIRIES_MAX {
+            tasks.join_next().await;
+        }
+        let client = client.clone();
+        tasks.spawn(async move { client.resolve_doubt(ticket, participant).await });
+    }
+    while tasks.join_next().await.is_some() {}
+}

@@ -1,0 +1,1 @@
+//! The rules of transactions in one replica, without Raft.

@@ -1,0 +1,57 @@
+//! The commands that any node may send to the leader of a partition, and their bytes between nodes.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_kafka_groups::transactions::Verdict;
+
+use crate::Reply;
+
+/// A command that is sent again until a leader has answered. So a second copy must change nothing.
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum Routed {
+    /// Ends a transaction with a marker. The reply is [`Reply::Settled`].
+    #[prost(message, tag = "1")]
+    Settle(Verdict),
+}
+
+/// The replies that such commands get.
+#[derive(Clone, PartialEq, prost::Oneof)]
+enum Answer {
+    #[prost(message, tag = "1")]
+    Settled(()),
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WholeCommand {
+    #[prost(oneof = "Routed", tags = "1")]
+    command: Option<Routed>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WholeAnswer {
+    #[prost(oneof = "Answer", tags = "1")]
+    answer: Option<Answer>,
+}
+
+pub(crate) fn encode(command: &Routed) -> Bytes {
+    WholeCommand { command: Some(command.clone()) }.encode_to_vec().into()
+}
+
+pub(crate) fn decode(bytes: Bytes) -> Option<Routed> {
+    WholeCommand::decode(bytes).ok()?.command
+}
+
+/// Other replies never leave their node, and have no bytes.
+pub(crate) fn encode_reply(reply: &Option<Reply>) -> Bytes {
+    let answer = match reply {
+        Some(Reply::Settled) => Some(Answer::Settled(())),
+        _ => None,
+    };
+    WholeAnswer { answer }.encode_to_vec().into()
+}
+
+pub(crate) fn decode_reply(bytes: Bytes) -> Option<Option<Reply>> {
+    Some(Some(match WholeAnswer::decode(bytes).ok()?.answer? {
+        Answer::Settled(()) => Reply::Settled,
+    }))
+}

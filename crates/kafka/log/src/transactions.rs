@@ -1,0 +1,141 @@
+//! A partition as a participant of transactions: which are open, and the markers that end them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::Mutants;
+use quorate_kafka_groups::transactions::{DOUBT_AFTER_MS, Producer, Ticket, Verdict};
+use quorate_kafka_wire::batch::{BatchHeader, Marker};
+
+use crate::batch::{Aborted, Batch};
+use crate::entry::{Append, Settle};
+use crate::log::{Log, Stamp};
+use crate::store::Folder;
+use crate::{Refusal, Reply};
+
+/// Entries depend on it.
+const OPEN_MAX: usize = 10_000;
+
+/// A transaction that has records here, and no marker.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Open {
+    #[prost(message, required, tag = "1")]
+    ticket: Ticket,
+    #[prost(int64, tag = "2")]
+    first_offset: i64,
+    /// The leader's time at its first append.
+    #[prost(uint64, tag = "3")]
+    time_ms: u64,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Transactions {
+    by_producer: BTreeMap<i64, Open>,
+    first_offsets: BTreeSet<i64>,
+}
+
+impl Transactions {
+    pub(crate) fn new(all: Vec<Open>) -> Self {
+        let first_offsets = all.iter().map(|it| it.first_offset).collect();
+        let by_producer = all.into_iter().map(|it| (it.ticket.producer.id, it)).collect();
+        Transactions { by_producer, first_offsets }
+    }
+
+    pub(crate) fn to_vec(&self) -> Vec<Open> {
+        self.by_producer.values().copied().collect()
+    }
+
+    /// The ticket of a producer's open transaction.
+    pub(crate) fn ticket_of(&self, producer: Producer) -> Option<Ticket> {
+        self.by_producer.get(&producer.id).map(|it| it.ticket).filter(|it| it.producer == producer)
+    }
+
+    pub(crate) fn first_offset_of(&self, producer: i64) -> Option<i64> {
+        self.by_producer.get(&producer).map(|it| it.first_offset)
+    }
+
+    /// The transactions that have waited long for their marker. After a restore, their times may lie ahead.
+    pub(crate) fn doubts(&self, now_ms: u64) -> impl Iterator<Item = Ticket> {
+        let all = self.by_producer.values();
+        all.filter(move |it| it.time_ms.abs_diff(now_ms) >= DOUBT_AFTER_MS).map(|it| it.ticket)
+    }
+
+    /// Notes a batch of a transaction.
+    pub(crate) fn note(&mut self, ticket: Ticket, first_offset: i64, time_ms: u64) {
+        let open = Open { ticket, first_offset, time_ms };
+        let open = self.by_producer.entry(ticket.producer.id).or_insert(open);
+        self.first_offsets.insert(open.first_offset);
+    }
+}
+
+impl Log {
+    /// The last stable offset: all transactions below it have ended.
+    pub(crate) fn stable_offset(&self) -> i64 {
+        let first = self.transactions.first_offsets.first();
+        first.map_or(self.end_offset, |first| self.start_offset.max(*first).min(self.end_offset))
+    }
+
+    /// Fails unless a new batch belongs to the transaction that its producer has here, or may begin one.
+    pub(crate) fn admit(
+        &self,
+        header: &BatchHeader,
+        append: &Append,
+        mutants: Mutants,
+    ) -> Result<(), Refusal> {
+        let (id, all) = (header.producer_id, &self.transactions.by_producer);
+        let Some(ticket) = append.ticket else {
+            return if all.contains_key(&id) { Err(Refusal::InvalidTxnState) } else { Ok(()) };
+        };
+        let ended = self.producers.ended(id);
+        if ended.is_some_and(|it| ticket.number <= it) && !mutants.has("appends_after_the_marker") {
+            return Err(Refusal::StaleTicket);
+        }
+        match all.get(&id) {
+            Some(open) if open.ticket.number == ticket.number => Ok(()),
+            Some(_) => Err(Refusal::StaleTicket),
+            None if all.len() >= OPEN_MAX => Err(Refusal::TooManyTransactions),
+            None if append.begins_at_zero && ended.is_none() && header.base_sequence != 0 => {
+                Err(Refusal::OutOfOrderSequenceNumber)
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Appends the marker of a transaction, unless that was done before.
+    pub(crate) fn settle(
+        &mut self,
+        settle: Settle,
+        stamp: Stamp,
+        folder: &Arc<Folder>,
+        mutants: Mutants,
+    ) -> Reply {
+        let Verdict { ticket, commits } = settle.verdict;
+        let (id, open) = (ticket.producer.id, &mut self.transactions);
+        let is_due = match open.by_producer.get(&id) {
+            // A consumer would take the marker of any other transaction for the end of this one.
+            Some(it) => {
+                it.ticket.number == ticket.number
+                    || mutants.has("old_marker_ends_the_next_transaction")
+            }
+            None => self.producers.ended(id).is_none_or(|it| it < ticket.number),
+        };
+        self.producers.end(ticket, stamp.time_ms);
+        self.producers.expire(stamp.time_ms, settle.next_producer);
+        if !is_due {
+            return Reply::Settled;
+        }
+        let first_offset = open.by_producer.remove(&id).map(|it| it.first_offset);
+        open.first_offsets.remove(&first_offset.unwrap_or(-1));
+        // The start offset must not count here, because a replica may have trimmed ahead.
+        let stable_offset = open.first_offsets.first().copied().unwrap_or(self.end_offset + 1);
+        let note = first_offset.filter(|_| !commits).map(|it| Aborted::note(it, stable_offset));
+        let producer_epoch = i16::try_from(ticket.producer.epoch).unwrap_or(i16::MAX);
+        let marker = Marker { producer_id: id, producer_epoch, commits, coordinator_epoch: 0 };
+        let timestamp = stamp.time_ms.try_into().unwrap_or(i64::MAX);
+        let batch = Bytes::from(marker.to_batch_with(timestamp, &note.unwrap_or_default()));
+        let header = Batch::header_of(&batch).expect("a marker is a batch");
+        self.store(batch, &header, (settle.segment_bytes, settle.segment_ms), stamp, folder);
+        Reply::Settled
+    }
+}
