@@ -8,6 +8,7 @@
 //! | `operator.rs` | creates, grows and deletes topics, and moves replicas | Raft's properties; every node learns the leaders |
 //! | `topics.rs` | runs the producers and consumers of `clients.rs` | their `history.rs`; replicas catch up and are equal |
 //! | `group.rs` | runs the members of `consumer.rs` | fencing, offsets, assignments; the group settles |
+//! | `transactions.rs` | runs transactional producers | consumers see all of a transaction or none; each one ends |
 //! | `files.rs` | runs the background threads on disks that fail | a sound disk loses nothing; removed replicas leave no data |
 
 pub mod catch_up;
@@ -19,6 +20,7 @@ mod history;
 mod operator;
 mod policy;
 mod topics;
+mod transactions;
 
 use std::time::Duration;
 
@@ -36,6 +38,7 @@ use group::{Group, Scenario};
 use operator::Operator;
 use policy::Policy;
 use topics::Topics;
+use transactions::Transactions;
 
 /// Separates these draws from all others of the seed.
 const PURPOSE: u64 = 0x006b_6166_6b61;
@@ -56,7 +59,7 @@ pub(crate) struct Setting {
     sends_chunks_singly: bool,
 }
 
-/// A run that has only root and one of Kafka's data models.
+/// A run that has only root and Kafka's data models.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Focus {
     /// Partitions with small records, on disks that fail.
@@ -69,18 +72,24 @@ pub enum Focus {
     Failovers,
     /// The same, but one member dies with the first coordinator.
     Death,
+    /// Transactions over two partitions and a group's offsets, on disks that fail.
+    Transactions,
 }
 
 impl Setting {
     /// For a run of the whole database that can bear so much harm.
     pub(crate) fn draw(seed: u64, harm_max: Harm) -> Self {
         let mut rng = Rng::for_purpose(seed, PURPOSE);
+        let mut policies = vec![
+            Policy::Compacted,
+            *rng.pick(&[Policy::BySize, Policy::ByTime]),
+            Policy::ForAnHour,
+        ];
+        if matches!(seed % 7, 0 | 6) {
+            policies.extend(Policy::TRANSACTED);
+        }
         Setting {
-            policies: vec![
-                Policy::Compacted,
-                *rng.pick(&[Policy::BySize, Policy::ByTime]),
-                Policy::ForAnHour,
-            ],
+            policies,
             scale: *rng.pick(&[1, 1, 1, LARGE]),
             harm: harm_max.min(*rng.pick(&[Harm::None, Harm::Errors, Harm::Errors, Harm::Rot])),
             coordinators: if rng.below(8) == 0 { COORDINATORS } else { 2 },
@@ -94,7 +103,8 @@ impl Setting {
         let machines = testbed.machines;
         let parts = self
             .install_without_clients(testbed, parts, true)
-            .with_if(!self.policies.is_empty(), Topics::new(machines, self.scale));
+            .with_if(self.policies.iter().any(Policy::is_plain), Topics::new(machines, self.scale))
+            .with_if(self.has_transactions(), Transactions::new(machines));
         match self.group {
             Some(scenario) => parts.with(Group::new(machines, scenario)),
             None => parts,
@@ -118,6 +128,10 @@ impl Setting {
         ))
     }
 
+    fn has_transactions(&self) -> bool {
+        self.policies.contains(&Policy::Transacted)
+    }
+
     pub(crate) fn configure(&self, config: &mut Config) {
         if self.sends_chunks_singly {
             config.raft.chunk_bytes_in_flight_max = 1;
@@ -131,6 +145,7 @@ impl Setting {
             (self.harm >= Harm::Errors, ", failing partition files"),
             (self.harm == Harm::Rot, ", rot"),
             (self.coordinators == COORDINATORS, ", all coordinators"),
+            (self.has_transactions(), ", transactions"),
         ];
         options.into_iter().filter_map(|(is_on, words)| is_on.then_some(words)).collect()
     }
@@ -154,7 +169,7 @@ impl Focus {
         // Without faults, consumers get much more done.
         let is_calm = match self {
             Focus::Partitions | Focus::LargePartitions => false,
-            Focus::Churn => seed % 4 == 3,
+            Focus::Churn | Focus::Transactions => seed % 4 == 3,
             Focus::Failovers | Focus::Death => true,
         };
         let calm = Plan { replay: plan.replay.clone(), ..Plan::calm(seed, &plan.bounds) };
@@ -183,8 +198,10 @@ impl Focus {
             Focus::Churn => group(Scenario::Churn),
             Focus::Failovers => group(Scenario::Failovers),
             Focus::Death => group(Scenario::Death),
+            Focus::Transactions => (Policy::TRANSACTED.into(), 1, Harm::Errors, None),
         };
-        Setting { policies, scale, harm, coordinators: 1, group, sends_chunks_singly: true }
+        let coordinators = if self == Focus::Transactions { 2 } else { 1 };
+        Setting { policies, scale, harm, coordinators, group, sends_chunks_singly: true }
     }
 }
 

@@ -198,7 +198,7 @@ fn draw_topic_change(
     root: &Membership,
     clients: &mut Clients<'_, Node>,
 ) -> Option<Directory> {
-    let topics: Vec<_> = directory.topics().collect();
+    let topics: Vec<_> = Policy::plain_topics(directory).collect();
     let topic = topics.get(clients.rng().below(topics.len().max(1) as u64) as usize)?;
     let grown: usize = topics.iter().map(|it| it.shards.len() - 1).sum();
     match clients.rng().below(100) {
@@ -213,7 +213,7 @@ fn draw_topic_change(
 impl Part for Operator {
     fn tally(&self) -> Vec<(&'static str, u64)> {
         let mut tally = vec![("Kafka replicas moved", self.moves)];
-        if !self.policies.is_empty() {
+        if self.policies.iter().any(Policy::is_plain) {
             tally.extend([("topics grown", self.grown), ("topics deleted", self.deleted)]);
         }
         tally

@@ -1,6 +1,6 @@
 //! The topics of a run, by what becomes of their old records.
 
-use quorate_node::directory::{NewTopic, TOPIC_REPLICAS};
+use quorate_node::directory::{Directory, Keyspace, NewTopic, TOPIC_REPLICAS};
 
 /// What a topic does with old records. It also gives the topic its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,9 +12,25 @@ pub(super) enum Policy {
     /// It loses nothing within a run, although a clock jumps by a day.
     ForAnHour,
     Compacted,
+    /// It keeps all records, and only transactions write to it.
+    Transacted,
+    TransactedAndCompacted,
 }
 
 impl Policy {
+    /// The topics of transactions. They neither grow nor are deleted.
+    pub(super) const TRANSACTED: [Policy; 2] = [Policy::Transacted, Policy::TransactedAndCompacted];
+
+    /// The topics that are not those of transactions.
+    pub(super) fn plain_topics(directory: &Directory) -> impl Iterator<Item = &Keyspace> {
+        directory.topics().filter(|it| it.topic_name().and_then(Policy::named).is_some())
+    }
+
+    pub(super) fn is_plain(&self) -> bool {
+        !Policy::TRANSACTED.contains(self)
+    }
+
+    /// None for a topic of transactions.
     pub(super) fn named(name: &str) -> Option<Self> {
         let all = [Policy::BySize, Policy::ByTime, Policy::ForAnHour, Policy::Compacted];
         all.into_iter().find(|policy| policy.name() == name)
@@ -26,6 +42,8 @@ impl Policy {
             Policy::ByTime => "by-time",
             Policy::ForAnHour => "for-an-hour",
             Policy::Compacted => "compacted",
+            Policy::Transacted => "transacted",
+            Policy::TransactedAndCompacted => "transacted-and-compacted",
         }
     }
 
@@ -43,7 +61,8 @@ impl Policy {
             Policy::BySize => &[("retention.bytes", &retention_bytes), ("retention.ms", "-1")],
             Policy::ByTime => &[stamped, ("retention.ms", "1500"), ("segment.ms", "300")],
             Policy::ForAnHour => &[stamped, ("retention.ms", "3600000")],
-            Policy::Compacted => &[
+            Policy::Transacted => &[("retention.ms", "-1")],
+            Policy::Compacted | Policy::TransactedAndCompacted => &[
                 ("cleanup.policy", "compact"),
                 ("min.cleanable.dirty.ratio", "0.1"),
                 ("delete.retention.ms", "1500"),

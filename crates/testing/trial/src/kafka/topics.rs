@@ -67,7 +67,9 @@ impl Topics {
     }
 
     fn shards(&self) -> Vec<ShardEntry> {
-        self.directory.topics().flat_map(|topic| topic.shards.iter().cloned()).collect()
+        Policy::plain_topics(&self.directory)
+            .flat_map(|topic| topic.shards.iter().cloned())
+            .collect()
     }
 
     fn follow_directory(&mut self, cluster: &Cluster<'_, Node>) {
@@ -75,7 +77,7 @@ impl Topics {
         if directory.version <= self.directory.version {
             return;
         }
-        for topic in directory.topics() {
+        for topic in Policy::plain_topics(&directory) {
             let policy = topic.topic_name().and_then(Policy::named).expect("the operator made it");
             for group in topic.shards.iter().map(ShardEntry::group) {
                 self.partitions.entry(group).or_insert_with(|| {
@@ -89,7 +91,8 @@ impl Topics {
 
     /// Mostly asks a node that takes itself for the leader, which need not be the only one.
     fn act(&mut self, clients: &mut Clients<'_, Node>) {
-        let shards: Vec<&ShardEntry> = self.directory.topics().flat_map(|it| &it.shards).collect();
+        let shards: Vec<&ShardEntry> =
+            Policy::plain_topics(&self.directory).flat_map(|it| &it.shards).collect();
         if shards.is_empty() {
             return;
         }
@@ -123,7 +126,7 @@ impl Topics {
             Some(format!("{id} still has {group} of a deleted topic"))
         });
         let open = self.open.values().next().map(|(group, _)| format!("{group} owes an answer"));
-        let none = self.directory.topics().next().is_none().then(|| "there is no topic".into());
+        let none = self.shards().is_empty().then(|| "there is no topic".into());
         Ok(unsettled.or(stray).or(open).or(none))
     }
 

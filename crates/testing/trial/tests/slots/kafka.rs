@@ -51,6 +51,13 @@ const DEATH: Trial = Trial {
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::Death.judge(mutants, plan),
 };
+const TRANSACTIONS: Trial = Trial {
+    prefix: "KAFKA_TRANSACTIONS",
+    arguments: "--test slots kafka::consumers_see",
+    seeds: 8,
+    bounds: Focus::bounds,
+    judge: |mutants, plan| Focus::Transactions.judge(mutants, plan),
+};
 
 /// Each mutant, the runs that are made for it, and words of the rule that it must break.
 const MUTANTS: &[(&str, &Trial, &str)] = &[
@@ -73,6 +80,16 @@ const MUTANTS: &[(&str, &Trial, &str)] = &[
     ("new_coordinator_starts_no_timers", &DEATH, "has not settled"),
     ("keeps_assignments_only_in_memory", &FAILOVERS, "has not settled"),
     ("takes_assignments_of_old_generation", &GROUP, "a wrong assignment"),
+    ("ignores_the_last_stable_offset", &TRANSACTIONS, "which is open or aborted"),
+    ("omits_aborted_ranges_of_later_segments", &TRANSACTIONS, "which is open or aborted"),
+    ("old_marker_ends_the_next_transaction", &TRANSACTIONS, "transaction"),
+    ("appends_after_the_marker", &TRANSACTIONS, "takes data after the verdict"),
+    ("exports_without_open_transactions", &TRANSACTIONS, "which is open or aborted"),
+    ("aborted_record_wins", &TRANSACTIONS, "has lost its last committed value"),
+    ("ignores_pending_offsets", &TRANSACTIONS, "the stable offset is"),
+    ("stages_after_the_verdict", &TRANSACTIONS, "takes data after the verdict"),
+    ("late_end_ends_the_next_transaction", &TRANSACTIONS, "which is open or aborted"),
+    ("new_coordinator_forgets_markers", &TRANSACTIONS, "all has been well for long"),
 ];
 
 const RESTARTS: &str = "transfer_restarts_from_zero";
@@ -122,11 +139,27 @@ fn a_new_coordinator_removes_a_member_that_died_under_the_old_one() {
 }
 
 #[test]
+fn consumers_see_all_of_a_transaction_with_its_offsets_or_none() {
+    TRANSACTIONS.stand().into_iter().for_each(assert_all_seen);
+}
+
+#[test]
 fn every_mutant_breaks_its_rule() {
+    catch_mutants(false);
+}
+
+#[test]
+fn every_mutant_of_transactions_breaks_its_rule() {
+    catch_mutants(true);
+}
+
+fn catch_mutants(of_transactions: bool) {
     for name in log::MUTANTS.iter().chain(groups::MUTANTS).filter(|name| **name != RESTARTS) {
         let row = MUTANTS.iter().find(|row| row.0 == *name);
         let (_, trial, words) = row.unwrap_or_else(|| panic!("{name} is not in the table"));
-        trial.catch_by_rule(name, words, SEEDS_MAX);
+        if (trial.prefix == TRANSACTIONS.prefix) == of_transactions {
+            trial.catch_by_rule(name, words, SEEDS_MAX);
+        }
     }
 }
 
