@@ -126,11 +126,27 @@ def administration():
 
 
 def transactions():
+    result(admin.create_topics([NewTopic(TOPIC, 1)]))
+    producer, successor = (Producer(SETTINGS | {"transactional.id": TOPIC}) for _ in range(2))
+    producer.init_transactions(WITHIN_S)
+    for value, end in [("aborted", producer.abort_transaction), ("first", producer.commit_transaction), ("fenced", None)]:
+        producer.begin_transaction()
+        producer.produce(TOPIC, value)
+        producer.flush(WITHIN_S)
+        if end:
+            end(WITHIN_S)
+    successor.init_transactions(WITHIN_S)
+    successor.begin_transaction()
+    successor.produce(TOPIC, "last")
+    successor.commit_transaction(WITHIN_S)
     try:
-        Producer(SETTINGS | {"transactional.id": TOPIC}).init_transactions(WITHIN_S)
+        refusal = producer.commit_transaction(WITHIN_S)
     except KafkaException as error:
-        refusal = str(error)
-    assert "has no transactions" in refusal, refusal
+        refusal = error.args[0].name()
+    assert refusal == "_FENCED", refusal
+    consumer = Consumer(SETTINGS | {"group.id": TOPIC})
+    consumer.assign([TopicPartition(TOPIC, 0, 0)])
+    assert [message.value() for message in consumer.consume(2, WITHIN_S)] == [b"first", b"last"]
 
 
 {

@@ -158,6 +158,9 @@ impl Client {
         let world = self.world.clone();
         let (batch, id) = world.state().ledger.batch(name, self.producer, self.sequences[place]);
         let (participant, group, event_loop) = world.partition(place);
+        if self.style == Style::Old {
+            self.enlist(&participant).await?;
+        }
         for _ in 0..ATTEMPTS_MAX {
             let (leader, request) = (
                 Target::Leader(event_loop, group),
