@@ -34,7 +34,7 @@ pub use brokers::Broker;
 pub use eventual::{EventualKeys, EventualPrefix, EventualRefusal, PrefixState};
 pub use keyspaces::{Keyspace, KeyspaceRef, Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
 pub use placement::{Placement, PlacementChange, REPLICAS};
-pub use ranges::{RANGE_GROUPS, RANGES_MAX};
+pub use ranges::{Halves, RANGE_GROUPS, RANGES_MAX};
 use recoveries::Floor;
 pub use recoveries::Recovery;
 pub use restored::RestoredShard;
@@ -149,6 +149,9 @@ pub struct ShardEntry {
     /// The last ranges that it comes from by splits, oldest first. Since level 9.
     #[prost(uint32, repeated, tag = "17")]
     origins: Vec<u32>,
+    /// The two ranges that are being copied from it, and will take its place. Since level 12.
+    #[prost(message, optional, boxed, tag = "28")]
+    halves: Option<Box<Halves>>,
 }
 
 /// A split that is to be made.
@@ -462,9 +465,10 @@ impl ShardEntry {
         GroupId(self.group)
     }
 
-    /// Its group, and the one that its planned split will make.
+    /// Its group, and those that its planned split will make.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> {
-        std::iter::once(self.group).chain(self.plan.map(|plan| plan.group)).map(GroupId)
+        let own = std::iter::once(self.group).chain(self.plan.map(|plan| plan.group)).map(GroupId);
+        own.chain(self.halves().into_iter().flat_map(Halves::groups))
     }
 
     /// Its slots, as far as root knows.

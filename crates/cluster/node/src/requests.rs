@@ -173,7 +173,7 @@ impl<E: Engine> Models<E> {
     fn due_directory(&self, host: &Host) -> Option<Directory> {
         self.slots
             .due_directory(host)
-            .or_else(|| self.ranges.shards.due_directory(host))
+            .or_else(|| self.ranges.due_directory(host))
             .or_else(|| self.partitions.shards.due_directory(host))
             .or_else(|| self.coordinators.shards.due_directory(host))
     }

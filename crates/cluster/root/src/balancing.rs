@@ -38,6 +38,8 @@ pub struct PlacementConfig {
     pub split_writes_per_second: u32,
     /// How long a write to such shards may take from its evaluation to its commit. Root keeps all commits for as long.
     pub commit_within: Duration,
+    /// Such a shard is copied while its requests wait, if it has at most so many bytes. A larger one is copied before it splits.
+    pub split_directly_bytes: u64,
 }
 
 impl Default for PlacementConfig {
@@ -50,6 +52,7 @@ impl Default for PlacementConfig {
             shards_max: 256,
             split_writes_per_second: 5_000,
             commit_within: Duration::from_secs(2),
+            split_directly_bytes: 4 << 20,
         }
     }
 }

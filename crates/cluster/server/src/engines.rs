@@ -148,6 +148,8 @@ pub(crate) struct NewEngines {
     resources: EngineResources,
     /// The engines that are being made, or have not been asked for since.
     births: BTreeMap<GroupId, JoinHandle<Result<LsmEngine, EngineError>>>,
+    /// The threads that delete the files of removed engines.
+    removals: BTreeMap<GroupId, JoinHandle<()>>,
     log_throttle: LogThrottle,
     /// The version of the directory in [`FOLLOWED`].
     followed: u64,
@@ -169,6 +171,7 @@ impl NewEngines {
             data_dir: data_dir.to_owned(),
             resources: resources.clone(),
             births: BTreeMap::new(),
+            removals: BTreeMap::new(),
             log_throttle: LogThrottle::default(),
             followed,
         })
@@ -188,6 +191,9 @@ impl Drop for NewEngines {
         // No thread may write to the data directory once the node has given it up.
         for birth in std::mem::take(&mut self.births).into_values() {
             let _ = birth.join();
+        }
+        for removal in std::mem::take(&mut self.removals).into_values() {
+            let _ = removal.join();
         }
     }
 }
@@ -223,19 +229,29 @@ impl VolumeFactory<LsmEngine> for NewEngines {
     fn remove(&mut self, group: GroupId, engine: LsmEngine) {
         drop(engine);
         let (from, mark) = (self.dir_of(group), self.mark_of(group));
+        for (_, removal) in self.removals.extract_if(.., |of, it| *of == group || it.is_finished())
+        {
+            // It reports its own failure.
+            let _ = removal.join();
+        }
         // From an earlier time, when what it held could not be deleted.
         let _ = fs::remove_dir_all(&mark);
         // The directory under its new name is the mark. What is in it is of no use.
-        let removed =
-            fs::rename(&from, &mark).and_then(|()| sync_list(&self.data_dir)).and_then(|()| {
+        let renamed = fs::rename(&from, &mark).and_then(|()| sync_list(&self.data_dir));
+        // The time to delete files grows with their size, and the event loop must not wait for it.
+        let delete = move || {
+            let deleted = renamed.and_then(|()| {
                 for entry in fs::read_dir(&mark)? {
                     let path = entry?.path();
                     if path.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
                 }
                 Ok(())
             });
-        if let Err(failure) = removed {
-            warn!(%group, %failure, "the data of a shard that has left this node could not be deleted");
+            deleted.unwrap_or_else(|failure| not_deleted(group, &failure));
+        };
+        match thread::Builder::new().name("engine-removal".into()).spawn(delete) {
+            Ok(removal) => drop(self.removals.insert(group, removal)),
+            Err(failure) => not_deleted(group, &failure),
         }
     }
 
@@ -305,6 +321,10 @@ fn create(
     })?;
     sync_list(data_dir).map_err(|error| not_created(group, &error))?;
     Ok(engine)
+}
+
+fn not_deleted(group: GroupId, failure: &io::Error) {
+    warn!(%group, %failure, "the data of a shard that has left this node could not be deleted");
 }
 
 fn not_created(group: GroupId, why: &dyn std::error::Error) -> EngineError {

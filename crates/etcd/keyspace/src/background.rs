@@ -31,6 +31,7 @@ const ROUNDS: u32 = 4;
 pub(crate) enum Job {
     Round,
     Hold(GroupId, Revision),
+    Split(GroupId),
     Expiry(LeaseId),
 }
 
@@ -179,7 +180,8 @@ async fn round(
     if let Some(next) = directory.drop_parents(is_established) {
         return task.change_directory(next).await;
     }
-    if directory.ranges().len() >= config.shards_max {
+    let planned = directory.ranges().iter().filter(|shard| shard.halves().is_some()).count();
+    if directory.ranges().len() + planned >= config.shards_max {
         return Ok(());
     }
     let bytes_max = directory.placement().map(|it| it.split_bytes).filter(|bytes| *bytes > 0);
@@ -222,7 +224,7 @@ pub(crate) async fn list(
             leaving: shard.leaving().collect(),
             keys: state.keys,
             bytes: state.bytes,
-            is_beginning: shard.parent().is_some(),
+            is_beginning: shard.parent().is_some() || shard.halves().is_some(),
             is_moving: shard.is_moving(),
             is_pinned: shard.is_pinned(),
             preferred_leader: shard.preferred_leader(),

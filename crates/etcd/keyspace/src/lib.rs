@@ -16,7 +16,7 @@
 //!
 //! A *split* is one change of the directory: the shard takes no more commits, and new shards have its keys. Once a replica has
 //! applied the last commit, its node copies the first states of the new ones from it (`replicas.rs`). The first shards come
-//! from root's own keys in the same way.
+//! from root's own keys in the same way. A large shard is copied beforehand, while it still serves (`halves.rs`).
 //!
 //! A shard that has lost its majority goes on from a survivor, with the commits that it has staged (`recovery.rs`).
 //!
@@ -33,6 +33,7 @@ mod answer;
 mod background;
 mod calls;
 mod changes;
+mod halves;
 mod key_map;
 mod leases;
 mod long_range;
@@ -66,6 +67,7 @@ use quorate_root::{Config, Root, Status};
 use background::Background;
 use calls::Calls;
 pub use changes::Written;
+use halves::Splits;
 pub use key_map::KeyMap;
 use long_range::Holds;
 pub use long_range::LongRange;
@@ -105,6 +107,7 @@ pub struct Ranges<E: Engine> {
     waiting: Waiting,
     background: Background,
     holds: Holds,
+    splits: Splits<E>,
     /// The oldest revision that a backup still reads.
     kept_for_backups: Option<Revision>,
 }
@@ -139,6 +142,7 @@ impl<E: Engine> Ranges<E> {
             waiting: Waiting::default(),
             background: Background::default(),
             holds: Holds::default(),
+            splits: Splits::default(),
             kept_for_backups: None,
         }
     }
@@ -199,6 +203,8 @@ impl<E: Engine> Ranges<E> {
             self.give_up_waiting(cx);
             self.renew_holds(root);
             self.release_holds(cx);
+            self.copy_halves(cx);
+            self.complete_splits(root, cx.host.directory());
             self.start_background(root, cx.host.directory());
         }
     }

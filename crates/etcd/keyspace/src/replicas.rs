@@ -20,6 +20,7 @@ use crate::{KeyMap, Ranges};
 impl<E: Engine> Ranges<E> {
     /// Takes a step in removing the garbage of one replica.
     pub fn collect_garbage(&mut self, cx: &mut Context<'_>) {
+        self.update_halves(cx);
         // A deletion that is not written holds up watches.
         let is_urgent = |group: &&GroupId| {
             self.shards.get(**group).is_some_and(|it| it.state.store.has_unwritten_deletions())
@@ -50,6 +51,10 @@ impl<E: Engine> Ranges<E> {
         root: &mut Root<E>,
         cx: &mut Context<'_>,
     ) {
+        let last = |parent: GroupId| root.store().ledger()?.last(parent.0);
+        if self.begin_from_half(group, initial_members.as_ref(), last, cx) {
+            return;
+        }
         let fill = initial_members.map(|it| self.first_state(group, it, cx.host.directory(), root));
         if !matches!(fill, Some(None)) {
             // After an error the next tick asks again.

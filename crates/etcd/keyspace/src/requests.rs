@@ -41,7 +41,7 @@ pub enum RangesRequest {
         /// How many replicas each has; 0 for the usual number. A Redis keyspace that is there already has decided that.
         replicas: u32,
     },
-    /// Split a shard. The directory has the new ones when the answer comes.
+    /// Split a shard. The directory has the new ones when the answer comes, or the plan if the shard is large.
     Split {
         /// The shard; if none is given, that of the key.
         group: Option<GroupId>,
@@ -124,7 +124,7 @@ pub struct RangeStatus {
     pub keys: u64,
     /// The size of its keys and values, old versions included.
     pub bytes: u64,
-    /// Whether the shard that it comes from is still kept.
+    /// Whether a split is in progress: its halves are being copied, or the shard that it comes from is still kept.
     pub is_beginning: bool,
     /// Whether a replica of it is being added, removed or moved.
     pub is_moving: bool,

@@ -7,8 +7,10 @@ use quorate_kv::request::{KEY_BYTES_MAX, KeyRange, Revision};
 use quorate_multiraft::directory::{Directory, RANGES_MAX};
 use quorate_multiraft::recovery;
 use quorate_root::error::Error;
+use quorate_root::levels::RESERVATIONS;
 
 use crate::KeyMap;
+use crate::messages::Kind;
 use crate::read::Scan;
 use crate::tasks::{Task, View};
 
@@ -34,7 +36,7 @@ pub(crate) async fn begin(task: &Task, shards: u32, replicas: u32) -> Result<(),
         .await
 }
 
-/// Splits a shard in two.
+/// Splits a shard in two. The split of a large one is only planned: see `halves.rs`.
 pub(crate) async fn split(
     task: &Task,
     group: Option<GroupId>,
@@ -57,15 +59,29 @@ pub(crate) async fn split(
         }
         (None, None) => return Err(Error::Unsupported("a split that names no shard and no key")),
     };
+    let is_large = is_large(task, &at).await;
     change_directory(task, |view| {
+        if is_large && view.level >= RESERVATIONS {
+            return view.directory.plan_range_split(group, &at);
+        }
         let next = view.directory.split_range(group, &at, &view.members)?;
         Ok(if view.level.0 >= recovery::LEVEL { next.with_origins() } else { next })
     })
     .await
 }
 
+/// Whether requests would wait too long for a copy of a key's shard.
+async fn is_large(task: &Task, key: &Bytes) -> bool {
+    let (directory, bytes_max) = (task.directory(), task.config().placement.split_directly_bytes);
+    let shard = directory.ranges().iter().rfind(|shard| shard.start() <= key);
+    let Some(shard) = shard.filter(|_| bytes_max < u64::MAX) else { return false };
+    let reply = task.ask(shard.group(), Kind::Status(())).await;
+    // A shard that does not answer serves no request that the copy could hold up.
+    reply.is_ok_and(|reply| reply.is_some_and(|it| it.replica.bytes > bytes_max))
+}
+
 /// Makes the next directory again if another change came first.
-async fn change_directory(
+pub(crate) async fn change_directory(
     task: &Task,
     next: impl Fn(&View) -> Result<Directory, &'static str>,
 ) -> Result<(), Error> {

@@ -17,8 +17,8 @@ use quorate_kv::wire;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::tasks::{Mailbox, Work};
 use quorate_raft::Membership;
-use quorate_root::Root;
 use quorate_root::error::Error;
+use quorate_root::{Config, Root};
 
 use crate::background::Job;
 use crate::messages::{Kind, Reply};
@@ -108,10 +108,15 @@ pub(crate) struct Task {
     /// Names it among the tasks of all nodes: its node, that one's run, and its number.
     pub(crate) name: [u64; 3],
     pub(crate) mutants: Mutants,
-    timeout: Duration,
+    config: Arc<Config>,
 }
 
 impl Task {
+    /// The node's settings.
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
     /// The newest directory that the node has.
     pub(crate) fn directory(&self) -> Arc<Directory> {
         self.surroundings.directory.borrow().clone()
@@ -204,7 +209,7 @@ impl Task {
         mut attempt: impl AsyncFnMut(u32) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let now = || self.surroundings.now.get();
-        let deadline = now() + self.timeout;
+        let deadline = now() + self.config.raft.request_timeout;
         for before in 0..ATTEMPTS_MAX {
             match attempt(before).await {
                 Err(Error::Store(StoreError::Conflict)) if now() < deadline => {}
@@ -230,7 +235,7 @@ impl<E: Engine> Ranges<E> {
                 mailbox,
                 surroundings: self.surroundings.clone(),
                 mutants: config.mutants,
-                timeout: config.request_timeout,
+                config: self.config.clone(),
                 work: Cell::new(0),
                 held: Cell::new(0),
             })

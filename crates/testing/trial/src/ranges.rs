@@ -84,6 +84,7 @@ pub(crate) fn configure(seed: u64, mutants: Mutants, config: &mut node::Config) 
         shards_max: 6,
         split_writes_per_second: [5_000, 10][choose(29, 2)],
         commit_within: Duration::from_millis([1_000, 200][choose(3, 2)]),
+        split_directly_bytes: u64::MAX,
         ..PlacementConfig::default()
     };
 }

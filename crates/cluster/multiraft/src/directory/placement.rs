@@ -264,7 +264,10 @@ impl ShardEntry {
             leaving: self.leaving().collect(),
             leader: self.preferred_leader(),
             is_pinned: self.is_pinned,
-            is_splitting: self.plan.is_some() || self.parent != 0 || self.recovery.is_some(),
+            is_splitting: self.plan.is_some()
+                || self.halves.is_some()
+                || self.parent != 0
+                || self.recovery.is_some(),
             servers: Vec::new(),
         }
     }

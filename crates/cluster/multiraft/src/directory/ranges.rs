@@ -1,7 +1,8 @@
 //! What the directory says about the shards of the range keyspace. It belongs to feature level 5.
 //!
 //! Here the directory is the authority: root commits a write only to shards that are live at that place of its log. The keys of
-//! a shard never change. A split *retires* it, and gives its keys to new ones.
+//! a shard never change. A split *retires* it, and gives its keys to new ones. The split of a large shard is planned first, so
+//! that its nodes can copy the [`Halves`] while it still serves.
 
 use std::ops::Range;
 
@@ -20,6 +21,34 @@ pub const RANGES_MAX: u32 = 64;
 
 /// How many of its origins a range remembers.
 const ORIGINS_MAX: usize = 8;
+
+const NOT_PLANNED: &str = "a split that is no longer planned";
+
+/// The planned split of a range.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct Halves {
+    /// The first key of the upper half.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub at: Bytes,
+    /// The group of the lower half. The upper half has the next.
+    #[prost(uint32, tag = "2")]
+    lower: u32,
+    /// The nodes that have copied both.
+    #[prost(uint64, repeated, tag = "3")]
+    ready: Vec<u64>,
+}
+
+impl Halves {
+    /// The groups of the lower and the upper half.
+    pub fn groups(&self) -> [GroupId; 2] {
+        [self.lower, self.lower.saturating_add(1)].map(GroupId)
+    }
+
+    /// Whether a node has copied both.
+    pub fn is_ready_at(&self, node: NodeId) -> bool {
+        self.ready.contains(&node.0)
+    }
+}
 
 impl Directory {
     /// The live shards of the range keyspace, in the order of their keys; none while root has the keys.
@@ -80,6 +109,48 @@ impl Directory {
         at: &Bytes,
         root: &Membership,
     ) -> Result<Directory, &'static str> {
+        let (mut next, place) = self.with_halves(named, at)?;
+        next.retire(place, root)?;
+        Ok(next)
+    }
+
+    /// As [`Directory::split_range`], but the split is only planned. It needs feature level 12.
+    pub fn plan_range_split(
+        &self,
+        named: Option<GroupId>,
+        at: &Bytes,
+    ) -> Result<Directory, &'static str> {
+        Ok(self.with_halves(named, at)?.0)
+    }
+
+    /// The next directory, in which a node has copied the halves of a range; none if that is nothing new.
+    pub fn with_ready_halves(&self, group: GroupId, node: NodeId) -> Option<Directory> {
+        let place = self.ranges.iter().position(|shard| shard.group() == group)?;
+        self.ranges[place].halves().filter(|halves| !halves.is_ready_at(node))?;
+        let mut next = Directory { version: self.version + 1, ..self.clone() };
+        next.ranges[place].halves.as_mut()?.ready.push(node.0);
+        Some(next)
+    }
+
+    /// The next directory, in which the planned split of a range is made.
+    pub fn complete_range_split(
+        &self,
+        group: GroupId,
+        root: &Membership,
+    ) -> Result<Directory, &'static str> {
+        let place =
+            self.ranges.iter().position(|shard| shard.group() == group && !shard.is_moving());
+        let mut next = Directory { version: self.version + 1, ..self.clone() };
+        next.retire(place.ok_or(NOT_PLANNED)?, root)?;
+        Ok(next)
+    }
+
+    /// The next directory, in which the shard of a key has a planned split; and the place of that shard.
+    fn with_halves(
+        &self,
+        named: Option<GroupId>,
+        at: &Bytes,
+    ) -> Result<(Directory, usize), &'static str> {
         let group = self
             .ranges
             .iter()
@@ -87,7 +158,7 @@ impl Directory {
             .map(ShardEntry::group)
             .ok_or("a split before the keyspace has shards; start all members with --shards")?;
         let mut next = self.clone();
-        let parent = next.idle_shard(named.unwrap_or(group))?.clone();
+        let parent = next.idle_shard(named.unwrap_or(group))?;
         if parent.group != group.0 {
             return Err(
                 "a split before a key of another shard; leave the id out, or see quorate shards list",
@@ -96,19 +167,28 @@ impl Directory {
         if parent.start == *at {
             return Err("a split before a key at which a shard begins already");
         }
-        let youngest = self.youngest_range();
-        let half = |number, start| {
-            let half = child(youngest + number, start, group, parent.nodes(), root)?;
+        let (at, lower) = (Bytes::copy_from_slice(at), self.youngest_range() + 1);
+        parent.halves = Some(Box::new(Halves { at, lower, ready: Vec::new() }));
+        let place = self.ranges.partition_point(|shard| shard.start < parent.start);
+        next.version += 1;
+        Ok((next, place))
+    }
+
+    /// Replaces the range at a place by its halves.
+    fn retire(&mut self, place: usize, root: &Membership) -> Result<(), &'static str> {
+        let mut parent = self.ranges[place].clone();
+        let planned = parent.halves.take().ok_or(NOT_PLANNED)?;
+        let [lower, upper] = planned.groups();
+        let half = |group: GroupId, start| {
+            let half = child(group.0, start, parent.group(), parent.nodes(), root)?;
             Ok(ShardEntry { is_pinned: parent.is_pinned, bytes: parent.bytes / 2, ..half })
         };
-        let halves = [half(1, &parent.start), half(2, at)]
+        let halves = [half(lower, &parent.start), half(upper, &planned.at)]
             .into_iter()
             .collect::<Result<Vec<_>, &'static str>>()?;
-        let place = self.ranges.partition_point(|shard| shard.start < parent.start);
-        next.ranges.splice(place..=place, halves);
-        next.retired.push(ShardEntry { leader: None, ..parent });
-        next.version += 1;
-        Ok(next)
+        self.ranges.splice(place..=place, halves);
+        self.retired.push(ShardEntry { leader: None, ..parent });
+        Ok(())
     }
 
     /// This directory, in which the halves of each split remember where they come from. It needs feature level 9.
@@ -123,9 +203,14 @@ impl Directory {
         self
     }
 
-    /// The highest group that a range has had. That shard is live, so no higher group was ever used.
+    /// The highest group that a range has had. That shard is live or planned, so no higher group was ever used.
     pub(super) fn youngest_range(&self) -> u32 {
-        self.ranges.iter().map(|shard| shard.group).max().unwrap_or(RANGE_GROUPS.start)
+        self.ranges
+            .iter()
+            .flat_map(ShardEntry::groups)
+            .map(|group| group.0)
+            .max()
+            .unwrap_or(RANGE_GROUPS.start)
     }
 
     /// The next directory, without the parents whose children are all established; none if there is no such parent.
@@ -171,6 +256,11 @@ impl ShardEntry {
         &self.start
     }
 
+    /// The planned split of a range.
+    pub fn halves(&self) -> Option<&Halves> {
+        self.halves.as_deref()
+    }
+
     /// The shard that it comes from, as long as that is kept.
     pub fn parent(&self) -> Option<GroupId> {
         (self.parent != 0).then_some(GroupId(self.parent))
@@ -183,6 +273,10 @@ impl ShardEntry {
 
     /// Whether it is neither being split or recovered, nor beginning, nor moving.
     pub fn is_idle(&self) -> bool {
-        self.plan.is_none() && self.recovery.is_none() && self.parent == 0 && !self.is_moving()
+        self.plan.is_none()
+            && self.halves.is_none()
+            && self.recovery.is_none()
+            && self.parent == 0
+            && !self.is_moving()
     }
 }

@@ -72,6 +72,50 @@ impl<M: Model> Shards<M> {
         let needs_state = fill.is_some();
         let volume = self.volumes.inventory().factory.create(group, fill.unwrap_or(Box::new(Ok)));
         let Poll::Ready(volume) = volume? else { return Ok(()) };
+        self.start_new(group, volume, needs_state, cx)
+    }
+
+    /// Takes a step towards the volume of a shard that is planned, as [`crate::VolumeFactory::create`] does.
+    /// It stays pending if the node may have had a replica of that shard.
+    pub fn create_volume(
+        &mut self,
+        group: GroupId,
+        fill: Fill<M::Volume>,
+        host: &Host,
+    ) -> Poll<Result<M::Volume, EngineError>> {
+        let is_known = self.replicas.contains_key(&group)
+            || self.volumes.inventory().unclaimed.contains_key(&group);
+        if is_known || self.is_behind(host) {
+            return Poll::Pending;
+        }
+        self.volumes.inventory().factory.create(group, fill)
+    }
+
+    /// Removes such a volume, whose replica will not be here.
+    pub fn remove_volume(&mut self, group: GroupId, volume: M::Volume) {
+        self.volumes.inventory().factory.remove(group, volume);
+    }
+
+    /// Starts a wanted replica from such a volume, which has its first state durably.
+    ///
+    /// # Errors
+    /// As [`Shards::create`].
+    pub fn create_from(
+        &mut self,
+        group: GroupId,
+        volume: M::Volume,
+        cx: &mut Context<'_>,
+    ) -> Result<(), EngineError> {
+        self.start_new(group, volume, true, cx)
+    }
+
+    fn start_new(
+        &mut self,
+        group: GroupId,
+        volume: M::Volume,
+        needs_state: bool,
+        cx: &mut Context<'_>,
+    ) -> Result<(), EngineError> {
         let opened = M::open(volume, &self.options);
         check_readable(&opened)?;
         let is_empty = !has_state(&opened);

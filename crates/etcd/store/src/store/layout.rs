@@ -9,10 +9,10 @@ use super::arena::Arena;
 use crate::request::{KeyRange, RangeEnd, Revision};
 
 /// What each key of a family begins with.
-const LIVE: u8 = b'k';
-const HISTORY: u8 = b'h';
+pub(super) const LIVE: u8 = b'k';
+pub(super) const HISTORY: u8 = b'h';
 const META: u8 = b'm';
-const INDEX: u8 = b'r';
+pub(super) const INDEX: u8 = b'r';
 
 /// The one record of its family.
 pub(super) const META_KEY: &[u8] = &[META];

@@ -91,6 +91,7 @@ mod digest;
 mod directory;
 pub mod dump;
 mod emptied;
+mod following;
 mod judgement;
 mod layout;
 mod leases;
@@ -130,6 +131,8 @@ pub use changes::{Changes, Detail, PageOfChanges, Portion, PreparedChanges};
 pub use digest::{PreparedDigest, hash_of_event, hash_of_revisions};
 use directory::Directory;
 use emptied::Emptied;
+pub use following::FollowingPart;
+use following::Touched;
 pub use judgement::{
     Findings, GUARD_BYTES_MAX, Judgement, PreparedDeletion, PreparedFindings, UNGUARDED_KEYS_MAX,
     answer_of_guarded, answer_of_narrowed,
@@ -193,6 +196,8 @@ pub struct Store<E: Engine = MemoryEngine> {
     directory: Directory,
     ledger: Option<Ledger>,
     followers: Followers,
+    /// The records that following parts have yet to take; none if no part follows.
+    touched: Option<Touched>,
     /// Oldest first.
     range_tombstones: Vec<RangeTombstone>,
     emptied: Emptied,
@@ -268,6 +273,7 @@ impl<E: Engine> Store<E> {
                 self.meta.encode(self.applied_to_write().as_ref(), self.has_unwritten_deletions());
             self.pending.drain_into(&mut self.batch);
             self.batch.put(META_KEY, record);
+            self.touched.take_if(|touched| !touched.note(&self.batch));
             self.written = self.engine.write(&mut self.batch);
             self.is_meta_stale = false;
         }

@@ -112,6 +112,7 @@ impl<E: Engine> Store<E> {
             directory,
             ledger,
             followers: Followers::default(),
+            touched: None,
             range_tombstones,
             emptied: Emptied::default(),
             deleted_at_once: usize::MAX,

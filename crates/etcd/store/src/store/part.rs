@@ -17,6 +17,7 @@ use super::version::{Change, Version};
 use crate::request::{KeyRange, Level, Revision};
 
 /// A part of a store as it was when this was prepared. It may go to another thread.
+#[derive(Clone)]
 pub struct PreparedPart<V> {
     view: V,
     meta: Meta,
@@ -31,7 +32,17 @@ impl<E: Engine> Store<E> {
             return None;
         }
         self.commit();
-        let meta = Meta {
+        Some(PreparedPart {
+            view: self.engine.view(),
+            meta: self.meta_of_part(),
+            range,
+            is_of_root: self.ledger.is_some(),
+        })
+    }
+
+    /// What a part says of itself, before its keys are counted.
+    pub(super) fn meta_of_part(&self) -> Meta {
+        Meta {
             // Root counts on for its shards, and its own keys stay as they were.
             revision: self.ledger.as_ref().map_or(self.meta.revision, |ledger| ledger.since()),
             compacted: self.meta.collecting,
@@ -39,13 +50,7 @@ impl<E: Engine> Store<E> {
             bytes: 0,
             level: Level(0),
             ..self.meta
-        };
-        Some(PreparedPart {
-            view: self.engine.view(),
-            meta,
-            range,
-            is_of_root: self.ledger.is_some(),
-        })
+        }
     }
 }
 

@@ -25,6 +25,7 @@ const PLACEMENT: PlacementConfig = PlacementConfig {
     shards_max: 6,
     split_writes_per_second: u32::MAX,
     commit_within: Duration::from_secs(2),
+    split_directly_bytes: u64::MAX,
 };
 /// Some shards are larger than this.
 const SPLIT_BYTES: u64 = 400;
