@@ -182,7 +182,7 @@ pub(crate) struct ServeArgs {
     #[arg(default_value_t = Settings::default().redis_shards)]
     redis_shards: usize,
 
-    /// How many threads of each node share these shards, each with a log of its own, up to 16; it too counts only then
+    /// How many threads of each node run shards, each with a log of its own, up to 16; it counts only when the first shards begin
     #[arg(long, value_name = "N", env = "QUORATE_EVENT_LOOPS")]
     #[arg(default_value_t = Settings::default().event_loops)]
     event_loops: usize,

@@ -224,9 +224,11 @@ impl Directory {
         self.shards.is_empty()
     }
 
-    /// Whether there are slots or partitions, so that the number of event loops is fixed.
+    /// Whether the number of event loops is fixed: there are slots or partitions, or ranges in several loops.
     pub fn has_event_loops(&self) -> bool {
-        !self.shards.is_empty() || !self.keyspaces.is_empty()
+        !self.shards.is_empty()
+            || !self.keyspaces.is_empty()
+            || (self.event_loops > 1 && !self.ranges.is_empty())
     }
 
     /// The shards, in the order of their slots.
@@ -246,15 +248,15 @@ impl Directory {
         self.event_loops.max(1)
     }
 
-    /// The event loop that has a shard. A partition has a slot for this purpose, and ranges are beside root.
+    /// The event loop that has a shard. A partition or a range has a slot for this purpose.
     pub fn event_loop_of(&self, shard: &ShardEntry) -> EventLoop {
         EventLoop::of(*shard.slots().start(), self.event_loops)
     }
 
-    /// This directory, for a slot keyspace that is to have so many event loops. Once there are partitions the number stays,
-    /// because it says where their replicas are.
+    /// This directory, for a keyspace that is to have so many event loops. Once it is [fixed](Directory::has_event_loops) the
+    /// number stays, because it says where replicas are.
     pub fn with_event_loops(self, count: u32) -> Self {
-        let count = if self.keyspaces.is_empty() { count } else { self.event_loops };
+        let count = if self.has_event_loops() { self.event_loops } else { count };
         // Earlier versions must be able to keep a directory of one loop.
         Directory { event_loops: if count > 1 { count } else { 0 }, ..self }
     }
@@ -455,6 +457,15 @@ impl Directory {
 }
 
 impl ShardEntry {
+    /// Gives a partition or a range its event loop. They take turns in the loops beside the first, so that their syncs do not
+    /// delay root.
+    fn place_in_loops(&mut self, loops: u32) {
+        if loops > 1 {
+            let slot = (1 + self.group % (loops - 1)) * u32::from(SLOTS) / loops;
+            (self.first_slot, self.last_slot) = (slot, slot);
+        }
+    }
+
     /// How it is to be split, if it is.
     pub fn plan(&self) -> Option<Plan> {
         self.plan

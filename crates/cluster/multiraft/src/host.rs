@@ -159,7 +159,7 @@ pub struct Host {
 }
 
 impl RootState {
-    /// Among how many event loops the shards are divided; none while no keyspace has slots or partitions.
+    /// Among how many event loops the shards are divided; none while that is not [fixed](Directory::has_event_loops).
     pub fn event_loops(&self) -> Option<u32> {
         let directory = Directory::read(self.directory.clone()).ok()?;
         directory.has_event_loops().then(|| directory.event_loops())

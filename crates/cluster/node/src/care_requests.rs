@@ -27,7 +27,7 @@ impl<E: Engine> Models<E> {
                 Answer::Replicas(all.collect())
             }
             Request::Replica(group, Task::Collect)
-                if roots.0.get(&ROOT).is_some_and(|root| ranges.awaits_compaction(group, root)) =>
+                if ranges.awaits_compaction(group, roots.0.get(&ROOT)) =>
             {
                 Answer::NotYet
             }

@@ -17,7 +17,7 @@ pub struct Config {
     pub groups: Vec<GroupId>,
     /// Which event loop of its process this is. Only the first has `groups`.
     pub event_loop: EventLoop,
-    /// How many event loops the hash keyspace gets, if this node creates it.
+    /// How many event loops there are, if this node creates the first keyspace that needs them.
     pub event_loops: u32,
     /// How each of them replicates.
     pub raft: raft::Config,

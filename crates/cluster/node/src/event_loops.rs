@@ -11,6 +11,9 @@
 //! 2. [`LoopRequest::Follow`] gives it to another loop, which answers with the directory that its splits and moves have led to.
 //! 3. [`LoopRequest::Propose`] has the first loop propose that directory.
 //!
+//! Partitions and the shards of etcd's keyspace take turns in the loops beside the first. The latter need root's commits without
+//! delay, so the process also carries [parcels](LoopRequest::AwaitParcel) between the first loop and each other one.
+//!
 //! A loop starts its replicas at the first `Follow`. To a loop, an old state looks like a replica of root that lags, which is
 //! safe. The state must be of the present run of the process, because requests to other nodes are named by that run.
 
@@ -30,6 +33,14 @@ pub enum LoopRequest {
     Root,
     /// To another loop: this is the state of root. The answer is [`NodeResponse::DueDirectory`].
     Follow(RootState),
+    /// To every loop, one at a time for each receiver: wait until the loop has mail about etcd's shards. The first loop has mail
+    /// for the others, and they for the first. The answer is [`NodeResponse::Parcel`].
+    AwaitParcel {
+        /// The receiver.
+        to: EventLoop,
+    },
+    /// To that receiver. The answer is an empty [`NodeResponse::Parcel`].
+    Parcel(crate::ranges::Parcel),
     /// A step of a backup.
     Backup(BackupRequest),
     /// To the first loop: propose this directory. It counts only if it was made from the newest one.

@@ -30,7 +30,7 @@ pub enum BackupRequest {
     /// To the first loop: compact no shard of etcd's keyspace beyond this revision, if there is one. The answer is an empty
     /// [`NodeResponse::Exports`].
     KeepHistory(Option<Revision>),
-    /// To the first loop: take views of the replicas of etcd's shards. The answer is [`NodeResponse::Sources`].
+    /// To every loop: take views of its replicas of etcd's shards. The answer is [`NodeResponse::Sources`].
     Sources,
     /// To the first loop: give root, with etcd's keys from these sources. The answer is [`NodeResponse::Backup`].
     Salvage(Vec<Source>),

@@ -218,9 +218,7 @@ impl<E: Engine> Models<E> {
                 self.run(cx);
                 self.slots.tick(cx);
                 self.tick_kafka(cx);
-                if let Some(root) = self.roots.0.get(&ROOT) {
-                    self.ranges.tick(root, cx);
-                }
+                self.ranges.tick(self.roots.0.get(&ROOT), cx);
             }
             Timer::Collect => {
                 self.ranges.collect_garbage(cx);
@@ -241,14 +239,17 @@ impl<E: Engine> Models<E> {
             while let Some((id, answer)) = self.roots.0.values_mut().find_map(Root::take_answer) {
                 self.pass_on(id, answer, cx);
             }
-            match self.roots.0.get_mut(&ROOT).map(|root| self.ranges.run(root, cx)) {
-                None | Some(Progress::Idle) => break,
-                Some(Progress::Made) => {}
-                Some(Progress::Answer(id, answer)) => self.pass_on(id, answer, cx),
-                Some(Progress::Reply(id, reply)) => {
-                    self.answers.push((id, NodeResponse::Ranges(reply)))
-                }
+            match self.ranges.run(self.roots.0.get_mut(&ROOT), cx) {
+                Progress::Idle => break,
+                Progress::Made => {}
+                Progress::Answer(id, answer) => self.pass_on(id, answer, cx),
+                Progress::Reply(id, reply) => self.answers.push((id, NodeResponse::Ranges(reply))),
             }
+        }
+        while let Some((id, parcel)) =
+            self.ranges.take_parcel(self.roots.0.get(&ROOT), cx.host.directory())
+        {
+            self.answers.push((id, NodeResponse::Parcel(Some(parcel))));
         }
         loop {
             while let Some((id, result)) = self.slots.run(cx) {

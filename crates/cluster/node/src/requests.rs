@@ -155,6 +155,14 @@ impl<E: Engine> Models<E> {
             (LoopRequest::Replicas, _) => {
                 NodeResponse::Replicas(cx.report_replicas(&self.owners()))
             }
+            (LoopRequest::AwaitParcel { to }, _) => {
+                self.ranges.await_parcel(id, to);
+                return None;
+            }
+            (LoopRequest::Parcel(parcel), root) => {
+                self.ranges.on_parcel(parcel, root, cx);
+                NodeResponse::Parcel(None)
+            }
             (LoopRequest::Orphans, _) => NodeResponse::Orphans(self.slots.orphans()),
             (LoopRequest::Census, _) => {
                 self.slots.poll_census(id);

@@ -197,6 +197,8 @@ pub enum NodeResponse {
     Root(RootState),
     /// To [`LoopRequest::Follow`]: the next directory, if a shard of the loop was changed and root does not know it yet.
     DueDirectory(Option<Directory>),
+    /// To [`LoopRequest::AwaitParcel`].
+    Parcel(Option<quorate_etcd_keyspace::Parcel>),
     /// To [`LoopRequest::Clock`].
     Clock(ClockStatus),
     /// To [`LoopRequest::Orphans`].

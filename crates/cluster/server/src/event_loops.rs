@@ -1,6 +1,6 @@
 //! The event loops beside the first: their directories, their threads, and the task that tells them of root.
 //!
-//! [`quorate_node::event_loops`] says what the loops are. They start once the node's replica of root shows a hash keyspace that
+//! [`quorate_node::event_loops`] says what the loops are. They start once the node's replica of root shows a keyspace that
 //! has several. Loop N keeps its log and engines in `loop-N` in the data directory, which is laid out as a data directory itself.
 //!
 //! A loop whose directory was removed would begin its shards again, and vote as if it had never voted. So a mark says that the
@@ -62,7 +62,7 @@ pub enum EventLoopError {
     )]
     Panicked(u32),
     /// The system has refused a thread, or the mark.
-    #[error("cannot start the event loops of the hash keyspace: {0}")]
+    #[error("cannot start the event loops: {0}")]
     Io(#[from] io::Error),
 }
 
@@ -100,7 +100,7 @@ impl Threads {
         Threads { setup, threads: Vec::new(), stop: watch::Sender::new(()), failed, failures }
     }
 
-    /// Starts the loops when the hash keyspace needs them, and keeps them informed. Ends only if one of them cannot go on.
+    /// Starts the loops when a keyspace needs them, and keeps them informed. Ends only if one of them cannot go on.
     pub(crate) async fn run(&mut self, first: Loop, loops: EventLoops) -> ServerError {
         let running = match self.start(&first).await {
             Ok(running) => running,
@@ -108,8 +108,11 @@ impl Threads {
         };
         // A task for each: a loop that is busy must not delay the others.
         let mut telling = JoinSet::new();
-        for running in &running {
-            telling.spawn(keep_informed(first.clone(), running.node.clone()));
+        for (running, number) in running.iter().zip(1..) {
+            let RunningLoop { node, thread } = running;
+            telling.spawn(keep_informed(first.clone(), node.clone()));
+            telling.spawn_on(carry(first.clone(), node.clone(), EventLoop(number)), thread);
+            telling.spawn_on(carry(node.clone(), first.clone(), EventLoop::FIRST), thread);
         }
         loops.set(running);
         self.failure().await
@@ -129,7 +132,7 @@ impl Threads {
         self.failures.recv().await.expect("this holds a sender itself")
     }
 
-    /// Waits for a hash keyspace, and starts its loops. They read their logs at the same time.
+    /// Waits for a keyspace that fixes their number, and starts the loops. They read their logs at the same time.
     async fn start(&mut self, first: &Loop) -> Result<Vec<RunningLoop>, ServerError> {
         let (root, count) = loop {
             let root = root_state(first).await;
@@ -249,6 +252,14 @@ async fn keep_informed(first: Loop, other: Loop) {
         }
         tokio::time::sleep(TELL_EVERY).await;
     }
+}
+
+/// Carries the parcels of one loop to another, until one of them stops. Mail collects while a parcel is on its way.
+async fn carry(sender: Loop, receiver: Loop, to: EventLoop) {
+    while let Ok(NodeResponse::Parcel(Some(parcel))) =
+        sender.ask(request(LoopRequest::AwaitParcel { to })).await
+        && receiver.ask(request(LoopRequest::Parcel(parcel))).await.is_ok()
+    {}
 }
 
 /// What all loops know of recovered shards.

@@ -360,7 +360,12 @@ async fn run(
     let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier);
     let face = face.with_kafka(config.kafka.is_some()).with_spans(spans);
     let face = face.with_vitals(vitals.clone()).with_backups(backups).with_redis_guard(redis_guard);
-    tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
+    tokio::spawn(ranges::keep(
+        client.clone(),
+        config.shards,
+        config.event_loops,
+        !config.zone.is_empty(),
+    ));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
     let agent = Agent::start(&client, me, config.consul);
     let (face, services) =
@@ -569,12 +574,14 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     node.operations_max = config.txn_operations_max;
     node.learners_max = config.learners_max;
     node.event_loops = config.event_loops;
-    node.level_needed = match (config.shards, config.redis.is_none()) {
-        (_, false) => levels::REDIS,
-        _ if !config.zone.is_empty() => levels::KEYSPACES,
-        (0, true) => Level(0),
-        _ => levels::KEYSPACES,
+    node.level_needed = match config.redis {
+        Some(_) => levels::REDIS,
+        None if !config.zone.is_empty() => levels::KEYSPACES,
+        None => Level(0),
     };
+    if config.shards > 0 {
+        node.level_needed = node.level_needed.max(levels::RESERVATIONS);
+    }
     if config.kafka.is_some() {
         node.level_needed = node.level_needed.max(levels::KAFKA_TRANSACTIONS);
     }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use quorate_core::GroupId;
 use quorate_frontend::node_client::NodeClient;
+use quorate_kv::request::Level;
 use quorate_node::error::Error;
-use quorate_node::levels::RANGES;
+use quorate_node::levels::{RANGES, RESERVATIONS};
 use quorate_node::ranges::RangeStatus;
 use quorate_node::service::Role;
 use quorate_tls::LogThrottle;
@@ -21,7 +22,9 @@ const WAIT_EVERY: Duration = Duration::from_millis(100);
 const PATIENCE: u32 = 100;
 
 /// Runs until the node stops. `wanted` is the number of first shards; 0 leaves the keys where they are.
-pub(crate) async fn keep(client: NodeClient, wanted: u32, has_zone: bool) {
+pub(crate) async fn keep(client: NodeClient, wanted: u32, event_loops: u32, has_zone: bool) {
+    // A shard stays in the event loop in which it begins.
+    let level = if event_loops > 1 { RESERVATIONS } else { RANGES };
     let (mut known, throttle) = (BTreeMap::new(), LogThrottle::default());
     for looks in 1.. {
         let shards = match client.ranges(BTreeSet::new()).await {
@@ -36,7 +39,7 @@ pub(crate) async fn keep(client: NodeClient, wanted: u32, has_zone: bool) {
                 if has_zone {
                     zones::await_all(&client).await;
                 }
-                begin(&client, wanted, looks == PATIENCE).await;
+                begin(&client, wanted, level, looks == PATIENCE).await;
             }
             _ => {}
         }
@@ -45,11 +48,13 @@ pub(crate) async fn keep(client: NodeClient, wanted: u32, has_zone: bool) {
 }
 
 /// Only the leader begins, since that takes a pass over all keys.
-async fn begin(client: &NodeClient, shards: u32, is_late: bool) {
+async fn begin(client: &NodeClient, shards: u32, level: Level, is_late: bool) {
     let Ok(status) = client.status().await else { return };
-    if status.level < RANGES {
+    if status.level < level {
         if is_late {
-            warn!("the keys are not in shards yet; all members must run with --shards, and answer");
+            warn!(
+                "the keys are not in shards yet; all members must run with --shards, and answer; with --event-loops, they must also run this version"
+            );
         }
     } else if status.role == Role::Leader
         && let Err(error) = client.begin_ranges(shards).await

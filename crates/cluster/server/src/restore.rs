@@ -143,6 +143,11 @@ impl Engines {
         Engines { dir, resources: Resources::new(limits) }
     }
 
+    /// Those of another folder, with the same budget.
+    fn beside(&self, dir: PathBuf) -> Self {
+        Engines { dir, resources: self.resources.clone() }
+    }
+
     fn open(&self, group: GroupId) -> Result<LsmEngine, EngineError> {
         let resources = self.resources.clone();
         let options = EngineOptions { resources, ..EngineOptions::default() };
@@ -297,9 +302,15 @@ fn found(
     let ranges = directory.ranges().iter().zip(directory.ranges_over(&all));
     let (own, keys): (Vec<&ShardEntry>, Vec<_>) =
         ranges.filter(|(shard, _)| shard.is_at(config.node)).unzip();
+    let engines_of = |shard: &ShardEntry| match directory.event_loop_of(shard) {
+        EventLoop::FIRST => engines.beside(engines.dir.clone()),
+        EventLoop(number) => {
+            engines.beside(loop_dir(&config.data_dir, number).join(engines::DIRECTORY))
+        }
+    };
     if !directory.ranges().is_empty() {
-        let open = |(group, keys)| Ok((keys, engines.open(group)?));
-        load.divide(keys.into_iter().map(open).collect::<Result<_, EngineError>>()?)?;
+        let open = |(shard, (group, keys))| Ok((keys, engines_of(shard).open(group)?));
+        load.divide(own.iter().copied().zip(keys).map(open).collect::<Result<_, EngineError>>()?)?;
     }
     read(&mut load)?;
     let (mut root, stores) = load.into_stores();
@@ -309,6 +320,9 @@ fn found(
     for (store, shard) in stores.into_iter().zip(own) {
         let (_, engine) = found_cluster(store, restored_members(shard), beginning.raised_by)?;
         engine.close()?;
+        fs::File::open(engines_of(shard).dir)
+            .and_then(|dir| dir.sync_all())
+            .map_err(not_written)?;
     }
     Ok(found_cluster(root, founders, None)?)
 }

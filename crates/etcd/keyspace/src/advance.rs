@@ -2,7 +2,7 @@
 
 use quorate_core::GroupId;
 use quorate_engine::Engine;
-use quorate_kv::ledger::{Advance, Due};
+use quorate_kv::ledger::Advance;
 use quorate_kv::request::Revision;
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, FIRST_INDEX};
@@ -22,7 +22,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Root has a new revision: has the shards that are led from here apply the commits that they lack.
-    pub(crate) fn advance_led(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
+    pub(crate) fn advance_led(&mut self, root: Option<&Root<E>>, cx: &mut Context<'_>) {
         let led = self.shards.iter().filter(|(_, replica)| replica.raft.is_leader());
         for group in led.map(|(group, _)| group).collect::<Vec<_>>() {
             self.advance(group, false, root, cx);
@@ -30,25 +30,22 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// At a tick: also has garbage removed, and finds the replicas that their leaders leave behind.
-    pub(crate) fn advance_all(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
+    pub(crate) fn advance_all(&mut self, root: Option<&Root<E>>, cx: &mut Context<'_>) {
         for group in self.shards.iter().map(|(group, _)| group).collect::<Vec<_>>() {
             self.advance(group, true, root, cx);
-            if let (Some(ledger), Some(replica)) =
-                (root.store().ledger(), self.shards.get_mut(group))
-            {
-                let last = ledger.last(group.0).unwrap_or_default();
+            let last = self.commits(root).and_then(|it| it.last(group)).unwrap_or_default();
+            if let Some(replica) = self.shards.get_mut(group) {
                 replica.state.last_commits = [last, replica.state.last_commits[0]];
             }
         }
     }
 
     /// Whether a replica has yet to learn of root's last compaction, which reaches the shards at the pace of the floor.
-    pub fn awaits_compaction(&self, group: GroupId, root: &Root<E>) -> bool {
-        let is_behind = |it: &RangeShard<E>| {
-            it.state.store.compact_revision() < root.store().compact_revision()
-        };
-        root.store().ledger().is_some_and(|ledger| ledger.is_live(group.0))
-            && self.shards.get(group).is_some_and(is_behind)
+    pub fn awaits_compaction(&self, group: GroupId, root: Option<&Root<E>>) -> bool {
+        let Some(commits) = self.commits(root).filter(|it| it.is_live(group)) else { return false };
+        let is_behind =
+            |it: &RangeShard<E>| it.state.store.compact_revision() < commits.head().compacted;
+        self.shards.get(group).is_some_and(is_behind)
     }
 
     /// The proposal has ended. After a refusal the next tick tries again.
@@ -56,7 +53,7 @@ impl<E: Engine> Ranges<E> {
         &mut self,
         group: GroupId,
         is_applied: bool,
-        root: &Root<E>,
+        root: Option<&Root<E>>,
         cx: &mut Context<'_>,
     ) {
         if let Some(replica) = self.shards.get_mut(group) {
@@ -69,7 +66,13 @@ impl<E: Engine> Ranges<E> {
 
     /// Advances a shard if it is led from here, or its leader has not done it for a while: that node's replica of root may be
     /// stuck. With `tidies`, also if there is only something to remove.
-    fn advance(&mut self, group: GroupId, tidies: bool, root: &Root<E>, cx: &mut Context<'_>) {
+    fn advance(
+        &mut self,
+        group: GroupId,
+        tidies: bool,
+        root: Option<&Root<E>>,
+        cx: &mut Context<'_>,
+    ) {
         let Some(advance) = self.due_advance(group, tidies, root) else { return };
         if let Some(replica) = self.shards.get_mut(group) {
             replica.state.is_advancing = true;
@@ -80,15 +83,13 @@ impl<E: Engine> Ranges<E> {
 
     /// Any state of root will do, however old: a commit leaves the ledger only after the shard has applied it, and so before
     /// this entry.
-    fn due_advance(&self, group: GroupId, tidies: bool, root: &Root<E>) -> Option<Advance> {
+    fn due_advance(&self, group: GroupId, tidies: bool, root: Option<&Root<E>>) -> Option<Advance> {
         let replica = self.shards.get(group)?;
-        let (ledger, store) = (root.store().ledger()?, &replica.state.store);
-        let (last, is_live) = (ledger.last(group.0)?, ledger.is_live(group.0));
-        let kept =
-            root.store().kept_revision().min(self.kept_for_backups.unwrap_or(Revision::LAST));
+        let (ledger, store) = (self.commits(root)?, &replica.state.store);
+        let (head, last, is_live) = (ledger.head(), ledger.last(group)?, ledger.is_live(group));
+        let kept = head.kept.min(head.kept_for_backups.unwrap_or(Revision::LAST));
         let has_garbage = || {
-            store.compact_revision() < kept
-                || store.has_staged_below(ledger.floor()).unwrap_or(false)
+            store.compact_revision() < kept || store.has_staged_below(head.floor).unwrap_or(false)
         };
         let is_leader = replica.raft().is_leader();
         let is_left_behind = store.revision() < replica.state.last_commits[1];
@@ -96,13 +97,13 @@ impl<E: Engine> Ranges<E> {
             && !replica.state.is_advancing
             && replica.applied() >= FIRST_INDEX
             && replica.why_unusable().is_none()
-            && root.why_unusable().is_none();
+            && root.is_none_or(|root| root.why_unusable().is_none());
         if !is_ready
             || (store.revision() >= last && !(tidies && is_leader && is_live && has_garbage()))
         {
             return None;
         }
-        let commits: Vec<Due> = ledger.due(group.0, store.revision()).take(COMMITS_MAX).collect();
+        let commits = ledger.due(group, store.revision(), COMMITS_MAX);
         if commits.len() == COMMITS_MAX {
             let upto = commits.last()?.revision;
             return Some(Advance { commits, upto, floor: 0, compacted: -1 });
@@ -111,8 +112,8 @@ impl<E: Engine> Ranges<E> {
             return None;
         }
         // The children of a retired shard begin with its revision, and have all commits after it.
-        let upto = if is_live { root.store().revision() } else { last };
-        let (floor, compacted) = (ledger.floor().0, kept.0);
+        let upto = if is_live { head.revision } else { last };
+        let (floor, compacted) = (head.floor.0, kept.0);
         Some(Advance { commits, upto: upto.0, floor, compacted })
     }
 }

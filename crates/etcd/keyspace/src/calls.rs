@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, RequestId};
 use quorate_engine::Engine;
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{LeaseId, Query, Response, Revision};
@@ -37,11 +37,11 @@ pub(crate) struct Calls {
 }
 
 /// A call that waits for a shard.
-pub struct ShardCall {
+pub(crate) struct ShardCall {
     id: CallId,
     pub(crate) group: GroupId,
     /// Whether the next page must come from the same replica.
-    is_paged: bool,
+    pub(crate) is_paged: bool,
 }
 
 impl<E: Engine> Ranges<E> {
@@ -93,12 +93,7 @@ impl<E: Engine> Ranges<E> {
 
     pub(crate) fn on_reply(&mut self, call: ShardCall, result: Result<Reply, Failure>) {
         let answer = match result {
-            Ok(reply) => {
-                let next =
-                    reply.replica.leader.filter(|_| !call.is_paged).unwrap_or(reply.replica.node);
-                self.shards.prefer(call.group, NodeId(next));
-                Ok(Answer::Shard(reply))
-            }
+            Ok(reply) => Ok(Answer::Shard(reply)),
             Err(Failure::NoShard) => Ok(Answer::Retired),
             Err(failure) => Err(failure.into()),
         };
@@ -167,7 +162,7 @@ impl<E: Engine> Ranges<E> {
                         _ => self.config.raft.request_timeout,
                     };
                     let call = ShardCall { id, group, is_paged: matches!(kind, Kind::Changes(_)) };
-                    return self.shards.send(
+                    return self.send_question(
                         call,
                         Question { kind: Some(kind), needs },
                         timeout,

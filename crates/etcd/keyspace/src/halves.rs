@@ -246,13 +246,13 @@ impl<E: Engine> Ranges<E> {
         }
     }
 
-    /// Step 4, for a replica that is wanted. `last` gives a retired shard's last commit. Returns false if the replica must be
+    /// Step 4, for a replica that is wanted. `last` is the last commit of its parent. Returns false if the replica must be
     /// created in another way.
     pub(crate) fn begin_from_half(
         &mut self,
         group: GroupId,
         initial_members: Option<&Arc<Membership>>,
-        last: impl Fn(GroupId) -> Option<Revision>,
+        last: Option<Revision>,
         cx: &mut Context<'_>,
     ) -> bool {
         let mut copies = self.splits.copies.iter_mut();
@@ -266,7 +266,7 @@ impl<E: Engine> Ranges<E> {
             copies.halves.remove(&group);
             return false;
         };
-        if last(of).is_none_or(|last| parent.state.store.revision() < last) {
+        if last.is_none_or(|last| parent.state.store.revision() < last) {
             return true;
         }
         match copies.complete(group, members, parent) {

@@ -18,6 +18,8 @@
 //! applied the last commit, its node copies the first states of the new ones from it (`replicas.rs`). The first shards come
 //! from root's own keys in the same way. A large shard is copied beforehand, while it still serves (`halves.rs`).
 //!
+//! Shards may run in other event loops than root (`loops.rs`).
+//!
 //! A shard that has lost its majority goes on from a survivor, with the commits that it has staged (`recovery.rs`).
 //!
 //! The naive version hands out revisions before it knows that a write will happen. That saves step 3, but leaves gaps, and each
@@ -33,10 +35,12 @@ mod answer;
 mod background;
 mod calls;
 mod changes;
+mod commits;
 mod halves;
 mod key_map;
 mod leases;
 mod long_range;
+mod loops;
 mod machine;
 mod messages;
 mod read;
@@ -48,6 +52,7 @@ pub mod salvage;
 mod serving;
 mod splits;
 mod tasks;
+mod usage;
 mod write;
 
 use std::collections::BTreeSet;
@@ -58,19 +63,21 @@ use std::time::Duration;
 use quorate_core::{GroupId, RequestId};
 use quorate_engine::Engine;
 use quorate_kv::request::Revision;
-use quorate_multiraft::directory::Directory;
 use quorate_multiraft::tasks::Tasks;
-use quorate_multiraft::{Context, Event, Replica, Shards, Volumes};
+use quorate_multiraft::{Context, Event, Shards, Volumes};
 use quorate_root::error::Error;
-use quorate_root::{Config, Root, Status};
+use quorate_root::{Config, Root};
 
 use background::Background;
 use calls::Calls;
 pub use changes::Written;
+use commits::Commits;
 use halves::Splits;
 pub use key_map::KeyMap;
 use long_range::Holds;
 pub use long_range::LongRange;
+use loops::Loops;
+pub use loops::Parcel;
 pub use machine::{RangeShard, RangeState};
 pub use requests::{RangeStatus, RangesReply, RangesRequest};
 use serving::Waiting;
@@ -107,6 +114,7 @@ pub struct Ranges<E: Engine> {
     waiting: Waiting,
     background: Background,
     holds: Holds,
+    loops: Loops<E>,
     splits: Splits<E>,
     /// The oldest revision that a backup still reads.
     kept_for_backups: Option<Revision>,
@@ -142,71 +150,62 @@ impl<E: Engine> Ranges<E> {
             waiting: Waiting::default(),
             background: Background::default(),
             holds: Holds::default(),
+            loops: Loops::default(),
             splits: Splits::default(),
             kept_for_backups: None,
         }
     }
 
-    /// Root's status, with what the replicas here hold. The quota is for those of live shards together, so that the copies of a
-    /// split do not count twice.
-    pub fn add_to(&self, root: Status, directory: &Directory) -> Status {
-        let replicas = || self.shards.iter().map(|(_, replica)| replica);
-        let occupied_bytes =
-            root.occupied_bytes + replicas().map(Replica::occupied_bytes).sum::<u64>();
-        let live = directory.ranges().iter().filter_map(|shard| self.shards.get(shard.group()));
-        let is_over_quota = root.is_over_quota
-            || root
-                .quota_bytes
-                .is_some_and(|quota| live.map(Replica::occupied_bytes).sum::<u64>() > quota);
-        let trouble = || replicas().find_map(Replica::storage_trouble).map(ToString::to_string);
-        Status {
-            keys: root.keys + replicas().map(|it| it.state.store.live_keys()).sum::<usize>(),
-            bytes: root.bytes + replicas().map(|it| it.state.store.bytes()).sum::<u64>(),
-            occupied_bytes,
-            is_over_quota,
-            is_full: root.is_full || is_over_quota || replicas().any(Replica::is_disk_full),
-            store_trouble: root.store_trouble.clone().or_else(trouble),
-            ..root
+    /// Handles the events of the shards, and polls one task. The node repeats this at the end of each step until it is idle. Only
+    /// the first event loop has root.
+    pub fn run(&mut self, mut root: Option<&mut Root<E>>, cx: &mut Context<'_>) -> Progress {
+        if let Some(root) = root.as_deref_mut() {
+            let now = (root.store().directory_version(), root.store().revision());
+            if root.store().ledger().is_some() && std::mem::replace(&mut self.followed, now) != now
+            {
+                root.spread_commit(cx);
+                self.advance_led(Some(root), cx);
+            }
         }
-    }
-
-    /// Handles the events of the shards, and polls one task. The node repeats this at the end of each step until it is idle.
-    pub fn run(&mut self, root: &mut Root<E>, cx: &mut Context<'_>) -> Progress {
-        let now = (root.store().directory_version(), root.store().revision());
-        if root.store().ledger().is_some() && std::mem::replace(&mut self.followed, now) != now {
-            root.spread_commit(cx);
-            self.advance_led(root, cx);
-        }
+        self.route_mailed(cx);
         while let Some(event) = self.shards.next_event(cx) {
             match event {
                 Event::Wanted { group, initial_members } => {
-                    self.create(group, initial_members, root, cx)
+                    self.create(group, initial_members, root.as_deref_mut(), cx)
                 }
                 Event::Request { group, origin, command } => self.serve(group, origin, command, cx),
-                Event::Stepped(group) => self.after_step(group, root, cx),
-                Event::Finished(call, result) => self.on_reply(call, result),
+                Event::Stepped(group) => self.after_step(group, root.as_deref(), cx),
+                Event::Finished(caller, result) => self.on_finished(caller, result),
                 Event::Transfer(group, to) => {
                     self.shards.with(group, cx, |replica, cx| replica.transfer_leadership(to, cx));
                 }
                 Event::Tick(_) => {}
             }
         }
-        self.poll_task(root, cx)
+        root.map_or(Progress::Idle, |root| self.poll_task(root, cx))
     }
 
     /// Does the regular work.
-    pub fn tick(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, root: Option<&Root<E>>, cx: &mut Context<'_>) {
         self.surroundings.now.update(|now| now + self.config.tick_interval);
-        if root.store().ledger().is_some() {
+        self.tick_loops(cx.host.directory());
+        if self.commits(root).is_some() {
             self.advance_all(root, cx);
             self.catch_up_recoveries(root, cx.host.directory());
             self.give_up_waiting(cx);
-            self.renew_holds(root);
             self.release_holds(cx);
             self.copy_halves(cx);
+        }
+        if let Some(root) = root.filter(|root| root.store().ledger().is_some()) {
+            self.renew_holds(root);
             self.complete_splits(root, cx.host.directory());
             self.start_background(root, cx.host.directory());
         }
+    }
+
+    /// What the replicas here know of root's ledger.
+    fn commits<'a>(&'a self, root: Option<&'a Root<E>>) -> Option<Commits<'a, E>> {
+        Commits::of(root, &self.loops.ledger, self.kept_for_backups)
     }
 
     /// For how long the node has run, by its ticks.

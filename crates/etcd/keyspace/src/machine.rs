@@ -21,7 +21,7 @@ use quorate_raft::Raft;
 use quorate_root::Config;
 use quorate_root::storage::{self, StoreExport, StoreImport};
 
-use crate::calls::ShardCall;
+use crate::loops::Caller;
 use crate::messages::{Question, Reply};
 
 /// One replica of a shard of etcd's keyspace.
@@ -158,7 +158,7 @@ impl<E: Engine> Model for RangeState<E> {
     type Volume = E;
     type Options = Arc<Config>;
     type Command = Question;
-    type Caller = ShardCall;
+    type Caller = Caller;
     /// The model's only own entry is an [`Advance`].
     type Purpose = ();
 
@@ -182,7 +182,7 @@ impl<E: Engine> Model for RangeState<E> {
         Access::AnyReplica
     }
 
-    fn locate(call: &ShardCall, directory: &Directory, _: &Shards<Self>) -> Option<GroupId> {
+    fn locate(call: &Caller, directory: &Directory, _: &Shards<Self>) -> Option<GroupId> {
         directory.ranges().iter().any(|shard| shard.group() == call.group).then_some(call.group)
     }
 

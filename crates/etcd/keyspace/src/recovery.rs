@@ -15,10 +15,10 @@ use quorate_engine::{Engine, EngineError};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{Advance, Due};
 use quorate_kv::request::{Command, DeleteRangeRequest, KeyRange, RangeEnd, Revision, after};
-use quorate_kv::store::{Ledger, Store};
 use quorate_multiraft::directory::{Directory, ShardEntry};
 use quorate_root::Root;
 
+use crate::commits::Commits;
 use crate::{KeyMap, RangeState, Ranges};
 
 /// How many commits or bound keys one tick takes.
@@ -26,10 +26,11 @@ const STEPS_AT_ONCE: usize = 1024;
 
 impl<E: Engine> Ranges<E> {
     /// Takes some steps for each shard that is being recovered here.
-    pub(crate) fn catch_up_recoveries(&mut self, root: &Root<E>, directory: &Directory) {
-        let usable = root.why_unusable().is_none().then(|| root.store());
+    pub(crate) fn catch_up_recoveries(&mut self, root: Option<&Root<E>>, directory: &Directory) {
+        let usable = Commits::of(root, &self.loops.ledger, None)
+            .filter(|_| root.is_none_or(|root| root.why_unusable().is_none()));
         self.shards.catch_up_rebuilds(|group, state| {
-            match (usable, directory.shard(group), directory.keys_of(group)) {
+            match (&usable, directory.shard(group), directory.keys_of(group)) {
                 (Some(root), Some(shard), Some(keys)) => state.catch_up(root, shard, &keys),
                 _ => Ok(false),
             }
@@ -41,17 +42,16 @@ impl<E: Engine> RangeState<E> {
     /// Returns whether the state is complete.
     fn catch_up(
         &mut self,
-        root: &Store<E>,
+        root: &Commits<'_, E>,
         shard: &ShardEntry,
         keys: &KeyRange,
     ) -> Result<bool, EngineError> {
-        let Some(ledger) = root.ledger() else { return Ok(false) };
-        let Some(first) = first_revision(root, ledger, shard) else { return Ok(false) };
+        let Some(first) = first_revision(root, shard) else { return Ok(false) };
         // A shard without a survivor finds the state that it has made before a restart.
         if self.store.revision() >= first {
             return Ok(true);
         }
-        if !self.apply_commits(ledger, shard)? || !self.end_leases(root)? {
+        if !self.apply_commits(root, shard)? || !self.end_leases(root)? {
             self.store.commit();
             self.store.flush();
             return self.store.poll().map(|_| false);
@@ -72,9 +72,13 @@ impl<E: Engine> RangeState<E> {
     }
 
     /// Step 1, for the commits to all groups that the shard has come from. Returns whether none is left.
-    fn apply_commits(&mut self, ledger: &Ledger, shard: &ShardEntry) -> Result<bool, EngineError> {
+    fn apply_commits(
+        &mut self,
+        root: &Commits<'_, E>,
+        shard: &ShardEntry,
+    ) -> Result<bool, EngineError> {
         let (after, former) = (self.store.revision(), shard.all_groups().skip(1));
-        let due = former.flat_map(|group| ledger.due(group.0, after).take(STEPS_AT_ONCE));
+        let due = former.flat_map(|group| root.due(group, after, STEPS_AT_ONCE));
         let mut due: Vec<Due> = due.collect();
         due.sort_by_key(|due| due.revision);
         due.iter().take(STEPS_AT_ONCE).try_for_each(|due| self.store.recover_commit(due))?;
@@ -82,13 +86,15 @@ impl<E: Engine> RangeState<E> {
     }
 
     /// Step 2. Returns whether all bound keys are checked.
-    fn end_leases(&mut self, root: &Store<E>) -> Result<bool, EngineError> {
+    fn end_leases(&mut self, root: &Commits<'_, E>) -> Result<bool, EngineError> {
         for _ in 0..STEPS_AT_ONCE {
             let Some(((lease, key), written)) = self.store.next_bound_key(&self.unchecked)? else {
                 return Ok(true);
             };
-            if written.is_some_and(|at| root.has_lease_ended(lease, at)) {
-                self.delete(KeyRange::only(&key))?;
+            match written.map_or(Some(false), |at| root.has_lease_ended(lease, at)) {
+                Some(true) => self.delete(KeyRange::only(&key))?,
+                Some(false) => {}
+                None => break,
             }
             self.unchecked = (lease, after(&key));
         }
@@ -106,13 +112,8 @@ impl<E: Engine> RangeState<E> {
 
 /// The revision at which the shard begins: one that root has compacted up to, before the shard's first commit. There is a commit
 /// only if the replica has started once, and its node has crashed before its log was durable.
-fn first_revision<E: Engine>(
-    root: &Store<E>,
-    ledger: &Ledger,
-    shard: &ShardEntry,
-) -> Option<Revision> {
-    let group = shard.group().0;
-    let committed = ledger.commits_of(group, Revision(0)).next();
-    let unchanged = committed.map(|(at, _)| Revision(at.0 - 1)).or(ledger.last(group))?;
-    Some(unchanged.min(root.kept_revision()))
+fn first_revision<E: Engine>(root: &Commits<'_, E>, shard: &ShardEntry) -> Option<Revision> {
+    let committed = root.due(shard.group(), Revision(0), 1).pop();
+    let unchanged = committed.map(|due| Revision(due.revision - 1)).or(root.last(shard.group()))?;
+    Some(unchanged.min(root.head().kept))
 }

@@ -9,12 +9,14 @@ use std::sync::Arc;
 
 use quorate_core::GroupId;
 use quorate_engine::Engine;
-use quorate_kv::store::applied_in;
-use quorate_multiraft::directory::Directory;
-use quorate_multiraft::{Context, FIRST_INDEX, Fill, ROOT, first_marker};
+use quorate_kv::request::Revision;
+use quorate_kv::store::{PreparedPart, applied_in};
+use quorate_multiraft::directory::{Directory, ShardEntry};
+use quorate_multiraft::{Context, Fill, ROOT, first_marker};
 use quorate_raft::Membership;
 use quorate_root::Root;
 
+use crate::halves::has_state;
 use crate::{KeyMap, Ranges};
 
 impl<E: Engine> Ranges<E> {
@@ -48,38 +50,41 @@ impl<E: Engine> Ranges<E> {
         &mut self,
         group: GroupId,
         initial_members: Option<Arc<Membership>>,
-        root: &mut Root<E>,
+        root: Option<&mut Root<E>>,
         cx: &mut Context<'_>,
     ) {
-        let last = |parent: GroupId| root.store().ledger()?.last(parent.0);
+        let parent = cx.host.directory().shard(group).and_then(ShardEntry::parent);
+        let last = parent.and_then(|parent| self.commits(root.as_deref())?.last_of_retired(parent));
         if self.begin_from_half(group, initial_members.as_ref(), last, cx) {
             return;
         }
-        let fill = initial_members.map(|it| self.first_state(group, it, cx.host.directory(), root));
+        let fill = initial_members
+            .map(|it| self.first_state((group, it), last, cx.host.directory(), root));
         if !matches!(fill, Some(None)) {
             // After an error the next tick asks again.
             self.shards.create(group, fill.flatten(), cx).ok();
         }
     }
 
-    /// Copies a new shard's keys from its parent; none while the parent is not ready.
+    /// Copies a new shard's keys from its parent; none while the parent is not ready. `last` is the parent's last commit.
     fn first_state(
         &mut self,
-        group: GroupId,
-        members: Arc<Membership>,
+        (group, members): (GroupId, Arc<Membership>),
+        last: Option<Revision>,
         directory: &Directory,
-        root: &mut Root<E>,
+        root: Option<&mut Root<E>>,
     ) -> Option<Fill<E>> {
         let (parent, keys) = (directory.shard(group)?.parent()?, directory.keys_of(group)?);
-        let last = root.store().ledger()?.last(parent.0);
         let part = if parent == ROOT {
-            root.why_unusable().is_none().then(|| root.store_mut().prepare_part(keys))??
+            match root {
+                Some(root) => part_of_root(root, group, directory)?,
+                None => self.loops.part_of_root(group)?,
+            }
         } else {
             let parent = self.shards.get_mut(parent)?;
             let is_frozen = parent.state.store.revision() >= last?
                 || self.config.mutants().has("copies_before_the_last_commit");
-            let has_state = parent.applied() >= FIRST_INDEX && parent.why_unusable().is_none();
-            (is_frozen && has_state).then(|| parent.state.store.prepare_part(keys))??
+            (is_frozen && has_state(parent)).then(|| parent.state.store.prepare_part(keys))??
         };
         let marker = first_marker(members);
         Some(Box::new(move |mut engine| {
@@ -89,4 +94,15 @@ impl<E: Engine> Ranges<E> {
             Ok(engine)
         }))
     }
+}
+
+/// Root's keys for one of the first shards; none if root cannot give them now, or has begun to remove them.
+pub(crate) fn part_of_root<E: Engine>(
+    root: &mut Root<E>,
+    group: GroupId,
+    directory: &Directory,
+) -> Option<PreparedPart<E::View>> {
+    let is_kept = directory.shard(group)?.parent() == Some(ROOT) && root.store().ledger().is_some();
+    let keys = directory.keys_of(group).filter(|_| is_kept && root.why_unusable().is_none())?;
+    root.store_mut().prepare_part(keys)
 }

@@ -141,7 +141,12 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Passes on what a replica has applied and answered.
-    pub(crate) fn after_step(&mut self, group: GroupId, root: &Root<E>, cx: &mut Context<'_>) {
+    pub(crate) fn after_step(
+        &mut self,
+        group: GroupId,
+        root: Option<&Root<E>>,
+        cx: &mut Context<'_>,
+    ) {
         let Some(replica) = self.shards.get_mut(group) else { return };
         let revision = replica.state.store.revision();
         if std::mem::replace(&mut replica.state.spread, revision) != revision {

@@ -32,8 +32,15 @@ pub(crate) async fn begin(task: &Task, shards: u32, replicas: u32) -> Result<(),
         // There are too few keys to go by. Most keys begin with a printable character.
         None => (1..shards).map(|part| vec![(0x2f + part * 0x4c / shards) as u8].into()).collect(),
     };
-    change_directory(task, |view| view.directory.first_ranges(&bounds, replicas, &view.members))
-        .await
+    change_directory(task, |view| {
+        let next = view.directory.first_ranges(&bounds, replicas, &view.members)?;
+        Ok(if view.level >= RESERVATIONS {
+            next.with_ranges_in_loops(task.config().event_loops)
+        } else {
+            next
+        })
+    })
+    .await
 }
 
 /// Splits a shard in two. The split of a large one is only planned: see `halves.rs`.

@@ -1,7 +1,7 @@
 //! What a process does between its event loops, around a workload that knows nothing of them.
 //!
 //! Each loop is told the state of root regularly, root is given the directories that the loop has come to, and a command that
-//! reaches the wrong loop goes on to the right one.
+//! reaches the wrong loop goes on to the right one. The parcels of etcd's shards are carried between the loops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,6 +13,10 @@ use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Envelope, Node};
 use quorate_sim::{Clients, Cluster, Loss, Machines, Workload};
 
+use crate::members;
+
+/// While faults strike, one in so many parcels is lost.
+const PARCELS_PER_LOSS: u64 = 200;
 /// The token of the wake-ups at which loops are told of root. No client has it.
 const TELL: u64 = u64::MAX;
 /// Sometimes far longer than in production, so that loops act on old states.
@@ -26,12 +30,14 @@ pub(crate) struct InLoops<W> {
     own: BTreeMap<(NodeId, RequestId), Purpose>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     /// To tell this loop of root, or root of this loop.
     Tell(NodeId),
     /// A request of the workload that was passed on.
     PassedOn(NodeId, RequestId),
+    /// To wait for a parcel to this loop.
+    Carry(NodeId),
 }
 
 impl<W: Workload<Node>> InLoops<W> {
@@ -57,8 +63,47 @@ impl<W: Workload<Node>> InLoops<W> {
             let body = RequestBody::Loops(LoopRequest::Root);
             self.ask(self.machines.machine_of(other), body, Purpose::Tell(other), clients);
         }
+        if !members::directory(&clients.cluster()).ranges().is_empty() {
+            for other in clients.cluster().nodes().skip(self.machines.count) {
+                let first = self.machines.machine_of(other);
+                self.await_parcel(first, other, clients);
+                self.await_parcel(other, first, clients);
+            }
+        }
         let after = clients.rng().duration_by_magnitude(&TELL_AFTER);
         clients.wake_after(after, TELL);
+    }
+
+    /// Does nothing if the process waits for that parcel already.
+    fn await_parcel(&mut self, from: NodeId, to: NodeId, clients: &mut Clients<'_, Node>) {
+        if !self
+            .own
+            .iter()
+            .any(|((node, _), purpose)| (*node, *purpose) == (from, Purpose::Carry(to)))
+        {
+            let request =
+                LoopRequest::AwaitParcel { to: EventLoop(self.machines.loop_of(to) as u32) };
+            self.ask(from, RequestBody::Loops(request), Purpose::Carry(to), clients);
+        }
+    }
+
+    fn carry(
+        &mut self,
+        (from, to): (NodeId, NodeId),
+        response: NodeResponse,
+        clients: &mut Clients<'_, Node>,
+    ) {
+        if let NodeResponse::Parcel(Some(parcel)) = response
+            && (clients.is_calm() || clients.rng().below(PARCELS_PER_LOSS) > 0)
+        {
+            self.ask(
+                to,
+                RequestBody::Loops(LoopRequest::Parcel(parcel)),
+                Purpose::Tell(to),
+                clients,
+            );
+        }
+        self.await_parcel(from, to, clients);
     }
 
     fn go_on_telling(
@@ -121,6 +166,7 @@ impl<W: Workload<Node>> Workload<Node> for InLoops<W> {
     ) {
         match self.own.remove(&(node, id)) {
             Some(Purpose::Tell(other)) => self.go_on_telling(other, response, clients),
+            Some(Purpose::Carry(to)) => self.carry((node, to), response, clients),
             Some(Purpose::PassedOn(node, id)) => self.answer((node, id), response, clients),
             None => self.answer((node, id), response, clients),
         }

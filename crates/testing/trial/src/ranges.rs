@@ -24,7 +24,7 @@ use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{self as node, DEFAULT_GROUP, Node, PlacementConfig};
 use quorate_raft::Term;
 use quorate_raft::properties::Properties;
-use quorate_sim::{Bounds, Clients, Cluster, Outcome, Plan, Workload};
+use quorate_sim::{Bounds, Clients, Cluster, Machines, Outcome, Plan, Workload};
 
 use crate::administrator::Administrator;
 use crate::ensemble::{Ensemble, Part, Tallies};
@@ -60,6 +60,28 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     let trial = RangeTrial::new(plan, [0, 3, 2, 1][(seed / 31 % 4) as usize]);
     let parts = Ensemble::of(trial).with_if(outages::are_drawn(seed), testbed.outages());
     testbed.run(parts, &|config| configure(seed, mutants, config))
+}
+
+/// The frame of a plan for [`judge_large`].
+pub fn large_bounds(seed: u64, command: &str) -> Bounds {
+    let bounds = bounds(seed, command);
+    Bounds { nodes: bounds.nodes * event_loops(seed), ..bounds }
+}
+
+fn event_loops(seed: u64) -> usize {
+    1 + (seed / 2 % 3) as usize
+}
+
+/// As [`judge`], for what large keyspaces use: each shard is copied before it splits, and most runs have several event loops.
+pub fn judge_large(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    let seed = plan.replay.seed;
+    let testbed = Testbed::new(plan, event_loops(seed), node::levels::LEVEL);
+    let trial = RangeTrial::new(plan, [0, 3, 2, 1][(seed / 5 % 4) as usize]);
+    let parts = Ensemble::of(trial).with_if(outages::are_drawn(seed), testbed.outages());
+    testbed.run(parts, &|config| {
+        configure(seed, mutants, config);
+        config.placement.split_directly_bytes = 0;
+    })
 }
 
 /// Applies a seed's settings to a node.
@@ -108,6 +130,7 @@ pub(crate) struct RangeTrial {
     /// The nodes that have answered a read of all keys, once all was well.
     final_reads: BTreeSet<NodeId>,
     properties: BTreeMap<GroupId, Properties>,
+    machines: Machines,
     is_over: bool,
 }
 
@@ -137,6 +160,7 @@ impl RangeTrial {
             watched: [Revision(1); 2],
             final_reads: BTreeSet::new(),
             properties: BTreeMap::new(),
+            machines: Machines { count: plan.bounds.nodes, loops: 1 },
             is_over: false,
         }
     }
@@ -254,6 +278,8 @@ impl Part for RangeTrial {
 
 impl Workload<Node> for RangeTrial {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
+        let count = clients.machines().len();
+        self.machines = Machines { count, loops: clients.cluster().nodes().count() / count };
         (0..=OPERATOR).for_each(|token| RangeTrial::think(token, clients));
         self.let_users_act(clients);
     }
@@ -324,7 +350,8 @@ impl Workload<Node> for RangeTrial {
             let timed_out = NodeResponse::Done { term: 0, outcome: Err(Error::TimedOut) };
             self.reply(node, *id, timed_out, clients);
         }
-        self.properties.values_mut().for_each(|properties| properties.forget(node));
+        let machine = self.machines.machine_of(node);
+        self.properties.values_mut().for_each(|properties| properties.forget(machine));
     }
 
     fn stepped(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
@@ -340,6 +367,7 @@ impl Workload<Node> for RangeTrial {
         if let Some(root) = members::raft(DEFAULT_GROUP, stepped, cluster) {
             self.properties.entry(DEFAULT_GROUP).or_default().observe_member(stepped, root)?;
         }
+        let machine = self.machines.machine_of(stepped);
         for (group, shard) in cluster.state(stepped).into_iter().flat_map(Node::range_shards) {
             if let Some(error) = shard.failure() {
                 return Err(format!(
@@ -350,7 +378,7 @@ impl Workload<Node> for RangeTrial {
             self.properties
                 .entry(group)
                 .or_insert_with(begin)
-                .observe_member(stepped, shard.raft())?;
+                .observe_member(machine, shard.raft())?;
         }
         Ok(())
     }

@@ -193,6 +193,7 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::Clock(_)
         | NodeResponse::Care(_)
         | NodeResponse::Census(_)
+        | NodeResponse::Parcel(_)
         | NodeResponse::Orphans(_)
         | NodeResponse::Votes(_)
         | NodeResponse::Replicas(_)

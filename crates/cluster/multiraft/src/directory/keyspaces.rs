@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_raft::Membership;
 
 use super::placement::checked_replicas;
-use super::{Directory, REPLICAS, SHARDS_MAX, SLOTS, ShardEntry};
+use super::{Directory, REPLICAS, SHARDS_MAX, ShardEntry};
 use crate::EventLoop;
 
 /// The name of the only keyspace of the kind [`Kind::SLOTS`].
@@ -196,7 +196,7 @@ impl Directory {
         Ok(next)
     }
 
-    /// Empty partitions. They take turns in the event loops beside the first, so that their syncs do not delay root.
+    /// Empty partitions.
     pub(super) fn new_partitions(
         &mut self,
         kind: Kind,
@@ -206,10 +206,7 @@ impl Directory {
     ) -> Vec<ShardEntry> {
         let (mut shards, loops) =
             (self.new_shards(kind, count, replicas, root), self.event_loops());
-        for shard in shards.iter_mut().filter(|_| loops > 1) {
-            let slot = (1 + shard.group % (loops - 1)) * u32::from(SLOTS) / loops;
-            (shard.first_slot, shard.last_slot) = (slot, slot);
-        }
+        shards.iter_mut().for_each(|shard| shard.place_in_loops(loops));
         shards
     }
 

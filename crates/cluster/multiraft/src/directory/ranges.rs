@@ -102,6 +102,16 @@ impl Directory {
         Ok(next)
     }
 
+    /// This directory, whose first ranges are spread over the event loops. There are so many, unless another keyspace has fixed
+    /// their number. It needs feature level 12.
+    #[must_use]
+    pub fn with_ranges_in_loops(self, count: u32) -> Directory {
+        let mut next = self.with_event_loops(count);
+        let loops = next.event_loops();
+        next.ranges.iter_mut().for_each(|shard| shard.place_in_loops(loops));
+        next
+    }
+
     /// The next directory, in which the shard of a key is split before that key. If a shard is named, it must be that one.
     pub fn split_range(
         &self,
@@ -181,7 +191,9 @@ impl Directory {
         let [lower, upper] = planned.groups();
         let half = |group: GroupId, start| {
             let half = child(group.0, start, parent.group(), parent.nodes(), root)?;
-            Ok(ShardEntry { is_pinned: parent.is_pinned, bytes: parent.bytes / 2, ..half })
+            // The halves are copied from a replica of their own event loop.
+            let ShardEntry { is_pinned, first_slot, last_slot, .. } = parent;
+            Ok(ShardEntry { is_pinned, first_slot, last_slot, bytes: parent.bytes / 2, ..half })
         };
         let halves = [half(lower, &parent.start), half(upper, &planned.at)]
             .into_iter()

@@ -118,7 +118,8 @@ impl Directory {
         let entry = |((old, nodes), group): ((&ShardEntry, Vec<NodeId>), u32)| {
             let mut nodes: Vec<u64> = nodes.iter().map(|node| node.0).collect();
             nodes.sort_unstable();
-            ShardEntry { group, start: old.start.clone(), nodes, ..ShardEntry::default() }
+            let (start, first_slot, last_slot) = (old.start.clone(), old.first_slot, old.last_slot);
+            ShardEntry { group, start, nodes, first_slot, last_slot, ..ShardEntry::default() }
         };
         old.iter().zip(placed).zip(RANGE_GROUPS).map(entry).collect()
     }

@@ -66,6 +66,12 @@ async fn sources(node: &NodeClient, before: &Backup) -> Result<Vec<Source>, Stri
     let NodeResponse::Sources(mut sources) = ask(node, BackupRequest::Sources).await? else {
         unreachable!("a loop was asked for its sources");
     };
+    for other in node.event_loops().running() {
+        let answer = other.node.ask(request(LoopRequest::Backup(BackupRequest::Sources))).await;
+        if let Ok(NodeResponse::Sources(more)) = answer {
+            sources.extend(more);
+        }
+    }
     let check = move || {
         sources.retain(|source| source.check().is_ok());
         sources

@@ -118,10 +118,11 @@ impl Replayed {
 
     /// Views of the replicas of etcd's shards.
     pub(super) fn sources(&mut self) -> Vec<Source> {
-        match self.loops[0].ask(LoopRequest::Backup(BackupRequest::Sources)) {
+        let sources = |it: &mut Loop| match it.ask(LoopRequest::Backup(BackupRequest::Sources)) {
             NodeResponse::Sources(sources) => sources,
             other => unreachable!("a loop was asked for its sources, and answered {other:?}"),
-        }
+        };
+        self.loops.iter_mut().flat_map(sources).collect()
     }
 
     /// Views of the replicas of all other shards.

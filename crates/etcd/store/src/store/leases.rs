@@ -73,6 +73,17 @@ pub(super) struct Leases {
     by_deadline: BTreeSet<(u64, LeaseId)>,
 }
 
+/// The leases of a store at one moment, each with the revision of its grant if that is known.
+#[derive(Clone, Debug)]
+pub struct LeaseGrants(BTreeMap<LeaseId, Option<Revision>>);
+
+impl LeaseGrants {
+    /// What [`Store::has_lease_ended`] said then.
+    pub fn has_ended(&self, lease: LeaseId, bound_at: Revision) -> bool {
+        self.0.get(&lease).is_none_or(|granted_at| granted_at.is_some_and(|at| bound_at <= at))
+    }
+}
+
 impl Leases {
     /// Whether a key of the map is of a lease, or the clock's.
     pub(super) fn hold(raw: &[u8]) -> bool {
@@ -184,6 +195,11 @@ impl<E: Engine> Store<E> {
             .by_id
             .get(&lease)
             .is_none_or(|it| it.granted_at.is_some_and(|at| bound_at <= at))
+    }
+
+    /// What [`Store::has_lease_ended`] needs, for another thread.
+    pub fn lease_grants(&self) -> LeaseGrants {
+        LeaseGrants(self.leases.by_id.iter().map(|(id, lease)| (*id, lease.granted_at)).collect())
     }
 
     /// Whether the time of a lease is over; none if there is no such lease.

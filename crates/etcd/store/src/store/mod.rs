@@ -139,7 +139,7 @@ pub use judgement::{
 };
 use layout::META_KEY;
 use leases::Leases;
-pub use leases::{Ending, SLACK_MS, TICK_MS_MAX};
+pub use leases::{Ending, LeaseGrants, SLACK_MS, TICK_MS_MAX};
 pub use ledger::Ledger;
 use map::Map;
 use meta::Meta;

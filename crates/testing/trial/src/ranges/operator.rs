@@ -43,9 +43,10 @@ pub(super) fn unsettled(cluster: &Cluster<'_, Node>) -> Option<String> {
     }
     for shard in directory.ranges() {
         let has = |node: &Node| node.range_shards().any(|(group, _)| group == shard.group());
-        if !shard.is_idle()
-            || !cluster.live().filter(|(_, node)| has(node)).map(|it| it.0).eq(shard.nodes())
-        {
+        let machines = cluster.nodes().count() as u64 / u64::from(directory.event_loops());
+        let first = machines * u64::from(directory.event_loop_of(shard).0);
+        let holders = cluster.live().filter(|(_, node)| has(node)).map(|(id, _)| id);
+        if !shard.is_idle() || !holders.eq(shard.nodes().map(|node| NodeId(first + node.0))) {
             return Some(format!("a shard is not in its place: {shard:?}"));
         }
         let mut replicas = cluster.live().flat_map(|(_, node)| node.range_shards());
@@ -54,6 +55,9 @@ pub(super) fn unsettled(cluster: &Cluster<'_, Node>) -> Option<String> {
         }
     }
     cluster.live().find_map(|(id, node)| {
+        if node.range_shards().any(|(group, _)| directory.keys_of(group).is_none()) {
+            return Some(format!("at {id}, a shard that was split is still there"));
+        }
         let root = node.shard(DEFAULT_GROUP)?.store();
         let why = if root.live_keys() > 0 {
             "root has keys of its own"
@@ -61,8 +65,6 @@ pub(super) fn unsettled(cluster: &Cluster<'_, Node>) -> Option<String> {
             "the ledger is not empty"
         } else if root.first_expired(root.lease_clock_ms()).is_some() {
             "a lease has not ended"
-        } else if node.range_shards().any(|(group, _)| directory.keys_of(group).is_none()) {
-            "a shard that was split is still there"
         } else {
             return None;
         };

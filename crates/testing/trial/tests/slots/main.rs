@@ -137,6 +137,13 @@ const RANGES: Trial = Trial {
     bounds: ranges::bounds,
     judge: ranges::judge,
 };
+const LARGE_RANGES: Trial = Trial {
+    prefix: "LARGE_RANGES",
+    arguments: "--test slots copied_before",
+    seeds: 24,
+    bounds: ranges::large_bounds,
+    judge: ranges::judge_large,
+};
 const DATABASE: Trial = Trial {
     prefix: "DATABASE",
     arguments: "--test slots whole_database",
@@ -359,6 +366,12 @@ fn every_mutant_of_placement_is_caught() {
 fn shards_of_the_etcd_keyspace_answer_as_one_store_would() {
     let Some(tallies) = RANGES.stand() else { return };
     assert_all_seen(tallies);
+}
+
+#[test]
+fn ranges_in_several_event_loops_are_copied_before_they_split() {
+    let Some(tallies) = LARGE_RANGES.stand() else { return };
+    assert!(tallies["etcd shards split"] > 0);
 }
 
 #[test]
