@@ -23,6 +23,8 @@ struct Places {
     followed: u64,
     /// Whether the node has since said that it follows an older one.
     is_behind: bool,
+    /// How often the node asks in vain for an engine that was filled.
+    delay: u32,
 }
 
 /// Where a replica of a group lies, if there is one.
@@ -32,6 +34,8 @@ struct ReplicaDisk {
     has_tombstone: bool,
     /// Whether its engine was made in this run of the node, and has not been asked for since.
     is_made: bool,
+    /// How often it is yet to be asked for in vain.
+    delay_left: u32,
 }
 
 impl Disks {
@@ -57,6 +61,11 @@ impl Disks {
         let place = ReplicaDisk { disk: Some(root), ..ReplicaDisk::default() };
         disks.0.borrow_mut().by_group.insert(DEFAULT_GROUP, place);
         disks
+    }
+
+    /// Has the filling of a new engine take so many ticks more.
+    pub(crate) fn slow_down(&self, ticks: u32) {
+        self.0.borrow_mut().delay = ticks;
     }
 
     pub(crate) fn of(&self, group: GroupId) -> Option<MemoryDisk> {
@@ -111,15 +120,19 @@ impl VolumeFactory<MemoryEngine> for Disks {
         fill: Fill<MemoryEngine>,
     ) -> Poll<Result<MemoryEngine, EngineError>> {
         let mut disks = self.0.borrow_mut();
-        let is_behind = disks.is_behind;
+        let Places { is_behind, delay, .. } = *disks;
         let place = disks.by_group.entry(group).or_default();
         assert!(!(is_behind && place.has_tombstone), "an old directory brings a replica back");
+        if place.is_made && place.delay_left > 0 {
+            place.delay_left -= 1;
+            return Poll::Pending;
+        }
         let engine = MemoryEngine::open(place.disk.get_or_insert_default().clone());
         if std::mem::take(&mut place.is_made) {
             return Poll::Ready(Ok(engine));
         }
         fill(engine)?;
-        place.is_made = true;
+        (place.is_made, place.delay_left) = (true, delay);
         Poll::Pending
     }
 

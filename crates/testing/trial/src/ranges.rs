@@ -10,6 +10,7 @@ mod judge;
 pub mod late_compaction;
 mod operator;
 mod requests;
+pub mod slow_copy;
 pub mod wiped_leader;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -62,6 +62,11 @@ impl Testbed {
         Outages::new(self.plan.replay.seed, self.disks.clone())
     }
 
+    /// Has the copy for a new replica take so many ticks more.
+    pub(crate) fn slow_down_copies(&self, ticks: u32) {
+        self.disks.values().for_each(|disks| disks.slow_down(ticks));
+    }
+
     /// Gives each node a disk for Kafka's partitions, and returns handles on them.
     pub(crate) fn add_partition_disks(&mut self) -> BTreeMap<NodeId, MemoryVfs> {
         self.partition_disks = self.disks.keys().map(|node| (*node, MemoryVfs::new())).collect();

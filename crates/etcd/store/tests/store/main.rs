@@ -11,6 +11,7 @@ mod judged;
 mod model;
 mod model_check;
 mod needs;
+mod parts;
 mod prepared;
 mod reads;
 mod recoveries;

@@ -375,6 +375,15 @@ fn ranges_in_several_event_loops_are_copied_before_they_split() {
 }
 
 #[test]
+fn writes_do_not_wait_for_the_copy_of_a_large_shard() {
+    let wait = ranges::slow_copy::longest_wait;
+    let (quick, slow, direct) = (wait(0, 0), wait(30, 0), wait(30, u64::MAX));
+    println!("the longest wait: {quick:?} and {slow:?}; {direct:?} for a direct split");
+    assert!(quick.max(slow) < Duration::from_millis(700), "{quick:?}, {slow:?}");
+    assert!(direct > Duration::from_secs(3), "the copy has not taken long: {direct:?}");
+}
+
+#[test]
 fn every_mutant_of_ranges_is_caught() {
     RANGES.catch(quorate_node::ranges::MUTANTS, SEEDS_MAX);
     // Root's leader gives out the revisions, so these bugs of Raft are those of a sequencer.
