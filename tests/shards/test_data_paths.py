@@ -45,12 +45,12 @@ def received(node):
 
 @contextmanager
 def watch(node, key, **request):
-    """The responses of a watch, from after its creation on."""
+    """The responses of a watch that have events."""
     body = json.dumps({"create_request": {"key": b64(key), "prev_kv": True, **request}}).encode()
     with urllib.request.urlopen(f"http://127.0.0.1:{node.port}/v3/watch", body, WITHIN_S) as lines:
         responses = (json.loads(line)["result"] for line in lines if line.strip())
         assert next(responses)["created"]
-        yield responses
+        yield (response for response in responses if "events" in response)
 
 
 def fields(message):
