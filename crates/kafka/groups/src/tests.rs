@@ -455,3 +455,16 @@ fn a_commit_for_a_deleted_topic_does_not_replace_one_for_its_successor() {
     shard.state.restored(&ShardEntry::default(), 0).unwrap();
     assert_eq!(shard.ask(late()), DONE, "the restored cluster has created only one topic");
 }
+
+#[test]
+fn a_late_copy_does_not_take_an_offset_back() {
+    let mut shard = Shard::new();
+    for (offset, only_advances, after) in [(5, true, 5), (3, true, 5), (7, true, 7), (2, false, 2)]
+    {
+        let offsets = vec![Offset { partition: partition("read", 0), offset, ..Offset::default() }];
+        let commit = Commit { membership: at("", -1), offsets, only_advances, ..Commit::default() };
+        assert_eq!(shard.ask(Command::Commit(commit)), DONE);
+        let stored = shard.state.store.fetch_offsets(&shard.group, &[]).unwrap().offsets;
+        assert_eq!(stored[0].offset, after);
+    }
+}
