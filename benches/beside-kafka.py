@@ -5,8 +5,8 @@ Each system has three nodes, and each topic three replicas. One client, franz-go
 without compression or lingering. Quorate syncs each batch on a majority before it answers. Kafka runs with its defaults, which
 sync nothing, and with flush.messages=1, which syncs each batch. Its JVM is warmed up first.
 
-The cases are: throughput (a producer at full speed), latency (a paced producer and a consumer), partitions (the same with one
-record a second for each of many partitions) and failover (kill -9 of a leader).
+The cases are: throughput (a producer at full speed), latency (a paced producer and a consumer), transactions (producers that
+commit one after the other), partitions (one record a second for each of many partitions) and failover (kill -9 of a leader).
 
 What to read: the ratios, and above all the servers' CPU time, which a busy machine disturbs least. Figures of different runs do
 not compare. The table is also written to target/beside-kafka.md.
@@ -45,11 +45,12 @@ FLOODS = {
 }
 RECORD_BYTES = {"100 B": 100, "1 KiB": 1024}
 PACED_RATE = 2_000
+TRANSACTING = {"1 producer": 1, "16 producers": 16}
 # The part of the warm-up that has full batches. More would only fill the disk.
 LARGE_WARM_UP_S = 8
 # Kafka notices a dead broker after 9 s. A longer gap is measured too, because the generator waits for all its records.
 FAILOVER_S, KILL_AFTER_S = 4, 2
-CASES = ["throughput", "latency", "partitions", "failover"]
+CASES = ["throughput", "latency", "transactions", "partitions", "failover"]
 QUORATE, FLUSHING, KAFKA = "Quorate", "Kafka, flushing", "Kafka"
 # The configs of each column's topics.
 CONFIGS = {QUORATE: "", FLUSHING: "min.insync.replicas=2 flush.messages=1", KAFKA: "min.insync.replicas=2"}
@@ -191,6 +192,16 @@ def latency(topic: Topic, args: argparse.Namespace) -> Iterator[Figure]:
         yield from paced(case, topic, record_bytes=record_bytes, rate=PACED_RATE, duration=f"{args.seconds}s")
 
 
+def transactions(topic: Topic, args: argparse.Namespace) -> Iterator[Figure]:
+    for name, producers in TRANSACTING.items():
+        case = f"transactions on 2 partitions, {name}"
+        found = topic.run("transact", producers=producers, duration=f"{args.seconds}s")
+        yield case, "transactions a second", found["transactions"] / found["seconds"]
+        yield case, "p50, ms", 1e3 * found["p50"]
+        yield case, "p99, ms", 1e3 * found["p99"]
+        yield case, "servers' CPU, ms for one", 1e3 * found["cpu_s"] / found["transactions"]
+
+
 def partitions(topic: Topic, args: argparse.Namespace) -> Iterator[Figure]:
     topic = topic._replace(name=f"{topic.name}-wide", partitions=args.partitions)
     case = f"{args.partitions:,} partitions, each 100 B a second"
@@ -218,12 +229,17 @@ def measure(cluster: Kafka | Quorate, columns: list[str], args: argparse.Namespa
         yield topic.column, ("a new cluster", "start to the first record, s", start_s)
         yield topic.column, ("a new cluster", "memory of a node, MiB", mib)
     # The JVM compiles what is called often. Quorate only has to fill its write-ahead log once, whose files it then reuses.
-    if isinstance(cluster, Kafka):
+    is_only_transactions = args.cases == ["transactions"]
+    if "transactions" in args.cases:
+        warm_up_s = args.warm_up if isinstance(cluster, Kafka) else 1
+        topics[-1].run("transact", producers=max(TRANSACTING.values()), duration=f"{warm_up_s}s")
+    if isinstance(cluster, Kafka) and not is_only_transactions:
         small_s = max(1, args.warm_up - LARGE_WARM_UP_S) / 2
         topics[0].run("pace", rate=PACED_RATE, duration=f"{small_s}s")
         topics[-1].run("flood", batch_bytes=1024, duration=f"{small_s}s")
-    topics[-1].run("flood", record_bytes=1024, duration=f"{min(args.warm_up, LARGE_WARM_UP_S)}s")
-    for case in (latency, throughput):
+    if not is_only_transactions:
+        topics[-1].run("flood", record_bytes=1024, duration=f"{min(args.warm_up, LARGE_WARM_UP_S)}s")
+    for case in (latency, transactions, throughput):
         for topic in topics * args.rounds if case.__name__ in args.cases else []:
             yield from ((topic.column, figure) for figure in case(topic, args))
     # The last two cases change the cluster, so only one kind of Kafka's topics has them.
@@ -270,7 +286,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--systems", nargs="+", default=["quorate", "kafka"], choices=["quorate", "kafka"])
     parser.add_argument("--cases", nargs="+", default=CASES, choices=CASES, help="[default: all]")
     parser.add_argument("--seconds", type=int, default=5, help="how long a round is [default: 5]")
-    parser.add_argument("--rounds", type=int, default=1, help="of throughput and latency; the table has medians [default: 1]")
+    parser.add_argument("--rounds", type=int, default=1, help="of the first three cases; the table has medians [default: 1]")
     parser.add_argument("--partitions", type=int, default=1000, help="those of the case `partitions` [default: 1000]")
     parser.add_argument("--heap", default="1g", help="that of each JVM [default: 1g, as in Kafka's start script]")
     parser.add_argument("--warm-up", type=int, default=60, help="seconds of load before Kafka is measured [default: 60]")

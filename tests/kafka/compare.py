@@ -2,8 +2,9 @@
 
     python3 tests/kafka/compare.py target/release/quorate [--access] [--only PATTERN] [--kafka-replies FILE]
 
-The requests are in `oracle_cases.py`. With `--access` they are those of `oracle_access.py`, in the oldest and the newest version,
-and Kafka runs its StandardAuthorizer. A difference fails the run unless `KNOWN` gives its reason.
+The requests are in `oracle_cases.py` and `oracle_transactions.py`. With `--access` they are those of `oracle_access.py`, in the
+oldest and the newest version, and Kafka runs its StandardAuthorizer.
+A difference fails the run unless `KNOWN` gives its reason.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from typing import Any
 sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness", "tests/redis")]
 
 import oracle_access
+import oracle_transactions  # noqa: F401 (it adds its cases to CASES)
 from clusters import Cluster
 from kafka_connection import SECRET, Connection
 from kafka_programs import apache_kafka
@@ -42,7 +44,7 @@ KNOWN = {
 
 # Each broker chooses these numbers. Only whether there is one is compared.
 OWN_NUMBERS = {"NodeId", "LeaderId", "ControllerId", "Port", "LeaderEpoch", "ProducerId"}
-OWN_NUMBERS |= {"TotalBytes", "UsableBytes", "PartitionSize"}
+OWN_NUMBERS |= {"TotalBytes", "UsableBytes", "PartitionSize", "TransactionStartTimeMs", "LastTimestamp", "CoordinatorEpoch"}
 OWN_TEXTS = {"ClusterId", "LogDir"}
 PROSE = {"ErrorMessage", "BatchIndexErrorMessage"}
 # Old message formats are advertised for the sake of older librdkafka, and refused.

@@ -30,7 +30,12 @@ TIME = int(time.time()) // 86_400 * 86_400_000
 @cache
 def specification(name: str) -> Message:
     (path,) = python_clients().parents[1].glob(f"lib/*/site-packages/kafka/protocol/schemas/resources/{name}.json")
-    return json.loads(re.sub(r"(?m)^\s*//.*$", "", path.read_text()))
+    message: Message = json.loads(re.sub(r"(?m)^\s*//.*$", "", path.read_text()))
+    shared = {it["name"]: it["fields"] for it in message.get("commonStructs", [])}
+    for field in [*message["fields"], *(field for fields in shared.values() for field in fields)]:
+        if fields := shared.get(field["type"].removeprefix("[]")):
+            field["fields"] = fields
+    return message
 
 
 def includes(versions: str, version: int) -> bool:

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"log"
 	"os"
 	"runtime/debug"
@@ -33,6 +34,7 @@ var (
 	recordBytes = flag.Int("record-bytes", 100, "the size of a value")
 	batchBytes  = flag.Int("batch-bytes", 16384, "the largest batch")
 	rate        = flag.Int("rate", 1000, "records a second, for the command pace")
+	producers   = flag.Int("producers", 1, "how many run at one time, for the command transact")
 	duration    = flag.Duration("duration", 5*time.Second, "how long to produce")
 	began       = time.Now()
 )
@@ -188,6 +190,43 @@ func pace(ctx context.Context) figures {
 	}
 }
 
+// Each producer commits one transaction after the other, with one record in each of two partitions.
+func transact(ctx context.Context) figures {
+	value := make([]byte, *recordBytes)
+	commit := func(client *kgo.Client, first int) {
+		check(client.BeginTransaction())
+		for partition := first; partition < first+2; partition++ {
+			client.Produce(ctx, &kgo.Record{Partition: int32(partition % *partitions), Value: value}, done)
+		}
+		check(client.Flush(ctx))
+		check(client.EndTransaction(ctx, kgo.TryCommit))
+	}
+	clients := make([]*kgo.Client, *producers)
+	for index := range clients {
+		clients[index] = connect(kgo.TransactionalID(fmt.Sprint(*topic, "-", index)))
+		commit(clients[index], index)
+	}
+	start, each := time.Now(), make([][]time.Duration, *producers)
+	var running sync.WaitGroup
+	for index, client := range clients {
+		running.Go(func() {
+			for time.Since(start) < *duration {
+				begun := time.Now()
+				commit(client, index+len(each[index]))
+				each[index] = append(each[index], time.Since(begun))
+			}
+		})
+	}
+	running.Wait()
+	seconds, latencies := time.Since(start).Seconds(), slices.Concat(each...)
+	slices.Sort(latencies)
+	count := len(latencies)
+	return figures{
+		"transactions": float64(count), "seconds": seconds,
+		"p50": latencies[count/2].Seconds(), "p99": latencies[count*99/100].Seconds(),
+	}
+}
+
 func consume(ctx context.Context, consumer *kgo.Client, count int, each func(*kgo.Record)) {
 	for count > 0 {
 		fetches := consumer.PollFetches(ctx)
@@ -203,10 +242,12 @@ func main() {
 	debug.SetGCPercent(400)
 	ctx, cancel := context.WithTimeout(context.Background(), *duration+2*time.Minute)
 	defer cancel()
-	commands := map[string]func(context.Context) figures{"create": create, "describe": describe, "flood": flood, "pace": pace}
+	commands := map[string]func(context.Context) figures{
+		"create": create, "describe": describe, "flood": flood, "pace": pace, "transact": transact,
+	}
 	command := commands[flag.Arg(0)]
 	if command == nil {
-		log.Fatal("usage: load [FLAGS] create|describe|flood|pace")
+		log.Fatal("usage: load [FLAGS] create|describe|flood|pace|transact")
 	}
 	check(json.NewEncoder(os.Stdout).Encode(command(ctx)))
 }
