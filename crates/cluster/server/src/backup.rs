@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `access.rs` | asks for the Redis password |
 //! | `appendix.rs` | the part of the file that is not etcd's |
+//! | `commits.rs` | keeps Kafka's transactions from committing while the views are taken |
 //! | `freeze.rs` | locks all Redis shards while their views are taken |
 //! | `kafka.rs` | takes the views of Kafka's coordinators before those of its partitions |
 //! | `salvage.rs` | takes whichever replicas are left |
@@ -12,6 +13,7 @@
 
 mod access;
 mod appendix;
+mod commits;
 mod freeze;
 mod kafka;
 mod salvage;
@@ -162,13 +164,15 @@ async fn take(views: &Views, surveyor: &Surveyor, scope: Scope) -> Result<Taken,
     }
     let (deadline, mut frozen_max) = (Instant::now() + CUT_WITHIN, FROZEN_AT_FIRST);
     loop {
-        let prepared =
-            async { Ok((Freeze::prepare(node).await?, Offsets::take(views, vitals).await?)) };
-        let taken = match prepared.await {
-            Ok((freeze, offsets)) => {
-                let taken = cut(node, open().await?, freeze, offsets, frozen_max).await;
-                frozen_max = (frozen_max * 2).min(FROZEN_MAX);
-                taken
+        let taken = match Freeze::prepare(node).await {
+            Ok(freeze) => {
+                let take = async {
+                    let offsets = Offsets::take(views, vitals).await?;
+                    let taken = cut(node, open().await?, freeze, offsets, frozen_max).await;
+                    frozen_max = (frozen_max * 2).min(FROZEN_MAX);
+                    taken
+                };
+                commits::held(node, take).await
             }
             Err(why) => Err(why),
         };

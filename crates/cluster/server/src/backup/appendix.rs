@@ -159,6 +159,10 @@ impl Manifest {
         }
         if self.is_salvaged && self.directory.topics().next().is_some() {
             warnings.push("a Kafka group's offset may be beyond the end of its partition".into());
+            if self.level() >= quorate_node::levels::KAFKA_TRANSACTIONS {
+                let torn = "a Kafka transaction among the last writes may be in only some of its partitions";
+                warnings.push(torn.into());
+            }
         }
         let prepared = sum(self.states.iter().map(|state| state.description.prepared));
         if prepared > 0 {

@@ -2,7 +2,7 @@
 //!
 //! The coordinators' views are taken first. A consumer commits only what it has read, so later views of the partitions have all
 //! of that, unless one is of a leader that does not know that it was deposed. So each view must be of at least the newest term
-//! that a majority of its shard has reported just before. Producers and consumers are never held up.
+//! that a majority of its shard has reported just before. Only [commits](super::commits) are held up.
 
 use std::collections::BTreeMap;
 
