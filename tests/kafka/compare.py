@@ -33,8 +33,8 @@ from oracle_cases import CASES, Case
 
 # Patterns for "CASE/LABEL/PATH: Kafka VALUE, Quorate VALUE", each with its reason.
 KNOWN = {
-    r"^(produce|idempotence).*/LogStartOffset: Kafka 0, Quorate -1": "A refused batch gets no offsets at all.",
-    r"^idempotence/.*/LogAppendTimeMs: Kafka \d+, Quorate -1": "Kafka gives a duplicate its own time as the broker's.",
+    r"^(produce|idempotence|txn_produce).*/LogStartOffset: Kafka 0, Quorate -1": "A refused batch gets no offsets at all.",
+    r"^(idempotence|txn_produce)/.*/LogAppendTimeMs: Kafka \d+, Quorate -1": "Kafka calls a duplicate's own time the broker's.",
     r"^(fetch/unknown|as_user_Fetch).*/AbortedTransactions: Kafka \[\], Quorate None": "Both mean that there are none.",
     r"^(log_dirs|as_user_DescribeLogDirs)/.*/(Total|Usable)Bytes: .* Quorate -1": "The size of the disk is reported as unknown.",
     r"^(create_topics/only validated|as_user_CreateTopics/.*)/Topics/0/TopicId": "A topic that is not created gets no id.",

@@ -36,6 +36,9 @@ USERS = {
     "nobody": [],
     **{f"may{it}": everywhere(it) for it in (ALL, READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS)},
     **{f"cluster{it}": [acl(CLUSTER, "kafka-cluster", it)] for it in (ALL, CREATE, *range(ALTER, IDEMPOTENT_WRITE + 1))},
+    **{f"txn{it}": [acl(TRANSACTION, "*", it)] for it in (WRITE, DESCRIBE)},
+    "txnall": [acl(TRANSACTION, "*", ALL), *everywhere(ALL)],
+    "txngroups": [acl(TRANSACTION, "*", ALL), acl(GROUP, "*", READ)],
     "groups": [acl(GROUP, "*", ALL)],
     "topics": [acl(TOPIC, "as-", ALL, pattern=PREFIXED, host="127.0.0.1")],
     "elsewhere": everywhere(ALL, host="192.0.2.1"),
@@ -104,6 +107,9 @@ def prepare(broker: Connection) -> None:
     until("producer ids are ready", lambda: not broker.ask("InitProducerId", 0, TransactionalId=None)["ErrorCode"])
     until("groups have a coordinator", lambda: not broker.ask("FindCoordinator", 0, Key="any")["ErrorCode"])
     until("it has loaded them", lambda: not broker.ask("OffsetFetch", 7, GroupId="any", Topics=None)["ErrorCode"])
+    until("transactions have a coordinator", lambda: not broker.ask("FindCoordinator", 1, Key="any", KeyType=1)["ErrorCode"])
+    producer: Message = {"TransactionalId": "any", "TransactionTimeoutMs": 1000}
+    until("it has loaded them", lambda: not broker.ask("InitProducerId", 0, **producer)["ErrorCode"])
 
 
 def count(broker: Connection, wanted: Message) -> int:
@@ -173,6 +179,28 @@ def transactions(client: Connection, version: int, name: str, _: bytes) -> Any:
     return client.ask("InitProducerId", version, TransactionalId=name, TransactionTimeoutMs=1000)
 
 
+def transaction_requests(name: str) -> dict[str, Message]:
+    """The transactional id is unknown, so a permitted request changes nothing either."""
+    producer: Message = {"TransactionalId": name, "ProducerId": 1, "ProducerEpoch": 0}
+    added = producer | {"Topics": [{"Name": name, "Partitions": [0]}]}
+    return {
+        "AddPartitionsToTxn": {f"V3AndBelow{field}": value for field, value in added.items()},
+        "AddOffsetsToTxn": producer | {"GroupId": name},
+        "EndTxn": producer,
+        "TxnOffsetCommit": producer | {"GroupId": name, "Topics": [{"Name": name, "Partitions": [{"PartitionIndex": 0}]}]},
+        "DescribeProducers": {"Topics": [{"Name": name, "PartitionIndexes": [0]}]},
+        "DescribeTransactions": {"TransactionalIds": [name]},
+    }
+
+
+def in_transaction(api: str) -> tuple[str, Case]:
+    return as_each_user(api, api, lambda client, version, name, _: client.ask(api, version, **transaction_requests(name)[api]))
+
+
+def listed_transactions(client: Connection, version: int, *_: Any) -> Any:
+    return "any" in [it["TransactionalId"] for it in client.ask("ListTransactions", version)["TransactionStates"]]
+
+
 def deletion_by_id(client: Connection, version: int, _: str, topic_id: bytes) -> Any:
     return version >= 6 and client.ask("DeleteTopics", version, Topics=[{"Name": None, "TopicId": topic_id}], TimeoutMs=60_000)
 
@@ -227,6 +255,8 @@ CASES = [
     as_each_user("DescribeCluster", "cluster_operations", cluster_operations),
     as_each_user("DescribeConfigs", "broker_configs", broker_configs),
     as_each_user("InitProducerId", "transactions", transactions),
+    *map(in_transaction, transaction_requests("")),
+    as_each_user("ListTransactions", "listed_transactions", listed_transactions),
     as_each_user("DeleteTopics", "deletion_by_id", deletion_by_id),
     ("CreateAcls", acls),
     ("AlterUserScramCredentials", credentials),
