@@ -1,6 +1,7 @@
 //! The trait with which a protocol describes itself to the runtime: the encoding of its messages and records, and its peers.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::{NodeId, Protocol};
@@ -53,6 +54,11 @@ pub trait Roster<P: Protocol> {
     /// Whether this is the one timer for the end of a batch that may fire late, so that the batch is larger.
     fn is_paced(_timer: &P::Timer) -> bool {
         false
+    }
+    /// Marks the one timer that is set again whenever it fires, and must not drift. It fires up to this much early, if it was late
+    /// before.
+    fn catch_up(_timer: &P::Timer) -> Option<Duration> {
+        None
     }
     /// The node's load while its records are durable up to `durable`. It is asked every turn, and so must be cheap.
     fn load(_state: &P, _durable: u64) -> Load {

@@ -507,6 +507,9 @@ where
             }
             return;
         }
+        if let Some(catch_up) = C::catch_up(&timer) {
+            return self.timers.arm_periodic(timer, Instant::now(), after.start, catch_up);
+        }
         let spread = after.end.saturating_sub(after.start).as_nanos() as u64;
         let drawn = if spread == 0 { 0 } else { self.next_random() % spread };
         let mut at = Instant::now() + after.start + Duration::from_nanos(drawn);

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The timers of one node that are set.
 #[derive(Debug)]
@@ -16,6 +16,8 @@ pub(crate) struct Timers<T> {
     queue: BinaryHeap<Reverse<(Instant, T)>>,
     /// Those that fire at the end of the batch.
     now: Vec<T>,
+    /// The last deadline of the periodic timer.
+    period_ended_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +28,12 @@ struct Deadline {
 
 impl<T: Clone + Ord> Timers<T> {
     pub(crate) fn new() -> Self {
-        Timers { set: BTreeMap::new(), queue: BinaryHeap::new(), now: Vec::new() }
+        Timers {
+            set: BTreeMap::new(),
+            queue: BinaryHeap::new(),
+            now: Vec::new(),
+            period_ended_at: None,
+        }
     }
 
     /// Sets a timer to fire at the end of the batch.
@@ -53,6 +60,21 @@ impl<T: Clone + Ord> Timers<T> {
                 self.set.insert(timer, Deadline { at, queued_at: at });
             }
         }
+    }
+
+    /// Sets the periodic timer to one period after its last deadline, but at most `catch_up` earlier than one period from now.
+    pub(crate) fn arm_periodic(
+        &mut self,
+        timer: T,
+        now: Instant,
+        period: Duration,
+        catch_up: Duration,
+    ) {
+        let late =
+            self.period_ended_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
+        let at = now + period.saturating_sub(late.min(catch_up));
+        self.period_ended_at = Some(at);
+        self.arm(timer, at);
     }
 
     /// Unsets a timer.
@@ -93,8 +115,6 @@ impl<T: Clone + Ord> Timers<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     fn due(timers: &mut Timers<u8>, now: Instant) -> Vec<u8> {
@@ -111,6 +131,16 @@ mod tests {
         assert_eq!(due(&mut timers, at(9)), []);
         assert_eq!(due(&mut timers, at(20)), [2, 1]);
         assert_eq!(due(&mut timers, at(99)), []);
+    }
+
+    #[test]
+    fn a_periodic_timer_makes_up_for_being_late_but_not_for_a_pause() {
+        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let mut timers = Timers::new();
+        for (now, next) in [(0, 100), (103, 200), (225, 300), (5000, 5075), (5076, 5175)] {
+            timers.arm_periodic(1, start + ms(now), ms(100), ms(25));
+            assert_eq!(timers.next_at(), Some(start + ms(next)), "at {now} ms");
+        }
     }
 
     #[test]

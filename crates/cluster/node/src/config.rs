@@ -25,6 +25,10 @@ pub struct Config {
     pub slot_shards_sleep_after: Option<u32>,
     /// How often stores are looked after. Above [`quorate_kv::store::TICK_MS_MAX`], leases end late or never.
     pub upkeep_interval: Duration,
+    /// How much earlier the process may fire that timer, to make up for one that was late.
+    pub tick_catch_up: Duration,
+    /// Whether root's leader holds time back from the lease clock until a lease is about to end. Then leases end less late.
+    pub reserves_lease_time: bool,
     /// After how many entries a store is made durable, however little they changed.
     pub flush_entries: u64,
     /// How many bytes may be new in a store until they are made durable. The first time, each member begins earlier.
@@ -70,6 +74,8 @@ impl Config {
             slot_shards_sleep_after: raft.sleeps_after,
             raft,
             upkeep_interval: Duration::from_millis(100),
+            tick_catch_up: Duration::ZERO,
+            reserves_lease_time: false,
             flush_entries: 1_000_000,
             flush_bytes: 64 << 20,
             log_bytes_max: 256 << 20,
@@ -119,6 +125,8 @@ impl Config {
         quorate_root::Config {
             raft: self.raft.clone(),
             tick_interval: self.upkeep_interval,
+            tick_catch_up: self.tick_catch_up,
+            reserves_lease_time: self.reserves_lease_time,
             quota_bytes: self.quota_bytes,
             lease_ttl_seconds_min: self.lease_ttl_seconds_min,
             operations_max: self.operations_max,

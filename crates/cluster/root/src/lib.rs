@@ -46,6 +46,8 @@ pub use status::{Role, Status};
 pub struct Config {
     pub raft: quorate_raft::Config,
     pub tick_interval: Duration,
+    pub tick_catch_up: Duration,
+    pub reserves_lease_time: bool,
     pub quota_bytes: Option<u64>,
     pub lease_ttl_seconds_min: i64,
     pub operations_max: usize,

@@ -1,6 +1,7 @@
 //! The database's encodings and its peers, for the runtime.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::NodeId;
@@ -10,6 +11,9 @@ use quorate_node::{Envelope, Node, Record, Timer, wire};
 use quorate_runtime::{Codec, Load, Roster, Undecodable, Writer};
 
 use crate::config::HttpUrl;
+
+/// How late a tick may be without a loss of time. Leases and sessions count ticks, and each timer fires a little late.
+pub(crate) const TICK_CATCH_UP: Duration = Duration::from_millis(25);
 
 /// See [`wire`].
 pub(crate) struct NodeCodec;
@@ -49,6 +53,10 @@ impl Roster<Node<LsmEngine>> for NodeCodec {
 
     fn is_paced(timer: &Timer) -> bool {
         *timer == Timer::Batch
+    }
+
+    fn catch_up(timer: &Timer) -> Option<Duration> {
+        (*timer == Timer::Tick).then_some(TICK_CATCH_UP)
     }
 
     fn load(state: &Node<LsmEngine>, durable: u64) -> Load {

@@ -113,6 +113,7 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
     let mut configs: Vec<node::Config> =
         nodes.clone().map(|me| config(&setting, me, lease, suspect)).collect();
     configs.iter_mut().for_each(|it| it.raft.is_thrifty = is_thrifty(seed, it.raft.me));
+    configs.iter_mut().for_each(|it| it.reserves_lease_time = it.raft.is_thrifty);
     let next_configs =
         configs.iter().map(|config| node::Config { level: NEXT, ..config.clone() }).collect();
     let target = hunted.map(|hunted| match hunted {
@@ -154,7 +155,8 @@ fn inputs_per_turn_min(setting: &Setting, mix: &FaultMix) -> usize {
     (mean_turn * answers * 3).as_nanos().div_ceil(setting.heartbeat_interval().as_nanos()) as usize
 }
 
-/// From this seed on, nodes are [thrifty](raft::thrift), as servers are. The known seeds are below it, and stay the same runs.
+/// From this seed on, nodes are [thrifty](raft::thrift) and reserve lease time, as servers do. The known seeds are below it, and
+/// stay the same runs.
 pub const THRIFTY_SEEDS_FROM: u64 = 1_000_000_000_000;
 
 /// One node in seven is not thrifty, as one of an earlier version.

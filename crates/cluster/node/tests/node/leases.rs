@@ -14,9 +14,10 @@ struct Leader {
 }
 
 impl Leader {
-    fn new(upkeep_interval: Duration) -> Self {
+    fn new(upkeep_interval: Duration, reserves_lease_time: bool) -> Self {
         let mut node = Driven::boot_with(1, Durable::in_memory(&GROUPS), |config| {
             config.upkeep_interval = upkeep_interval;
+            config.reserves_lease_time = reserves_lease_time;
         });
         node.fire(Timer::Group(GROUP, raft::Timer::Election));
         node.settle();
@@ -66,9 +67,11 @@ impl Leader {
 
 #[test]
 fn a_lease_that_is_renewed_ahead_of_a_late_tick_lives_for_its_time() {
-    for interval in [20, 100, 500].map(Duration::from_millis) {
+    for (interval, reserves) in [20, 100, 500].into_iter().flat_map(|ms| [(ms, false), (ms, true)])
+    {
+        let interval = Duration::from_millis(interval);
         for (before, after) in [(0, 0), (1, 1), (5, 0), (0, 5), (5, 5), (60, 60)] {
-            let mut leader = Leader::new(interval);
+            let mut leader = Leader::new(interval, reserves);
             leader.ask(RequestBody::Command(Command::LeaseRenew(LEASE)));
             leader.wait(before);
             leader.ask(RequestBody::Tick);
@@ -86,7 +89,7 @@ fn a_lease_that_is_renewed_ahead_of_a_late_tick_lives_for_its_time() {
 
 #[test]
 fn time_counts_once_though_it_is_proposed_twice() {
-    let mut leader = Leader::new(Duration::from_millis(100));
+    let mut leader = Leader::new(Duration::from_millis(100), false);
     let clock_ms = |leader: &Leader| {
         leader.node.host.state().shard(GROUP).expect("it is here").store().lease_clock_ms()
     };
@@ -98,4 +101,61 @@ fn time_counts_once_though_it_is_proposed_twice() {
     leader.node.settle();
     (0..2).for_each(|_| leader.tick());
     assert_eq!(clock_ms(&leader) - before, 300);
+}
+
+/// Grants leases at these timers, of 100 ms each, and returns by how many timers each one ends late. A tick is asked for `pause`
+/// timers after the last was applied, and is applied `commit` timers later.
+fn lateness(grants: &[(u32, u32)], pause: u32, commit: u32) -> Vec<i64> {
+    let mut leader = Leader::new(Duration::from_millis(100), true);
+    leader.ask(RequestBody::Command(Command::LeaseRevoke(LEASE)));
+    leader.node.settle();
+    let mut late = vec![None; grants.len()];
+    let id = |place: usize| LeaseId(place as i64 + 2);
+    let last = grants.iter().map(|(at, seconds)| at + 10 * seconds).max().unwrap_or(0);
+    for now in 0..last + 30 {
+        let phase = now % (pause + commit);
+        if phase == 0 {
+            leader.ask(RequestBody::Tick);
+        }
+        if phase >= commit {
+            leader.node.settle();
+        }
+        leader.wait(1);
+        for (place, &(at, seconds)) in grants.iter().enumerate() {
+            let store = leader.node.host.state().shard(GROUP).expect("it is here").store();
+            let is_there = store.expired(u64::MAX).any(|lease| lease == id(place));
+            if now > at + commit + 1 && !is_there {
+                // The worst case: the lease was granted just before one timer, and has ended just after another.
+                late[place].get_or_insert(i64::from(now - 1 - (at + 1)) - i64::from(10 * seconds));
+            }
+            if now == at {
+                let grant = LeaseGrantRequest { id: id(place), ttl_seconds: seconds.into() };
+                leader.ask(RequestBody::Command(Command::LeaseGrant(grant)));
+            }
+        }
+    }
+    late.into_iter().map(|late| late.expect("the lease has ended")).collect()
+}
+
+#[test]
+fn a_lease_ends_soon_after_its_time_however_long_that_is() {
+    for at in 10..16 {
+        // Alone, and beside a lease that keeps the clock running.
+        for grants in [&[(at, 2)][..], &[(at, 60)], &[(at + 20, 2), (0, 9)]] {
+            let late = lateness(grants, 2, 0)[0];
+            assert!((0..=4).contains(&late), "{grants:?}: {late}00 ms late");
+        }
+    }
+}
+
+#[test]
+fn no_lease_ends_early_while_others_spend_the_reserve_or_commits_are_slow() {
+    for (pause, commit) in [(1, 0), (2, 0), (3, 0), (2, 1), (3, 2)] {
+        for step in [1, 3, 7, 13] {
+            let grants = Vec::from_iter((0..12).map(|place| (place * step, 2 + place % 3)));
+            let late = lateness(&grants, pause, commit);
+            let case = format!("{late:?} with {pause}, {commit} and {step}");
+            assert!(late.iter().all(|late| (0..=20).contains(late)), "{case}");
+        }
+    }
 }

@@ -13,7 +13,7 @@
 //! Time that passed before a lease was granted may be added to the clock afterwards: the tick that is under way, the time
 //! that the leader has measured since, and the interval of its running timer. The leader keeps their sum within [`SLACK_MS`],
 //! and a deadline is that much later than the time to live. A lease lives at least for its time to live and, while the leader
-//! is healthy, at most [`SLACK_MS`] and two ticks longer. That is by the leader's timers, each of which fires a little late.
+//! is healthy, at most [`SLACK_MS`] and two ticks longer. The leader's reserve (`leases.rs` of root) saves most of that.
 //! A change of leader adds the time that it takes.
 //!
 //! | key | value | what for |
