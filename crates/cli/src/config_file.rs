@@ -1,5 +1,5 @@
 //! `serve --config FILE`: a TOML file whose keys are the flags' names; `serve --config-file FILE`: a YAML file as etcd
-//! reads it, which has a section for each port's TLS.
+//! reads it, which has a section for each port's TLS. Either flag also reads the other format.
 //!
 //! YAML is read by yaml-rust2 ([`crate::yaml`]): it is kept up, needs no C, and gives what is in the file without asking for
 //! types.
@@ -32,7 +32,7 @@ const NO_KEYS: [&str; 2] = ["config", "config-file"];
 pub(crate) const TIME: &str = "TIME";
 
 /// What is in etcd's sections for TLS: the key there, and the flag without `peer-`.
-const TLS_KEYS: [(&str, &str); 11] = [
+const TLS_KEYS: [(&str, &str); 12] = [
     ("allowed-cn", "cert-allowed-cn"),
     ("allowed-hostname", "cert-allowed-hostname"),
     ("auto-tls", "auto-tls"),
@@ -41,18 +41,42 @@ const TLS_KEYS: [(&str, &str); 11] = [
     ("client-cert-auth", "client-cert-auth"),
     ("client-cert-file", "client-cert-file"),
     ("client-key-file", "client-key-file"),
+    ("crl-file", "crl-file"),
     ("key-file", "key-file"),
     ("skip-client-san-verification", "skip-client-san-verification"),
     ("trusted-ca-file", "trusted-ca-file"),
 ];
 
 /// What a file is written in.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     /// By `--config`.
     Toml,
     /// By `--config-file`.
     Yaml,
+}
+
+impl Format {
+    /// The format of a file that was given as one of this format. Its name counts for more, and its text for more still.
+    fn of_file(self, path: &Path, text: &str) -> Format {
+        let named = match path.extension().and_then(|it| it.to_str()) {
+            Some("toml") => Format::Toml,
+            Some("yaml" | "yml") => Format::Yaml,
+            _ => self,
+        };
+        let has_keys = |format: &Format| match format {
+            Format::Toml => text.parse::<Table>().is_ok(),
+            Format::Yaml => yaml::load(text).is_ok_and(|it| it.documents.iter().any(Yaml::is_hash)),
+        };
+        // A TOML file with a mistake may still be YAML, because any line with a colon and a blank is.
+        let is_toml =
+            |line: &str| line.split([':', '#']).next().is_some_and(|key| key.contains('='));
+        let other = match named {
+            Format::Toml => Some(Format::Yaml).filter(|_| !text.lines().any(is_toml)),
+            Format::Yaml => Some(Format::Toml),
+        };
+        [named].into_iter().chain(other).find(has_keys).unwrap_or(named)
+    }
 }
 
 /// Reads a file, unless it is too long to be a configuration.
@@ -88,7 +112,7 @@ pub(crate) fn read_flags<'a>(
 ) -> Result<FileFlags<'a>, CliError> {
     let read = || {
         let text = read(path)?;
-        match format {
+        match format.of_file(path, &text) {
             Format::Toml => of_toml(&text, flags),
             Format::Yaml => of_yaml(&text, flags),
         }
@@ -145,9 +169,10 @@ fn of_yaml<'a>(text: &str, flags: Flags<'a>) -> Result<FileFlags<'a>, String> {
         for (entry, value) in entries {
             let entry = entry.into_string().ok_or("a key must be a word")?.to_ascii_lowercase();
             let known = TLS_KEYS.iter().find(|(name, _)| *name == entry);
-            // The list of hosts has another name for clients than a prefix would give it.
+            // The lists have other names for clients than a prefix would give them.
             let arg = known.and_then(|(_, flag)| {
-                let is_list = prefix.is_empty() && flag.starts_with("cert-allowed");
+                let is_list =
+                    prefix.is_empty() && (flag.starts_with("cert-allowed") || *flag == "crl-file");
                 flags.find(&format!("{}{flag}", if is_list { "client-" } else { prefix }))
             });
             let hint = || hint(&entry, TLS_KEYS.iter().map(|(name, _)| *name));
@@ -304,6 +329,19 @@ mod tests {
         assert_eq!(settings.name, "n1");
         assert_eq!(settings.heartbeat_interval_ms, 70);
         assert_eq!(settings.initial_cluster, ["n1=http://127.0.0.1:1", "n2=http://127.0.0.1:2"]);
+    }
+
+    #[test]
+    fn either_flag_reads_either_format_under_any_name() {
+        for flag in ["--config", "--config-file"] {
+            for name in ["node.yaml", "node.yml", "node.toml", "node.conf"] {
+                for text in ["name: n1", "name = 'n1'"] {
+                    let args = parse_as(flag, name, text, &[]).expect(text);
+                    assert_eq!(args.settings().name, "n1", "{flag} {name}: {text}");
+                }
+            }
+        }
+        assert_refused("name = 'a: b'\nzone = ", &["TOML"]);
     }
 
     #[test]

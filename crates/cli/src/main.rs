@@ -29,6 +29,7 @@ mod fields;
 mod go_string;
 mod group;
 mod hold;
+mod home;
 mod input_line;
 mod kafka;
 mod kv_commands;
@@ -230,7 +231,7 @@ fn parse(args: Vec<OsString>) -> Result<Cli, CliError> {
     if args.get(1).is_some_and(|name| name == "serve") {
         return serve::flags::read(&args);
     }
-    let mut command = Cli::command();
+    let mut command = home::expanding(Cli::command());
     let args = arguments::in_our_form(&command, args);
     let matches = command.try_get_matches_from_mut(args);
     let read = matches.and_then(|matches| Cli::from_arg_matches(&matches));

@@ -82,22 +82,30 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_ADVERTISE_CLIENT_URLS")]
     advertise_client_urls: Vec<String>,
 
-    /// Where to listen for the other members, by address
+    /// Where to listen for the other members, by address; port 0 for any, if there will be no other members
     #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_LISTEN_PEER_URLS")]
     #[arg(default_values_t = Settings::default().listen_peer_urls)]
     listen_peer_urls: Vec<String>,
 
     /// Where the other members reach this node [default: as in --initial-cluster, or as --listen-peer-urls]
-    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    #[arg(long, value_name = "URLS", value_delimiter = ',')]
     #[arg(env = "QUORATE_INITIAL_ADVERTISE_PEER_URLS")]
     initial_advertise_peer_urls: Vec<String>,
 
-    /// All members, this one included: NAME=URL,NAME=URL,… [default: this node alone]
+    /// All members, this one included: NAME=URL,NAME=URL,… with an entry for each peer URL [default: this node alone]
     ///
     /// This, --initial-cluster-token, --initial-cluster-state and --initial-advertise-peer-urls count only for a node without
     /// data. A node with data reads its cluster from there.
     #[arg(long, value_name = "MEMBERS", value_delimiter = ',', env = "QUORATE_INITIAL_CLUSTER")]
     initial_cluster: Vec<String>,
+
+    /// Find the members in the SRV records _etcd-server-ssl._tcp and _etcd-server._tcp of this domain, not in --initial-cluster
+    #[arg(long, value_name = "DOMAIN", env = "QUORATE_DISCOVERY_SRV")]
+    discovery_srv: Option<String>,
+
+    /// Tells clusters in one domain apart: their records are _etcd-server-ssl-NAME._tcp and _etcd-server-NAME._tcp
+    #[arg(long, value_name = "NAME", env = "QUORATE_DISCOVERY_SRV_NAME")]
+    discovery_srv_name: Option<String>,
 
     /// Tells clusters apart: the same on all members, another for each cluster
     #[arg(long, value_name = "TOKEN", env = "QUORATE_INITIAL_CLUSTER_TOKEN")]
@@ -336,6 +344,8 @@ impl ServeArgs {
             listen_peer_urls: self.listen_peer_urls.clone(),
             initial_advertise_peer_urls: self.initial_advertise_peer_urls.clone(),
             initial_cluster: self.initial_cluster.clone(),
+            discovery_srv: self.discovery_srv.clone().unwrap_or_default(),
+            discovery_srv_name: self.discovery_srv_name.clone().unwrap_or_default(),
             initial_cluster_token: self.initial_cluster_token.clone(),
             initial_cluster_state: self.initial_cluster_state.clone(),
             found_with_majority: self.found_with_majority,

@@ -81,6 +81,7 @@ impl Acceptor {
         if let Authorities::File(path) = &port.authorities {
             files.push(path.clone());
         }
+        files.extend(port.allowed.revoked_in.clone());
         let port = port.clone();
         let config = Watched::new(files, Box::new(move || server_config(&port)))?;
         Ok(Acceptor { config })
@@ -153,6 +154,9 @@ pub(crate) fn in_words(error: &io::Error) -> String {
         Some(Error::InvalidCertificate(
             rustls::CertificateError::Expired | rustls::CertificateError::ExpiredContext { .. },
         )) => "its certificate has expired; replace it",
+        Some(Error::InvalidCertificate(rustls::CertificateError::Revoked)) => {
+            "its certificate is in the revocation list; replace it"
+        }
         Some(Error::InvalidCertificate(
             rustls::CertificateError::NotValidForName
             | rustls::CertificateError::NotValidForNameContext { .. },

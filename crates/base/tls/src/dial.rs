@@ -39,6 +39,7 @@ impl Dialer {
         if let Authorities::File(path) = &caller.authorities {
             files.push(path.clone());
         }
+        files.extend(caller.allowed.revoked_in.clone());
         let caller = caller.clone();
         let config = Watched::new(files, Box::new(move || client_config(&caller)))?;
         Ok(Dialer { config })

@@ -79,7 +79,7 @@ pub(crate) fn read_authorities(
     Ok(Some(Arc::new(store)))
 }
 
-fn read(path: &Path, what: &'static str) -> Result<Vec<u8>, TlsError> {
+pub(crate) fn read(path: &Path, what: &'static str) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(|source| TlsError::Read { what, path: path.into(), source })
 }
 

@@ -14,7 +14,7 @@
 //! What must never live here: anything of the database, and a default that trusts a certificate without having been
 //! configured to.
 //!
-//! Omitted: revocation lists.
+//! Omitted: OCSP.
 //!
 //! Open first: [`options`], [`accept`], [`dial`].
 
@@ -30,6 +30,7 @@ pub mod options;
 mod p521;
 mod port_or_socket;
 mod provider;
+mod revoked;
 pub mod self_signed;
 mod stream;
 mod verify;

@@ -28,17 +28,19 @@ pub enum Authorities {
     Anyone,
 }
 
-/// Which valid certificates are accepted. Without names and hosts, all of them.
+/// Which valid certificates are accepted. By default, all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Allowed {
     /// The common name must be one of these, if there are any.
     pub common_names: Vec<String>,
     /// The certificate must be good for one of these hosts, if there are any.
     pub hosts: Vec<String>,
+    /// A file with certificate revocation lists, in PEM or DER. No certificate that the other side shows may be in one.
+    pub revoked_in: Option<PathBuf>,
 }
 
 impl Allowed {
-    /// Whether a good certificate is enough.
+    /// Whether any name and any host is allowed.
     pub fn is_everyone(&self) -> bool {
         self.common_names.is_empty() && self.hosts.is_empty()
     }

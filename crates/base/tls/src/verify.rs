@@ -21,6 +21,7 @@ use crate::error::TlsError;
 use crate::legacy::{self, Purpose};
 use crate::options::Allowed;
 use crate::provider::provider;
+use crate::revoked::Revoked;
 use crate::x509;
 
 /// A client must show a certificate that one of `roots` has signed and that is allowed.
@@ -31,7 +32,8 @@ pub(crate) fn of_clients(
     let signed = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
         .build()
         .map_err(|error| TlsError::Setup(error.to_string()))?;
-    Ok(Arc::new(Clients { signed, roots, allowed, algorithms: algorithms() }))
+    let revoked = Revoked::read(allowed.revoked_in.as_deref())?;
+    Ok(Arc::new(Clients { signed, roots, allowed, revoked, algorithms: algorithms() }))
 }
 
 /// A server must show a certificate that one of `roots` has signed and that is allowed. Without roots anyone is.
@@ -44,7 +46,8 @@ pub(crate) fn of_servers(
     let signed = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider())
         .build()
         .map_err(|error| TlsError::Setup(error.to_string()))?;
-    Ok(Arc::new(Servers { signed, roots, allowed, algorithms }))
+    let revoked = Revoked::read(allowed.revoked_in.as_deref())?;
+    Ok(Arc::new(Servers { signed, roots, allowed, revoked, algorithms }))
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
@@ -73,6 +76,15 @@ impl Allowed {
     }
 }
 
+fn check_chain(
+    revoked: &Revoked,
+    certificate: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+) -> Result<(), Error> {
+    let is_revoked = revoked.has(certificate) || intermediates.iter().any(|it| revoked.has(it));
+    if is_revoked { Err(CertificateError::Revoked.into()) } else { Ok(()) }
+}
+
 /// Whether a certificate names a host: by its name, or by its address.
 pub(crate) fn is_good_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
@@ -92,6 +104,7 @@ struct Clients {
     signed: Arc<dyn ClientCertVerifier>,
     roots: Arc<RootCertStore>,
     allowed: Allowed,
+    revoked: Revoked,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -112,6 +125,7 @@ impl ClientCertVerifier for Clients {
             let is_good = legacy::is_good(certificate, roots, algorithms, Purpose::Client, now);
             if is_good { Ok(ClientCertVerified::assertion()) } else { Err(error) }
         })?;
+        check_chain(&self.revoked, certificate, intermediates)?;
         self.allowed.check(certificate).map(|()| verified)
     }
 
@@ -143,6 +157,7 @@ struct Servers {
     signed: Arc<WebPkiServerVerifier>,
     roots: Arc<RootCertStore>,
     allowed: Allowed,
+    revoked: Revoked,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -164,6 +179,7 @@ impl ServerCertVerifier for Servers {
             let parsed = ParsedCertificate::try_from(certificate)?;
             verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
         })?;
+        check_chain(&self.revoked, certificate, intermediates)?;
         self.allowed.check(certificate).map(|()| verified)
     }
 

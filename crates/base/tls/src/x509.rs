@@ -162,11 +162,43 @@ pub(crate) fn not_after(certificate: &[u8]) -> Option<SystemTime> {
     take_time(&mut validity)
 }
 
-fn validity_and_subject(certificate: &[u8]) -> Option<(SliceReader<'_>, SliceReader<'_>)> {
+/// The serial number of a certificate.
+pub(crate) fn serial(certificate: &[u8]) -> Option<&[u8]> {
+    take(&mut from_serial(certificate)?, Tag::Integer)
+}
+
+/// The serial numbers in a revocation list.
+pub(crate) fn revoked_serials(list: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut fields = enter(&mut sequence(list)?, Tag::Sequence)?;
+    if fields.peek_tag() == Ok(Tag::Integer) {
+        let _version = take(&mut fields, Tag::Integer)?;
+    }
+    let _algorithm = take(&mut fields, Tag::Sequence)?;
+    let _issuer = take(&mut fields, Tag::Sequence)?;
+    let _this_update = take_time(&mut fields)?;
+    let mut serials = Vec::new();
+    // Of the optional fields, only the revoked certificates are a sequence.
+    while !fields.is_finished() {
+        let field = AnyRef::decode(&mut fields).ok()?;
+        let mut entries = SliceReader::new(field.value()).ok()?;
+        while field.tag() == Tag::Sequence && !entries.is_finished() {
+            serials.push(take(&mut enter(&mut entries, Tag::Sequence)?, Tag::Integer)?);
+        }
+    }
+    Some(serials)
+}
+
+/// The fields of a certificate from its serial number on.
+fn from_serial(certificate: &[u8]) -> Option<SliceReader<'_>> {
     let mut fields = enter(&mut sequence(certificate)?, Tag::Sequence)?;
     if fields.peek_tag() == Ok(VERSION) {
         take(&mut fields, VERSION)?;
     }
+    Some(fields)
+}
+
+fn validity_and_subject(certificate: &[u8]) -> Option<(SliceReader<'_>, SliceReader<'_>)> {
+    let mut fields = from_serial(certificate)?;
     let _serial = take(&mut fields, Tag::Integer)?;
     let _algorithm = take(&mut fields, Tag::Sequence)?;
     let _issuer = take(&mut fields, Tag::Sequence)?;

@@ -44,6 +44,7 @@ impl Authority {
         let hosts = ["localhost".to_string(), "127.0.0.1".to_string()];
         let mut params = CertificateParams::new(hosts).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
+        params.serial_number = Some(name.as_bytes().to_vec().into());
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         let files = PairFiles {
@@ -138,9 +139,51 @@ async fn a_port_that_demands_no_certificate_serves_anyone() {
 }
 
 #[tokio::test]
+async fn a_revoked_certificate_is_refused_either_way() {
+    let authority = Authority::new();
+    let list = |name: &str| {
+        let (at, serial_number) =
+            (rcgen::date_time_ymd(2020, 1, 1), name.as_bytes().to_vec().into());
+        let revoked = rcgen::RevokedCertParams {
+            serial_number,
+            revocation_time: at,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let params = rcgen::CertificateRevocationListParams {
+            this_update: at,
+            next_update: rcgen::date_time_ymd(2021, 1, 1),
+            crl_number: 1_u64.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![revoked],
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        params.signed_by(&authority.issuer).unwrap()
+    };
+    let file = authority.file("revoked");
+    let allowed = Allowed { revoked_in: Some(file.clone()), ..Allowed::default() };
+    let port = Port { allowed: allowed.clone(), ..authority.port() };
+    let both = list("server").pem().unwrap() + &list("eve").pem().unwrap();
+    for content in [list("eve").der().to_vec(), both.into_bytes()] {
+        fs::write(&file, content).unwrap();
+        meet(&port, &authority.caller(Some("ada"))).await.0.unwrap();
+        let (accepted, _) = meet(&port, &authority.caller(Some("eve"))).await;
+        assert!(why(accepted).contains("revocation list"));
+    }
+    let caller = Caller { allowed, ..authority.caller(Some("ada")) };
+    assert!(meet(&authority.port(), &caller).await.1.unwrap_err().contains("revocation list"));
+    for no_list in
+        [Vec::new(), authority.issuer.pem().into_bytes(), authority.issuer.der().to_vec()]
+    {
+        fs::write(&file, no_list).unwrap();
+        assert!(matches!(Acceptor::new(&port), Err(TlsError::Damaged { .. })));
+    }
+}
+
+#[tokio::test]
 async fn only_allowed_names_and_hosts_are_talked_to_either_way() {
     let authority = Authority::new();
-    let allowed = Allowed { common_names: vec!["ada".into()], hosts: Vec::new() };
+    let allowed = Allowed { common_names: vec!["ada".into()], ..Allowed::default() };
     let port = Port { allowed: allowed.clone(), ..authority.port() };
     let (accepted, _) = meet(&port, &authority.caller(Some("ada"))).await;
     accepted.unwrap();
@@ -152,7 +195,7 @@ async fn only_allowed_names_and_hosts_are_talked_to_either_way() {
     assert!(dialled.unwrap_err().contains("common name is server"));
 
     for (host, is_welcome) in [("localhost", true), ("elsewhere", false)] {
-        let allowed = Allowed { common_names: Vec::new(), hosts: vec![host.into()] };
+        let allowed = Allowed { hosts: vec![host.into()], ..Allowed::default() };
         let port = Port { allowed, ..authority.port() };
         let (accepted, _) = meet(&port, &authority.caller(Some("ada"))).await;
         assert_eq!(accepted.is_ok(), is_welcome, "{host}");
@@ -218,7 +261,7 @@ async fn a_replaced_certificate_is_shown_without_a_restart() {
     let port = Port { demands_certificate: false, ..authority.port() };
     let acceptor = Acceptor::new(&port).unwrap();
     let named = |name: &str| Caller {
-        allowed: Allowed { common_names: vec![name.into()], hosts: Vec::new() },
+        allowed: Allowed { common_names: vec![name.into()], ..Allowed::default() },
         ..authority.caller(None)
     };
     let (old, new) = (Dialer::new(&named("server")).unwrap(), Dialer::new(&named("new")).unwrap());

@@ -24,7 +24,7 @@ use crate::bad_value::in_plain_words;
 use crate::config_file::{self, Format};
 use crate::error::CliError;
 use crate::quoting::printable;
-use crate::{Cli, Command as Subcommand};
+use crate::{Cli, Command as Subcommand, home};
 
 /// A flag that `quorate up` gives to its nodes. Variables and files cannot set it.
 const INTERNAL: &str = "exit-with-stdin";
@@ -299,7 +299,7 @@ pub(super) fn read_with(
     };
     // The variables were read above.
     let command = command.mut_subcommand("serve", |serve| {
-        let serve = serve.mut_args(|arg| arg.env(Resettable::Reset));
+        let serve = home::expanding(serve.mut_args(|arg| arg.env(Resettable::Reset)));
         serve.display_name("quorate").version(env!("CARGO_PKG_VERSION"))
     });
     let matches = command.try_get_matches_from(line).map_err(wrong)?;
@@ -343,7 +343,9 @@ fn file_of(gathered: &Gathered) -> Result<Option<(PathBuf, Format)>, CliError> {
         (Some(toml), Some(yaml)) if toml < yaml => ("config", Format::Toml),
         _ => ("config-file", Format::Yaml),
     };
-    Ok(gathered.0.get(flag).map(|(path, _)| (path.into(), format)))
+    let path = gathered.0.get(flag).map(|(path, _)| home::expand(path.into())).transpose();
+    let path = path.map_err(|fault| CliError::Misuse(format!("--{flag}: {fault}")))?;
+    Ok(path.map(|path| (path, format)))
 }
 
 /// A program that is called `etcd` is `quorate serve`, so that a unit file, an image or a manifest that was written for etcd
@@ -446,7 +448,7 @@ mod tests {
     fn what_is_wrong_with_a_variable_is_said_with_its_name() {
         for (variable, value, words) in [
             ("ETCD_HEARTBEAT_INTERVAL", "abc", "'ETCD_HEARTBEAT_INTERVAL'"),
-            ("QUORATE_CLIENT_CRL_FILE", "crl.pem", "QUORATE_CLIENT_CRL_FILE crl.pem"),
+            ("QUORATE_PROXY", "on", "QUORATE_PROXY on"),
             ("ETCD_DISCOVERY", "http://a", "ETCD_DISCOVERY http://a"),
         ] {
             let said = serve(&[], &[(variable, value)]).expect_err("it was taken");

@@ -37,10 +37,9 @@ const fn refused(name: &'static str, neutral: &'static str, why: &'static str) -
 
 const NO_BOLT: &str = "the store is no bbolt file and batches by itself";
 const NO_V2: &str = "there is no v2 API and no v2 store; clients of v3 are served";
-const NO_DISCOVERY: &str = "members are not discovered; list them in --initial-cluster";
+const NO_DISCOVERY: &str =
+    "no discovery service is asked; use --initial-cluster or --discovery-srv";
 const NO_PROXY: &str = "this is no proxy";
-const NO_CRL: &str =
-    "revoked certificates would be let in; list the allowed names, or change the authority";
 const ALWAYS_CHECKED: &str = "what is read from the disk is always checked";
 const NO_ROTATION: &str = "log files are not rotated; have the system do it";
 const SMALL_STEPS: &str = "compaction takes small steps by itself";
@@ -56,7 +55,6 @@ pub(crate) const FOREIGN: &[Foreign] = &[
     no_effect("backend-bbolt-freelist-type", "map", NO_BOLT),
     no_effect("bootstrap-defrag-threshold-megabytes", "0", NO_BOLT),
     no_effect("client-cert-file", "", NO_OWN_CLIENT),
-    refused("client-crl-file", "", NO_CRL),
     no_effect("client-key-file", "", NO_OWN_CLIENT),
     no_effect("cluster-active-size", "", LONG_GONE),
     no_effect("cluster-remove-delay", "", LONG_GONE),
@@ -81,8 +79,6 @@ pub(crate) const FOREIGN: &[Foreign] = &[
     no_effect("discovery-password", "", NO_DISCOVERY),
     no_effect("discovery-proxy", "", NO_DISCOVERY),
     no_effect("discovery-request-timeout", "5s", NO_DISCOVERY),
-    refused("discovery-srv", "", NO_DISCOVERY),
-    no_effect("discovery-srv-name", "", NO_DISCOVERY),
     refused("discovery-token", "", NO_DISCOVERY),
     no_effect("discovery-user", "", NO_DISCOVERY),
     no_effect("downgrade-check-time", "5s", "there is no downgrade to look out for"),
@@ -116,7 +112,6 @@ pub(crate) const FOREIGN: &[Foreign] = &[
     no_effect("max-wals", "5", "as much of the log is kept as is needed"),
     no_effect("memory-mlock", "false", "memory is left to the system"),
     no_effect("metrics", "basic", "/metrics has everything, always"),
-    refused("peer-crl-file", "", NO_CRL),
     no_effect("peer-election-timeout", "", LONG_GONE),
     no_effect("peer-heartbeat-interval", "", LONG_GONE),
     no_effect("pre-vote", "true", "how elections are held is not to be chosen"),
@@ -253,10 +248,9 @@ mod tests {
 
     #[test]
     fn what_somebody_would_rely_on_is_refused() {
-        for (flags, word) in [
-            (&["--client-crl-file", "revoked.pem"][..], "change the authority"),
-            (&["--peer-crl-file", "revoked.pem"], "change the authority"),
-        ] {
+        for (flags, word) in
+            [(&["--discovery-token", "a"][..], "--discovery-srv"), (&["--proxy", "on"], "no proxy")]
+        {
             let said = parse(flags).unwrap_err();
             assert!(
                 said.contains(word) && said.contains(flags[0].split('=').next().unwrap()),

@@ -121,7 +121,12 @@ fn open(name: &str) -> Result<Box<dyn Write + Send>, CliError> {
     match name {
         name if is_stderr(name) => Ok(Box::new(io::stderr())),
         "stdout" => Ok(Box::new(io::stdout())),
-        path => Ok(Box::new(append_to(path.as_ref()).map_err(|error| unwritable(path, error))?)),
+        path => {
+            let wrong =
+                |fault| CliError::Misuse(format!("--log-outputs {}: {fault}", printable(path)));
+            let path = crate::home::expand(path.into()).map_err(wrong)?;
+            Ok(Box::new(append_to(&path).map_err(|error| unwritable(&path, error))?))
+        }
     }
 }
 

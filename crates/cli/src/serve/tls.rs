@@ -31,6 +31,10 @@ pub(crate) struct TlsArgs {
     #[arg(env = "QUORATE_CLIENT_CERT_ALLOWED_HOSTNAME")]
     client_cert_allowed_hostname: Vec<String>,
 
+    /// The revoked certificates of clients: lists in PEM, or one in DER; read again when it changes
+    #[arg(long, value_name = "FILE", env = "QUORATE_CLIENT_CRL_FILE")]
+    client_crl_file: Option<PathBuf>,
+
     /// Show clients a certificate that this node makes itself
     #[arg(long, env = "QUORATE_AUTO_TLS", action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -71,6 +75,10 @@ pub(crate) struct TlsArgs {
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     #[arg(env = "QUORATE_PEER_CERT_ALLOWED_HOSTNAME")]
     peer_cert_allowed_hostname: Vec<String>,
+
+    /// The revoked certificates of peers, as in --client-crl-file
+    #[arg(long, value_name = "FILE", env = "QUORATE_PEER_CRL_FILE")]
+    peer_crl_file: Option<PathBuf>,
 
     /// Take a certificate of a peer that calls whatever host it is good for
     #[arg(long, env = "QUORATE_PEER_SKIP_CLIENT_SAN_VERIFICATION", action = ArgAction::Set)]
@@ -117,6 +125,7 @@ impl TlsArgs {
             auto_tls: self.auto_tls,
             allowed_common_names: Vec::new(),
             allowed_hosts: self.client_cert_allowed_hostname.clone(),
+            crl_file: self.client_crl_file.clone(),
             skips_callers_hosts: false,
         }
     }
@@ -133,6 +142,7 @@ impl TlsArgs {
             auto_tls: self.peer_auto_tls,
             allowed_common_names: self.peer_cert_allowed_cn.clone(),
             allowed_hosts: self.peer_cert_allowed_hostname.clone(),
+            crl_file: self.peer_crl_file.clone(),
             skips_callers_hosts: self.peer_skip_client_san_verification,
         }
     }

@@ -10,8 +10,6 @@
 //! A node that joins a cluster has its ids from there; those that are computed here then only tell members apart.
 //!
 //! A node that has data does not need these ids: its directory says which member it is ([`Config::for_start`]).
-//!
-//! Omitted: several peer URLs a member. They are refused by name.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -35,6 +33,7 @@ mod members;
 mod pages;
 mod redis;
 mod services;
+mod srv;
 mod tls;
 mod url;
 
@@ -92,6 +91,10 @@ pub struct Settings {
     pub initial_advertise_peer_urls: Vec<String>,
     /// `--initial-cluster`, one `NAME=URL` each; this node alone if empty.
     pub initial_cluster: Vec<String>,
+    /// `--discovery-srv`; empty for none. [`Config::for_start`] looks it up.
+    pub discovery_srv: String,
+    /// `--discovery-srv-name`
+    pub discovery_srv_name: String,
     /// `--initial-cluster-token`
     pub initial_cluster_token: String,
     /// `--initial-cluster-state`: `new` or `existing`.
@@ -209,6 +212,8 @@ impl Default for Settings {
             listen_peer_urls: vec!["http://127.0.0.1:2380".into()],
             initial_advertise_peer_urls: Vec::new(),
             initial_cluster: Vec::new(),
+            discovery_srv: String::new(),
+            discovery_srv_name: String::new(),
             initial_cluster_token: "quorate-cluster".into(),
             initial_cluster_state: "new".into(),
             found_with_majority: false,
@@ -271,8 +276,10 @@ pub struct Member {
     pub id: NodeId,
     /// What people call it.
     pub name: String,
-    /// Where the other members reach it.
+    /// Where the other members reach it: the least of its URLs, so that their order in the flags does not matter.
     pub peer_url: HttpUrl,
+    /// Where else they reach it.
+    pub other_peer_urls: Vec<HttpUrl>,
 }
 
 /// Whether a node without data begins a cluster or joins one.
@@ -411,14 +418,15 @@ impl Settings {
 impl Config {
     /// As [`Config::from_settings`], for a node that is about to start. If its data directory says which member it is, the
     /// settings for founding a cluster have no effect, and errors in them are only warnings. This is as in etcd.
-    pub fn for_start(settings: Settings) -> Result<Self, ConfigError> {
+    pub fn for_start(mut settings: Settings) -> Result<Self, ConfigError> {
+        // If the directory can't be read, the errors of the settings are reported.
+        let has_data = matches!(data_dir::identity_at(&DiskVfs, &settings.data_dir()), Ok(Some(_)));
+        if !settings.discovery_srv.is_empty() && !has_data {
+            srv::discover(&mut settings, &srv::Resolver::of_system())?;
+        }
         let error = match Self::from_settings(settings.clone()) {
-            Err(error) if error.is_about_founding() => error,
+            Err(error) if has_data && error.is_about_founding() => error,
             outcome => return outcome,
-        };
-        // If the directory can't be read, report the error of the settings.
-        let Ok(Some(_)) = data_dir::identity_at(&DiskVfs, &settings.data_dir()) else {
-            return Err(error);
         };
         let mut config = Self::from_settings(Settings {
             initial_cluster: Vec::new(),
@@ -558,7 +566,11 @@ fn client_side(settings: &Settings) -> Result<tls::Side<'_>, ConfigError> {
         said: &settings.client_tls,
         prefix: "",
         dir: "client",
-        allowed_flags: ["client-cert-allowed-cn", "client-cert-allowed-hostname"],
+        allowed_flags: [
+            "client-cert-allowed-cn",
+            "client-cert-allowed-hostname",
+            "client-crl-file",
+        ],
         protocols: &["h2", "http/1.1"],
         listens_at,
     })
@@ -569,7 +581,7 @@ fn peer_side(settings: &Settings) -> Result<tls::Side<'_>, ConfigError> {
         said: &settings.peer_tls,
         prefix: "peer-",
         dir: "peer",
-        allowed_flags: ["peer-cert-allowed-cn", "peer-cert-allowed-hostname"],
+        allowed_flags: ["peer-cert-allowed-cn", "peer-cert-allowed-hostname", "peer-crl-file"],
         protocols: &[],
         listens_at: ports_of("listen-peer-urls", &settings.listen_peer_urls)?,
     })

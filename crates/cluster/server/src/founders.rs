@@ -11,8 +11,8 @@
 //! token shop
 //! ```
 //!
-//! The file needs no checksum. The ids of the node and of its cluster are computed from its content, and must match the
-//! directory's [`Identity`].
+//! A member has a line for each of its peer URLs. The file needs no checksum. The ids of the node and of its cluster are
+//! computed from its content, and must match the directory's [`Identity`].
 //!
 //! Directories of earlier versions have no such file. They get one at the first start with the flags of the founding. Until
 //! then, the members are read from the log or the store ([`first_in`]).
@@ -27,7 +27,7 @@ use quorate_node::{DEFAULT_GROUP, Durable, membership_in};
 use quorate_raft::{Entry, Membership};
 use quorate_storage::data_dir::{DataDirError, Identity};
 
-use crate::config::{Config, Member, cluster_id, member_id};
+use crate::config::{Config, HttpUrl, Member, cluster_id};
 
 const NAME: &str = "FOUNDERS";
 const TEMPORARY_NAME: &str = "FOUNDERS.tmp";
@@ -65,7 +65,9 @@ fn write(dir: &Path, config: &Config) -> io::Result<()> {
 }
 
 fn encode(token: &str, members: &[Member]) -> String {
-    let members = members.iter().map(|member| format!("{}={}\n", member.name, member.peer_url));
+    let members = members
+        .iter()
+        .flat_map(|member| member.peer_urls().map(|url| format!("{}={url}\n", member.name)));
     // The token is last because it may have any character, even a line break.
     format!("{TITLE}\n{}token {token}\n", members.collect::<String>())
 }
@@ -78,16 +80,11 @@ fn decode(text: &str) -> Option<(String, Vec<Member>)> {
             break token.strip_suffix('\n')?;
         }
         let (line, behind) = rest.split_once('\n')?;
-        lines.push(line.split_once('=')?);
+        let (name, url) = line.split_once('=')?;
+        lines.push((name, HttpUrl::with_any_port(url).ok()?));
         rest = behind;
     };
-    let mut members = Vec::new();
-    for (name, url) in lines {
-        let peer_url = url.parse().ok()?;
-        members.push(Member { id: member_id(token, &peer_url), name: name.into(), peer_url });
-    }
-    members.sort_by_key(|member| member.id);
-    Some((token.into(), members))
+    Some((token.into(), Member::all(token, &lines)))
 }
 
 /// The first membership in a node's log, or else the one in its store; none if neither has one.
@@ -131,7 +128,8 @@ mod tests {
     use crate::config::Settings;
 
     fn config(token: &str) -> Config {
-        let initial_cluster = ["n1=http://127.0.0.1:2380", "n2=https://db-2.example:2380"];
+        let initial_cluster =
+            ["n1=http://127.0.0.1:2380", "n2=https://db-2.example:2380", "n2=http://10.0.0.2:2380"];
         let settings = Settings {
             name: "n1".into(),
             initial_cluster: initial_cluster.map(String::from).into(),

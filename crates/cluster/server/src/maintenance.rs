@@ -118,8 +118,8 @@ impl Maintenance {
     /// Looks whether this node is at the peer URL that the cluster knows: it may have been started at another one, or the
     /// URL may have been changed.
     async fn find_self(&self) {
-        if self.whereabouts.listeners.is_empty() {
-            // Another program may have that port.
+        if self.whereabouts.listeners.is_empty() || self.peer_url.port == 0 {
+            // Another program may have that port, or there is none to look at.
             return std::future::pending().await;
         }
         let mut found_at = Vec::new();
@@ -471,7 +471,7 @@ fn alarm_change(
     is_raised: bool,
 ) -> Option<MemberChange> {
     let own = members.iter().find(|member| member.node == node)?;
-    let is_known = own.info.alarms().any(|known| known == alarm);
+    let is_known = own.info.own_alarms().any(|known| known == alarm);
     (is_known != is_raised).then_some(MemberChange::SetAlarm { node, alarm, is_raised })
 }
 

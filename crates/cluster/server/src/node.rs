@@ -210,7 +210,7 @@ pub(crate) fn boxed(
 }
 
 async fn run(
-    config: Config,
+    mut config: Config,
     standalone: Option<Standalone>,
     mut shutdown: Pin<Box<dyn Future<Output = ()>>>,
 ) -> Result<(), ServerError> {
@@ -219,7 +219,7 @@ async fn run(
     }
     let files_max = open_files::raise_limit();
     let auth_token = tokens::kind(&config)?;
-    let ports = Ports::open(&config, standalone.as_ref())?;
+    let ports = Ports::open(&mut config, standalone.as_ref())?;
     let dialer = ports.dialer.clone();
 
     let (vfs, was_there) = (DiskVfs, config.data_dir.exists());
@@ -316,6 +316,7 @@ async fn run(
         !ports.redis.is_empty(),
         awaits_broker,
     );
+    tokio::spawn(readiness::announce(vitals.clone(), config.listen_client.clone()));
     tokio::spawn(crate::orphans::run(handle.clone(), client.clone()));
     tokio::spawn(census::run(handle.clone(), client.clone()));
     let (me, auth) =
@@ -566,6 +567,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     node.evaluator = Some(&quorate_api_redis::LuaEvaluator);
     node.spawn = |work| drop(tokio::task::spawn_blocking(work));
     node.has_clock_readings = true;
+    (node.tick_catch_up, node.reserves_lease_time) = (crate::codec::TICK_CATCH_UP, true);
     node.flush_entries = config.snapshot_count;
     node.quota_bytes = config.quota_bytes;
     // As in etcd: long enough for another leader to be found before it is over.
@@ -591,7 +593,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
 /// Where the other nodes are, as this one was told.
 fn others(config: &Config) -> Vec<String> {
     let others = config.members.iter().filter(|member| member.peer_url != config.peer_url);
-    others.map(|member| member.peer_url.address()).collect()
+    others.flat_map(|member| member.peer_urls()).map(|url| url.address()).collect()
 }
 
 fn callers(

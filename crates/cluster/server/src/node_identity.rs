@@ -127,7 +127,8 @@ impl NodeIdentity {
 
     /// The identity of a founder.
     fn founded(cluster_id: u64, node: NodeId, members: &[Member]) -> Self {
-        let address = |member: &Member| vec![member.peer_url.address()];
+        let address =
+            |member: &Member| member.peer_urls().map(HttpUrl::address).collect::<Vec<_>>();
         NodeIdentity {
             identity: data_dir::Identity { cluster_id, node_id: node.0, origin: Origin::Founded },
             bootstrap: membership_of(members).into(),
@@ -194,7 +195,7 @@ fn membership_of(members: &[Member]) -> raft::Membership {
     let members = members.iter().map(|member| {
         let info = MemberInfo {
             name: member.name.clone(),
-            peer_urls: vec![member.peer_url.to_string()],
+            peer_urls: member.peer_urls().map(HttpUrl::to_string).collect(),
             ..Default::default()
         };
         let standing = raft::Standing::Voter;
@@ -217,13 +218,13 @@ pub(crate) async fn find(
         }
         (Some(identity), _) => Ok(NodeIdentity::kept(identity)),
         (None, ClusterState::New) => {
-            if config.peer_url.is_unspecified() {
+            if config.peer_url.is_unspecified() || config.peer_url.port == 0 {
                 warn!(
                     peer_url = %config.peer_url,
                     "no other machine can reach this node at its peer URL; before you add a member, change it: quorate member \
                      update {} --peer-urls http://ADDRESS:{}",
                     shell_word(&config.name),
-                    config.peer_url.port
+                    config.listen_peer.first().filter(|_| config.peer_url.port == 0).map_or(config.peer_url.port, |at| at.address.port())
                 );
             }
             Ok(NodeIdentity::founded(config.cluster.0, config.node, &config.members))
@@ -267,12 +268,13 @@ async fn join(config: &Config, dialer: Option<&Dialer>) -> Result<NodeIdentity, 
     let mut said_at = began;
     loop {
         let mut attempts = String::new();
-        for other in &others {
-            match peer_rpc::ask(&other.peer_url.address(), dialer, None, &PeerRequest::Roll).await {
+        for (other, url) in
+            others.iter().flat_map(|other| other.peer_urls().map(move |url| (other, url)))
+        {
+            match peer_rpc::ask(&url.address(), dialer, None, &PeerRequest::Roll).await {
                 Ok((cluster, roll)) => return place_in(config, cluster, &roll),
                 Err(failure) => {
-                    attempts
-                        .push_str(&format!("\n  {} at {}: {failure}", other.name, other.peer_url));
+                    attempts.push_str(&format!("\n  {} at {url}: {failure}", other.name));
                 }
             }
         }

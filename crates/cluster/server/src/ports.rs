@@ -10,7 +10,7 @@ use quorate_runtime::PeerListener;
 use quorate_tls::{Acceptor, Dialer, PortOrSocket, self_signed};
 use rustix::io::Errno;
 use tokio::net::{TcpListener, TcpSocket, UdpSocket, UnixListener};
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::config::{Config, RedisConfig, RedisListener, SelfSigned, SocketFile, TlsConfig};
 use crate::node::ServerError;
@@ -40,14 +40,26 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    /// Takes the ports, and reads the certificates. Those that the node makes itself are made now.
+    /// Takes the ports, and reads the certificates. Those that the node makes itself are made now. Where `config` has
+    /// port 0, it gets the port that the system has chosen.
     pub(crate) fn open(
-        config: &Config,
+        config: &mut Config,
         standalone: Option<&Standalone>,
     ) -> Result<Self, ServerError> {
         let (mut clients, mut files) = (Vec::new(), Vec::new());
-        for at in &config.listen_client {
-            let listener = listen("clients", "listen-client-urls", at.address)?;
+        for at in &mut config.listen_client {
+            let asked = at.address.port();
+            let listener = listen_and_note("clients", "listen-client-urls", &mut at.address)?;
+            let scheme = if at.is_tls { "https:" } else { "http:" };
+            for url in config
+                .advertise_client_urls
+                .iter_mut()
+                .filter(|url| asked == 0 && url.starts_with(scheme))
+            {
+                if let Some(host) = url.strip_suffix(":0") {
+                    *url = format!("{host}:{}", at.address.port());
+                }
+            }
             clients.push((PortOrSocket::from(listener), at.is_tls));
         }
         for path in &config.listen_client_sockets {
@@ -57,8 +69,9 @@ impl Ports {
             files.push(bound);
         }
         let mut metrics = Vec::new();
-        for at in &config.listen_metrics {
-            let listener = listen("metrics", "listen-metrics-urls", at.address)?;
+        for at in &mut config.listen_metrics {
+            let listener = listen_and_note("metrics", "listen-metrics-urls", &mut at.address)?;
+            info!(address = %at.address, "serving metrics");
             metrics.push((PortOrSocket::from(listener), at.is_tls));
         }
         let redis = config.redis.as_ref();
@@ -82,8 +95,8 @@ impl Ports {
         let dns =
             config.listen_dns.iter().copied().map(listen_for_dns).collect::<Result<_, _>>()?;
         let mut peers = Vec::new();
-        for at in &config.listen_peer {
-            peers.push((listen("peers", "listen-peer-urls", at.address)?, at.is_tls));
+        for at in &mut config.listen_peer {
+            peers.push((listen_and_note("peers", "listen-peer-urls", &mut at.address)?, at.is_tls));
         }
         let client_tls = acceptor(&config.client_tls, "clients")?;
         let peer_tls = acceptor(&config.peer_tls, "peers")?;
@@ -144,6 +157,18 @@ fn listen(
     address: SocketAddr,
 ) -> Result<TcpListener, ServerError> {
     bind(address, false).map_err(|source| cannot_listen(whom, flag, address, source))
+}
+
+/// Listens, and sets `address` to where it does.
+fn listen_and_note(
+    whom: &'static str,
+    flag: &'static str,
+    address: &mut SocketAddr,
+) -> Result<TcpListener, ServerError> {
+    let listener = listen(whom, flag, *address)?;
+    *address =
+        listener.local_addr().map_err(|source| cannot_listen(whom, flag, *address, source))?;
+    Ok(listener)
 }
 
 /// With `is_one_family`, `::` leaves IPv4 to another listener.

@@ -10,6 +10,7 @@ use quorate_node::readiness::Votes;
 use quorate_node::service::NodeResponse;
 use tracing::info;
 
+use crate::config::Listener;
 use crate::event_loops::{Loop, request};
 
 const CHECK_EVERY: Duration = Duration::from_millis(25);
@@ -49,6 +50,20 @@ pub(crate) fn start(
             tokio::time::sleep(CHECK_EVERY).await;
         }
     });
+}
+
+/// Logs etcd's lines once the node is ready. Test harnesses and scripts wait for these words.
+pub(crate) async fn announce(vitals: Vitals, listeners: Vec<Listener>) {
+    if vitals.missing_votes.subscribe().wait_for(Vec::is_empty).await.is_err() {
+        return;
+    }
+    info!("ready to serve client requests");
+    for Listener { address, is_tls } in listeners {
+        match is_tls {
+            true => info!(%address, "serving client traffic securely"),
+            false => info!(%address, "serving client traffic insecurely"),
+        }
+    }
 }
 
 /// None if the node has stopped.

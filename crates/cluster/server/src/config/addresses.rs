@@ -1,5 +1,6 @@
 //! The addresses at which a node listens, and those that it advertises.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::{ConfigError, HttpUrl, Listener, UrlFault};
@@ -16,7 +17,11 @@ pub(super) struct ClientListeners {
 
 /// Parses a URL of a flag.
 pub(super) fn parse_url(flag: &'static str, value: &str) -> Result<HttpUrl, ConfigError> {
-    value.parse().map_err(|fault| ConfigError::Url { flag, value: value.into(), fault })
+    HttpUrl::with_any_port(value).map_err(|fault| ConfigError::Url {
+        flag,
+        value: value.into(),
+        fault,
+    })
 }
 
 /// Parses the URLs of a flag that name ports, and skips those of Unix sockets.
@@ -67,7 +72,9 @@ pub(super) fn parse_listeners(
         if listeners.contains(&listener) {
             continue;
         }
-        let has = |listeners: &[Listener]| listeners.iter().any(|known| known.address == address);
+        let has = |listeners: &[Listener]| {
+            url.port != 0 && listeners.iter().any(|known| known.address == address)
+        };
         let other = taken.iter().find(|(_, listeners)| has(listeners)).map(|(other, _)| *other);
         if let Some(other) = other.or_else(|| has(&listeners).then_some(flag)) {
             return Err(ConfigError::AddressTwice { flag, url: value.clone(), other });
@@ -107,19 +114,7 @@ pub(super) fn client_urls(
     Ok(told)
 }
 
-/// Parses `--initial-advertise-peer-urls`; none if it is empty.
-pub(super) fn peer_url(urls: &[String]) -> Result<Option<HttpUrl>, ConfigError> {
-    const FLAG: &str = "initial-advertise-peer-urls";
-    let mut parsed: Vec<HttpUrl> = Vec::new();
-    for value in urls {
-        let url = parse_url(FLAG, value)?;
-        if !parsed.contains(&url) {
-            parsed.push(url);
-        }
-    }
-    match parsed.as_slice() {
-        [] => Ok(None),
-        [url] => Ok(Some(url.clone())),
-        several => Err(ConfigError::SeveralPeerUrls { value: super::join(several) }),
-    }
+/// Parses `--initial-advertise-peer-urls`. A repeated URL counts once.
+pub(super) fn peer_urls(urls: &[String]) -> Result<BTreeSet<HttpUrl>, ConfigError> {
+    urls.iter().map(|value| parse_url("initial-advertise-peer-urls", value)).collect()
 }

@@ -113,9 +113,9 @@ pub enum ConfigError {
         /// As it was written.
         value: String,
     },
-    /// Two members with one name.
+    /// This node is listed with more peer URLs than it has.
     #[error(
-        "--initial-cluster names {name} twice; each member has one name and one peer URL, so rename or remove one"
+        "--initial-cluster names {name} twice; rename one of the two, or give this node both URLs in --initial-advertise-peer-urls"
     )]
     DuplicateName {
         /// The name.
@@ -167,13 +167,13 @@ pub enum ConfigError {
         /// What the list of members says.
         listed: HttpUrl,
     },
-    /// More than one peer URL of its own.
-    #[error(
-        "--initial-advertise-peer-urls {value}: a member has one peer URL; leave only the one that --initial-cluster has"
-    )]
-    SeveralPeerUrls {
+    /// The members could not be found in DNS.
+    #[error("--discovery-srv {domain}: {fault}")]
+    Discovery {
         /// As it was written.
-        value: String,
+        domain: String,
+        /// What is wrong, and what to do.
+        fault: String,
     },
     /// Neither `new` nor `existing`.
     #[error("--initial-cluster-state {value}: write 'new' or 'existing'")]
@@ -229,8 +229,7 @@ impl ConfigError {
             | ConfigError::DuplicatePeerUrl { .. }
             | ConfigError::DuplicateId { .. }
             | ConfigError::NotAMember { .. }
-            | ConfigError::OwnPeerUrlDiffers { .. }
-            | ConfigError::SeveralPeerUrls { .. } => true,
+            | ConfigError::OwnPeerUrlDiffers { .. } => true,
             ConfigError::Url { flag, .. } => flag.starts_with("initial-"),
             _ => false,
         }

@@ -68,7 +68,10 @@ fn listeners(settings: &Settings, clients: &[Listener]) -> Result<Vec<Listener>,
     let offset = settings.kafka_port_offset;
     let beside = |client: &Listener| {
         let port = client.address.port();
-        let above = port.checked_add(offset).ok_or(ConfigError::NoKafkaPort { port, offset })?;
+        let above = port
+            .checked_add(offset)
+            .filter(|_| port != 0)
+            .ok_or(ConfigError::NoKafkaPort { port, offset })?;
         Ok(Listener { address: SocketAddr::new(client.address.ip(), above), is_tls })
     };
     clients.iter().filter(|client| client.is_tls == is_tls).map(beside).collect()

@@ -3,6 +3,8 @@
 //! Only a node without data needs them. For a node with data, the flag has no effect, as in etcd
 //! ([`Config::for_start`](super::Config::for_start)).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_core::NodeId;
 
 use super::addresses::{self, parse_url};
@@ -16,6 +18,37 @@ pub(super) struct Founders {
     pub(super) peer_url: HttpUrl,
 }
 
+impl Member {
+    /// The member with these peer URLs, in the cluster with this token; none without a URL.
+    fn new(token: &str, name: &str, urls: BTreeSet<HttpUrl>) -> Option<Member> {
+        let mut urls = urls.into_iter();
+        let peer_url = urls.next()?;
+        Some(Member {
+            id: member_id(token, &peer_url),
+            name: name.into(),
+            peer_url,
+            other_peer_urls: urls.collect(),
+        })
+    }
+
+    /// The members of a list with an entry for each peer URL, in the order of their ids.
+    pub(crate) fn all(token: &str, entries: &[(&str, HttpUrl)]) -> Vec<Member> {
+        let mut by_name: BTreeMap<&str, BTreeSet<HttpUrl>> = BTreeMap::new();
+        for (name, url) in entries {
+            by_name.entry(name).or_default().insert(url.clone());
+        }
+        let members = by_name.into_iter().filter_map(|(name, urls)| Member::new(token, name, urls));
+        let mut members: Vec<Member> = members.collect();
+        members.sort_by_key(|member| member.id);
+        members
+    }
+
+    /// All its peer URLs.
+    pub fn peer_urls(&self) -> impl Iterator<Item = &HttpUrl> {
+        std::iter::once(&self.peer_url).chain(&self.other_peer_urls)
+    }
+}
+
 pub(super) fn check_name(name: &str) -> Result<(), ConfigError> {
     let is_bad =
         name.is_empty() || name.contains(|c: char| c == '=' || c == ',' || c.is_whitespace());
@@ -27,18 +60,24 @@ pub(super) fn founders(
     settings: &Settings,
     listens_at: &[HttpUrl],
 ) -> Result<Founders, ConfigError> {
-    let advertised = addresses::peer_url(&settings.initial_advertise_peer_urls)?;
-    let name = &settings.name;
+    let mut advertised = addresses::peer_urls(&settings.initial_advertise_peer_urls)?;
     if settings.initial_cluster.is_empty() {
-        let reachable = listens_at.iter().find(|url| !url.is_unspecified());
-        let peer_url = advertised.or_else(|| reachable.or(listens_at.first()).cloned());
-        let peer_url = peer_url.ok_or(ConfigError::NoUrl { flag: "listen-peer-urls" })?;
-        let node = member_id(&settings.initial_cluster_token, &peer_url);
-        let own = Member { id: node, name: name.clone(), peer_url: peer_url.clone() };
+        if advertised.is_empty() {
+            let reachable = listens_at.iter().find(|url| !url.is_unspecified());
+            advertised.extend(reachable.or(listens_at.first()).cloned());
+        }
+        let own = Member::new(&settings.initial_cluster_token, &settings.name, advertised);
+        let own = own.ok_or(ConfigError::NoUrl { flag: "listen-peer-urls" })?;
+        let (node, peer_url) = (own.id, own.peer_url.clone());
         return Ok(Founders { members: vec![own], node, peer_url });
     }
     let members = parse_members(settings)?;
-    let own = own_member(&members, name, advertised.as_ref())?;
+    let own = own_member(&members, settings, &advertised)?;
+    // Two members that were given one name by mistake would both run as the same member.
+    let known = if advertised.is_empty() { listens_at.len() } else { advertised.len() };
+    if own.peer_urls().count() > known.max(1) {
+        return Err(ConfigError::DuplicateName { name: own.name.clone() });
+    }
     let (node, peer_url) = (own.id, own.peer_url.clone());
     Ok(Founders { members, node, peer_url })
 }
@@ -46,60 +85,56 @@ pub(super) fn founders(
 fn parse_members(settings: &Settings) -> Result<Vec<Member>, ConfigError> {
     const FLAG: &str = "initial-cluster";
     let token = &settings.initial_cluster_token;
-    let mut members: Vec<Member> = Vec::new();
+    let mut entries: Vec<(&str, HttpUrl)> = Vec::new();
     for value in &settings.initial_cluster {
         let malformed = || ConfigError::MalformedMember { value: value.clone() };
         let (name, url) = value.split_once('=').ok_or_else(malformed)?;
         check_name(name).map_err(|_| malformed())?;
-        let peer_url = parse_url(FLAG, url)?;
-        if peer_url.is_unspecified() && settings.initial_cluster.len() > 1 {
-            let (value, fault) = (value.clone(), UrlFault::Unspecified);
-            return Err(ConfigError::Url { flag: FLAG, value, fault });
+        let url = parse_url(FLAG, url)?;
+        let fault = url.is_unspecified().then_some(UrlFault::Unspecified);
+        let fault = fault.or((url.port == 0).then_some(UrlFault::Port));
+        if let Some(fault) = fault.filter(|_| settings.initial_cluster.len() > 1) {
+            return Err(ConfigError::Url { flag: FLAG, value: value.clone(), fault });
         }
-        if members.iter().any(|member| member.name == name) {
-            return Err(ConfigError::DuplicateName { name: name.into() });
+        if let Some((first, _)) = entries.iter().find(|entry| entry.1 == url && entry.0 != name) {
+            let (first, second) = (first.to_string(), name.into());
+            return Err(ConfigError::DuplicatePeerUrl { url, first, second });
         }
-        let (first_of, second) = (|member: &Member| member.name.clone(), String::from(name));
-        if let Some(first) = members.iter().find(|member| member.peer_url == peer_url) {
-            return Err(ConfigError::DuplicatePeerUrl {
-                url: peer_url,
-                first: first_of(first),
-                second,
-            });
-        }
-        let id = member_id(token, &peer_url);
-        if let Some(first) = members.iter().find(|member| member.id == id) {
-            return Err(ConfigError::DuplicateId {
-                token: token.clone(),
-                first: first_of(first),
-                second,
-            });
-        }
-        members.push(Member { id, name: second, peer_url });
+        entries.push((name, url));
     }
-    members.sort_by_key(|member| member.id);
+    let members = Member::all(token, &entries);
+    if let Some([first, second]) =
+        members.array_windows().find(|[first, second]| first.id == second.id)
+    {
+        let (first, second) = (first.name.clone(), second.name.clone());
+        return Err(ConfigError::DuplicateId { token: token.clone(), first, second });
+    }
     Ok(members)
 }
 
 fn own_member<'a>(
     members: &'a [Member],
-    name: &str,
-    advertised: Option<&HttpUrl>,
+    settings: &Settings,
+    advertised: &BTreeSet<HttpUrl>,
 ) -> Result<&'a Member, ConfigError> {
-    let Some(own) = members.iter().find(|member| member.name == name) else {
+    let name = &settings.name;
+    // DNS has no names of members.
+    let is_own = |member: &&Member| match settings.discovery_srv.is_empty() {
+        true => member.name == *name,
+        false => advertised.contains(&member.peer_url),
+    };
+    let Some(own) = members.iter().find(is_own) else {
         let mut known: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
         known.sort_unstable();
-        return Err(ConfigError::NotAMember { name: name.into(), known: join(&known) });
+        return Err(ConfigError::NotAMember { name: name.clone(), known: join(&known) });
     };
-    match advertised {
-        Some(advertised) if !may_be_same(advertised, &own.peer_url) => {
-            Err(ConfigError::OwnPeerUrlDiffers {
-                name: name.into(),
-                advertised: advertised.clone(),
-                listed: own.peer_url.clone(),
-            })
-        }
-        _ => Ok(own),
+    match advertised.iter().find(|url| !own.peer_urls().any(|listed| may_be_same(url, listed))) {
+        Some(advertised) => Err(ConfigError::OwnPeerUrlDiffers {
+            name: name.clone(),
+            advertised: advertised.clone(),
+            listed: own.peer_url.clone(),
+        }),
+        None => Ok(own),
     }
 }
 

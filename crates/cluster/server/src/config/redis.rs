@@ -64,7 +64,8 @@ impl RedisConfig {
 
 fn ports_beside(client_port: u16, offsets: [i32; 2]) -> Option<[u16; 2]> {
     let [any, cluster] = offsets.map(|offset| u16::try_from(i32::from(client_port) + offset).ok());
-    Some([any?, cluster?])
+    // Nothing is known to be free beside a port that the system chooses.
+    Some([any?, cluster?]).filter(|_| client_port != 0)
 }
 
 /// The Redis API, if it is asked for. Its ports are beside those for `clients`.

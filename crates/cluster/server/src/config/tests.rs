@@ -87,7 +87,12 @@ fn ids_are_part_of_the_format_and_do_not_change() {
 fn another_token_makes_other_ids() {
     let url: HttpUrl = "http://127.0.0.1:2380".parse().unwrap();
     assert_ne!(member_id("a", &url), member_id("b", &url));
-    let member = Member { id: NodeId(1 << 20), name: "n1".into(), peer_url: url };
+    let member = Member {
+        id: NodeId(1 << 20),
+        name: "n1".into(),
+        peer_url: url,
+        other_peer_urls: Vec::new(),
+    };
     let members = [member];
     assert_ne!(cluster_id("a", &members), cluster_id("b", &members));
 }
@@ -253,6 +258,38 @@ fn a_member_without_a_name_or_a_url_is_refused() {
 fn two_members_do_not_share_a_name() {
     let said = complaint(|s| s.initial_cluster.push("n2=http://127.0.0.1:2410".into()));
     assert_says(&said, &["--initial-cluster names n2 twice"]);
+}
+
+#[test]
+fn a_member_may_have_several_peer_urls_in_any_order() {
+    let (first, second) = ("n1=http://127.0.0.1:2380", "n1=http://10.0.0.1:2380");
+    let config = |name: &str, members: &[&str], own: &[&str]| {
+        let (initial_cluster, initial_advertise_peer_urls) = (strings(members), strings(own));
+        let settings = Settings {
+            name: name.into(),
+            initial_cluster,
+            initial_advertise_peer_urls,
+            ..Settings::default()
+        };
+        Config::from_settings(settings).unwrap()
+    };
+    let one =
+        config("n1", &[first, "n2=http://127.0.0.1:2390", second], &[&first[3..], &second[3..]]);
+    let other = config("n2", &[second, first, "n2=http://127.0.0.1:2390"], &[]);
+    assert_eq!((one.cluster, &one.members), (other.cluster, &other.members));
+    let own = one.members.iter().find(|member| member.id == one.node).unwrap();
+    assert_eq!((one.members.len(), own.peer_urls().count()), (2, 2));
+}
+
+#[test]
+fn port_0_is_for_a_node_that_no_other_has_to_find() {
+    let any = || strings(&["http://127.0.0.1:0"]);
+    let lone =
+        Settings { listen_client_urls: any(), listen_peer_urls: any(), ..Settings::default() };
+    Config::from_settings(lone.clone()).unwrap();
+    assert!(Config::from_settings(Settings { redis: true, ..lone }).is_err());
+    let said = complaint(|s| s.initial_cluster.push("n4=http://127.0.0.1:0".into()));
+    assert_says(&said, &["n4=http://127.0.0.1:0", "a port between 1 and 65535"]);
 }
 
 #[test]

@@ -32,6 +32,8 @@ pub struct TlsSettings {
     pub allowed_common_names: Vec<String>,
     /// `--client-cert-allowed-hostname`
     pub allowed_hosts: Vec<String>,
+    /// `--client-crl-file`
+    pub crl_file: Option<PathBuf>,
     /// `--peer-skip-client-san-verification`
     pub skips_callers_hosts: bool,
 }
@@ -82,7 +84,7 @@ pub enum TlsFault {
         /// What is not.
         missing: String,
     },
-    /// Names are compared only in certificates that are asked for.
+    /// Names and serial numbers are compared only in certificates that are asked for.
     #[error(
         "--{flag} needs certificates to be demanded; give --{prefix}client-cert-auth and --{prefix}trusted-ca-file"
     )]
@@ -133,8 +135,8 @@ pub(super) struct Side<'a> {
     pub(super) prefix: &'static str,
     /// Where its certificate is kept under the data directory's `fixtures`.
     pub(super) dir: &'static str,
-    /// The flags for the allowed common names and the allowed hosts.
-    pub(super) allowed_flags: [&'static str; 2],
+    /// The flags for the allowed common names, the allowed hosts, and the revoked certificates.
+    pub(super) allowed_flags: [&'static str; 3],
     pub(super) protocols: &'static [&'static str],
     pub(super) listens_at: Vec<HttpUrl>,
 }
@@ -200,6 +202,7 @@ impl Side<'_> {
             allowed: Allowed {
                 common_names: said.allowed_common_names.clone(),
                 hosts: said.allowed_hosts.clone(),
+                revoked_in: said.crl_file.clone(),
             },
             versions: versions(settings)?,
             cipher_suites: cipher_suites(settings, warnings)?,
@@ -215,8 +218,9 @@ impl Side<'_> {
 
     fn check_lists(&self, demands_certificate: bool) -> Result<(), TlsFault> {
         let lists = [&self.said.allowed_common_names, &self.said.allowed_hosts];
-        for (flag, list) in self.allowed_flags.into_iter().zip(lists) {
-            if !list.is_empty() && !demands_certificate {
+        let given = lists.iter().map(|list| !list.is_empty()).chain([self.said.crl_file.is_some()]);
+        for (flag, is_given) in self.allowed_flags.into_iter().zip(given) {
+            if is_given && !demands_certificate {
                 return Err(TlsFault::NothingToCompare { flag, prefix: self.prefix });
             }
         }

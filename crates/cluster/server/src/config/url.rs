@@ -13,7 +13,7 @@ pub struct HttpUrl {
     pub is_tls: bool,
     /// A name or an address, in lower case; an IPv6 address without its brackets.
     pub host: String,
-    /// Never zero.
+    /// Zero only in the flags of a node, where the system is to choose the port.
     pub port: u16,
 }
 
@@ -44,6 +44,14 @@ impl FromStr for HttpUrl {
     type Err = UrlFault;
 
     fn from_str(text: &str) -> Result<Self, UrlFault> {
+        let url = HttpUrl::with_any_port(text)?;
+        if url.port == 0 { Err(UrlFault::Port) } else { Ok(url) }
+    }
+}
+
+impl HttpUrl {
+    /// Parses a URL whose port may be 0, which lets the system choose one.
+    pub(crate) fn with_any_port(text: &str) -> Result<Self, UrlFault> {
         let (scheme, authority) = text.split_once("://").ok_or(UrlFault::Scheme)?;
         let is_tls = match scheme.to_ascii_lowercase().as_str() {
             "https" => true,
@@ -52,7 +60,7 @@ impl FromStr for HttpUrl {
         };
         let authority = authority.strip_suffix('/').unwrap_or(authority);
         let (host, port) = authority.rsplit_once(':').ok_or(UrlFault::Port)?;
-        let port = port.parse().ok().filter(|port| *port != 0).ok_or(UrlFault::Port)?;
+        let port = port.parse().map_err(|_| UrlFault::Port)?;
         let host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             Some(v6) => v6.parse::<std::net::Ipv6Addr>().map_err(|_| UrlFault::Host)?.to_string(),
             None => host.to_ascii_lowercase(),
@@ -66,9 +74,7 @@ impl FromStr for HttpUrl {
         }
         Ok(HttpUrl { is_tls, host, port })
     }
-}
 
-impl HttpUrl {
     /// The address, where the host is one. `localhost` stands for 127.0.0.1.
     pub(super) fn socket_addr(&self) -> Option<SocketAddr> {
         let ip = match self.host.as_str() {
