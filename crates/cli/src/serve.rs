@@ -40,11 +40,11 @@ quorate serve --name n1 --data-dir n1 --listen-client-urls http://10.0.0.1:2379 
 --listen-peer-urls http://10.0.0.1:2380 \\\n    \
 --initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380")]
 pub(crate) struct ServeArgs {
-    /// A TOML file with the same names as keys
+    /// A file with the same names as keys, in TOML or in etcd's YAML
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
     config: Option<PathBuf>,
 
-    /// A YAML file as etcd has it
+    /// The same, under etcd's name
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG_FILE", conflicts_with = "config")]
     config_file: Option<PathBuf>,
 

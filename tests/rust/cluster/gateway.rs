@@ -79,7 +79,7 @@ async fn a_watch_is_a_conversation_in_lines() {
     watch.say("nonsense").await;
     watch.say("}").await;
     let error = watch.hear().await;
-    assert!(error.starts_with(r#"{"error":{"grpc_code":3,"http_code":400,"#), "{error}");
+    assert!(error.starts_with(r#"{"error":{"code":3,"grpc_code":3,"http_code":400,"#), "{error}");
     cluster.finish().await.expect("every node stops cleanly");
 }
 

@@ -55,8 +55,8 @@ pub trait Roster<P: Protocol> {
     fn is_paced(_timer: &P::Timer) -> bool {
         false
     }
-    /// Marks the one timer that is set again whenever it fires, and must not drift. It fires up to this much early, if it was late
-    /// before.
+    /// Marks the one timer that is set again whenever it fires, and must not drift. It fires up to this much early, if
+    /// it was late before.
     fn catch_up(_timer: &P::Timer) -> Option<Duration> {
         None
     }

@@ -24,6 +24,8 @@ pub struct PeerBytes {
     pub received: AtomicU64,
     /// Messages that were not sent, because there was no connection or it was too slow.
     pub messages_dropped: AtomicU64,
+    /// How often the last of its calls has ended.
+    pub disconnects: AtomicU64,
     /// The time from a request to its answer.
     pub round_trips: Durations,
     /// Where the peer asks to be called back, while its calls are open.
@@ -37,6 +39,7 @@ impl PeerBytes {
     }
 
     pub(crate) fn note_calls_from(&self, address: Option<String>) {
+        Metrics::add(&self.disconnects, usize::from(address.is_none()));
         *self.calls_from.lock().unwrap_or_else(PoisonError::into_inner) = address;
     }
 }
@@ -97,6 +100,10 @@ pub struct Metrics {
     pub bytes_sent: AtomicU64,
     /// Syncs that were put off because there was no room on the disk.
     pub syncs_put_off: AtomicU64,
+    /// Linearizable reads that found no leader, or timed out.
+    pub reads_failed: AtomicU64,
+    /// Those of them that timed out.
+    pub reads_timed_out: AtomicU64,
     /// Locked once for each connection, and when the metrics are read.
     peers: Mutex<BTreeMap<NodeId, Arc<PeerBytes>>>,
     /// How many logs have no room. The stores count as one more.

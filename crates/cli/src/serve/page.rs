@@ -14,8 +14,8 @@ fn page() -> String {
         "# The flags of `quorate serve`\n\n\
          Made from the flags themselves; `QUORATE_RECORD=1 cargo test -p quorate flags` writes it again.\n\n\
          Names are etcd's. What a flag says can also be said by a variable, `QUORATE_` or `ETCD_` and the name in capitals \
-         with `_` for `-`, or by a file: TOML for `--config`, etcd's YAML for `--config-file`. A flag wins over a variable, \
-         `QUORATE_` over `ETCD_`, and all of them over the file; in etcd a file excludes the others.\n\n\
+         with `_` for `-`, or by a file: `--config` and `--config-file` each read TOML and etcd's YAML. \
+         A flag wins over a variable, `QUORATE_` over `ETCD_`, and all of them over the file; in etcd a file excludes the others.\n\n\
          Flags are written as etcd's are:\n\n\
          - One dash or two: `-name n1`, `--name=n1`. If a flag is given twice, the last one counts.\n\
          - A switch is `--audit`, `--audit=1`, `--audit=F`, never `--audit false`.\n\

@@ -106,8 +106,16 @@ impl Endpoints {
         probes::read(self, true).await.is_ok()
     }
 
+    /// The version of etcd without its patch: `3.7`.
+    pub fn etcd_release(&self) -> &'static str {
+        self.etcd_version.rsplit_once('.').map_or(self.etcd_version, |(release, _)| release)
+    }
+
     fn version(&self) -> Response<Bytes> {
-        let json = format!(r#"{{"etcdserver":"{0}","etcdcluster":"{0}"}}"#, self.etcd_version);
+        let (server, release) = (self.etcd_version, self.etcd_release());
+        let json = format!(
+            r#"{{"etcdserver":"{server}","etcdcluster":"{release}.0","storage":"{release}.0"}}"#
+        );
         text(StatusCode::OK, JSON, json)
     }
 

@@ -7,6 +7,7 @@
 pub mod encode;
 pub mod grpc;
 mod health;
+mod peers;
 pub mod probes;
 mod process;
 pub mod requests;
@@ -140,8 +141,12 @@ pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error>
     // A scraper has no user.
     let mut health = vitals.survey.borrow().health.clone();
     crate::topic_names::hide(node, &mut health.keyspaces, |it| &mut it.name).await;
+    let members = node.members(false).await.map(|it| it.members).unwrap_or_default();
+    let members = members.iter().map(|member| member.node).collect();
+    let peers = peers::PeerMetrics { me: *member, members, runtime: endpoints.runtime.clone() };
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Scrape { endpoints: endpoints.clone(), status }));
+    registry.register_collector(Box::new(peers));
     registry.register_collector(Box::new(shards::Shards { member: *member, shards }));
     registry.register_collector(Box::new(shards::Ranges(ranges)));
     registry.register_collector(Box::new(shards::CriticalZones(critical_zones)));

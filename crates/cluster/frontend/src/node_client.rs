@@ -8,6 +8,7 @@ mod long_write;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -159,7 +160,15 @@ impl NodeClient {
     /// # Errors
     /// See [`NodeClient`].
     pub async fn query(&self, query: Query, serializable: bool) -> Result<(u64, Response), Error> {
-        self.done(self.send(RequestBody::Query { query, serializable }).await?).await
+        let answer = self.send(RequestBody::Query { query, serializable }).await?;
+        self.done(answer).await.inspect_err(|error| self.count_failed_read(serializable, error))
+    }
+
+    fn count_failed_read(&self, serializable: bool, error: &Error) {
+        if !serializable && matches!(error, Error::NoLeader | Error::TimedOut) {
+            self.runtime.reads_failed.fetch_add(1, Relaxed);
+            self.runtime.reads_timed_out.fetch_add(u64::from(*error == Error::TimedOut), Relaxed);
+        }
     }
 
     /// Has the node answer a read of a range, unless that takes long.
@@ -179,7 +188,7 @@ impl NodeClient {
             }
             answer => boxed(|| self.done(answer)),
         };
-        match rest.await? {
+        match rest.await.inspect_err(|error| self.count_failed_read(serializable, error))? {
             (term, Response::Range(range)) => Ok(Ranged::Answer { term, range }),
             (_, other) => unreachable!("the node answered a read with {other:?}"),
         }

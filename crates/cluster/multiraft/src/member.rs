@@ -67,7 +67,48 @@ impl MemberInfo {
     pub fn alarms(&self) -> impl Iterator<Item = Alarm> + '_ {
         self.alarm_numbers.iter().filter_map(|number| Alarm::from_number(*number))
     }
+
+    /// Its alarms, without those that it only carries for [`NO_MEMBER`].
+    pub fn own_alarms(&self) -> impl Iterator<Item = Alarm> + '_ {
+        self.alarms().filter(|alarm| self.is_own(*alarm))
+    }
+
+    /// Whether it carries this alarm for [`NO_MEMBER`].
+    pub fn carries(&self, alarm: Alarm) -> bool {
+        self.has(0, alarm) && self.has(CARRIED, alarm)
+    }
+
+    /// Raises or clears an alarm for a member: this one, or [`NO_MEMBER`].
+    pub fn set_alarm(&mut self, of: NodeId, alarm: Alarm, is_raised: bool) {
+        let (is_own, is_carried) = match of == NO_MEMBER {
+            true => (self.is_own(alarm), is_raised),
+            false => (is_raised, self.carries(alarm)),
+        };
+        let marks =
+            [(0, is_own || is_carried), (CARRIED, is_carried), (ALSO_OWN, is_own && is_carried)];
+        for (mark, is_set) in marks {
+            self.alarm_numbers.retain(|number| *number != mark + alarm.number());
+            self.alarm_numbers.extend(is_set.then_some(mark + alarm.number()));
+        }
+        self.alarm_numbers.sort_unstable();
+    }
+
+    fn is_own(&self, alarm: Alarm) -> bool {
+        self.has(0, alarm) && (!self.has(CARRIED, alarm) || self.has(ALSO_OWN, alarm))
+    }
+
+    fn has(&self, mark: i32, alarm: Alarm) -> bool {
+        self.alarm_numbers.contains(&(mark + alarm.number()))
+    }
 }
+
+/// Member 0, for which etcd's clients raise an alarm by hand. All members carry such an alarm as if it were their own, so that
+/// every version obeys it. A mark tells the two apart.
+pub const NO_MEMBER: NodeId = NodeId(0);
+
+/// The marks of a carried alarm, and of one that is the member's own too. Each is added to the alarm's number.
+const CARRIED: i32 = 10_000;
+const ALSO_OWN: i32 = 20_000;
 
 /// Something about a member that a person must look into.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

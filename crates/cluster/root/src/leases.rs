@@ -3,8 +3,8 @@
 //!
 //! That argument needs only a bound on the time that is counted and not yet on the clock. Within the bound, the leader may choose
 //! when it adds the time. If it adds all at once, each lease lives for nearly all of [`SLACK_MS`] too long. So it keeps a
-//! *reserve*, and adds that when a lease is about to end. Only a lease that is granted or renewed while the reserve is spent lives
-//! that long.
+//! *reserve*, and adds that when a lease is about to end. Only a lease that is granted or renewed while the reserve is spent
+//! lives that long.
 
 use std::time::Duration;
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use quorate_core::{NodeId, RequestId};
 use quorate_kv::request::Level;
-pub use quorate_multiraft::member::{Alarm, MemberInfo};
+pub use quorate_multiraft::member::{Alarm, MemberInfo, NO_MEMBER};
 use quorate_raft::{self as raft, Change, Index, Membership, Raft, Refusal, Standing};
 
 use crate::alarms::Alarms;
@@ -99,7 +99,7 @@ pub enum MemberChange {
     },
     /// An alarm is raised or cleared.
     SetAlarm {
-        /// The member that it is about.
+        /// The member that it is about, or [`NO_MEMBER`]. Earlier versions answer that there is no such member.
         node: NodeId,
         /// The alarm.
         alarm: Alarm,
@@ -329,13 +329,15 @@ fn plan(config: &Config, raft: &Raft, change: MemberChange) -> Result<Option<Cha
         MemberChange::Announce { node, level, run } => {
             Ok(update(named(node)?, |info| (info.level, info.level_run) = (level.0, run)))
         }
-        MemberChange::SetAlarm { node, alarm, is_raised } => Ok(update(named(node)?, |info| {
-            info.alarm_numbers.retain(|number| *number != alarm.number());
-            if is_raised {
-                info.alarm_numbers.push(alarm.number());
-                info.alarm_numbers.sort_unstable();
+        MemberChange::SetAlarm { node, alarm, is_raised } => {
+            let set =
+                |member: &Member| update(member, |info| info.set_alarm(node, alarm, is_raised));
+            if node != NO_MEMBER {
+                return Ok(set(named(node)?));
             }
-        })),
+            let changes: Vec<Change> = members.iter().filter_map(set).collect();
+            Ok((!changes.is_empty()).then_some(Change::All(changes)))
+        }
     }
 }
 

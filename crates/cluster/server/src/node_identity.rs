@@ -219,12 +219,15 @@ pub(crate) async fn find(
         (Some(identity), _) => Ok(NodeIdentity::kept(identity)),
         (None, ClusterState::New) => {
             if config.peer_url.is_unspecified() || config.peer_url.port == 0 {
+                let port = match (config.peer_url.port, config.listen_peer.first()) {
+                    (0, Some(listener)) => listener.address.port(),
+                    (port, _) => port,
+                };
                 warn!(
                     peer_url = %config.peer_url,
                     "no other machine can reach this node at its peer URL; before you add a member, change it: quorate member \
-                     update {} --peer-urls http://ADDRESS:{}",
+                     update {} --peer-urls http://ADDRESS:{port}",
                     shell_word(&config.name),
-                    config.listen_peer.first().filter(|_| config.peer_url.port == 0).map_or(config.peer_url.port, |at| at.address.port())
                 );
             }
             Ok(NodeIdentity::founded(config.cluster.0, config.node, &config.members))

@@ -67,9 +67,6 @@ pub enum Error {
     /// Leadership was to go to a member that has not taken it.
     #[error("etcdserver: request timed out, leader transfer took too long")]
     LeaderTransferTimedOut,
-    /// A downgrade is to be canceled.
-    #[error("etcdserver: no inflight downgrade job")]
-    NoDowngrade,
     /// A downgrade to what this version's data cannot be read by.
     #[error("etcdserver: invalid downgrade target version")]
     BadDowngradeTarget,
@@ -153,7 +150,7 @@ impl Error {
             | Error::ElectionNoLeader
             | Error::MissingLeaderKey
             | Error::UnknownAction => Code::Unknown,
-            Error::BadLeaderTransferee | Error::NoDowngrade => Code::FailedPrecondition,
+            Error::BadLeaderTransferee => Code::FailedPrecondition,
             Error::LeaderTransferTimedOut => Code::Unavailable,
             Error::BadDowngradeTarget | Error::BadDowngradeVersion => Code::InvalidArgument,
             Error::UnknownMethod { .. } | Error::UnknownService(_) | Error::UnknownEncoding => {

@@ -43,7 +43,10 @@ const CLOCK_WITHIN: Duration = Duration::from_secs(1);
 const USER_FACES_MAX: usize = 256;
 
 /// The version of etcd whose behaviour the face has, as clients ask for it.
-pub const ETCD_VERSION: &str = "3.6.0";
+pub const ETCD_VERSION: &str = "3.7.4";
+
+/// The same without its patch, which is how etcd names the versions of a cluster and of its storage.
+pub(crate) const ETCD_RELEASE: &str = "3.7.0";
 
 /// The largest write that etcd takes unless it is told otherwise, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 1536 * 1024;

@@ -34,13 +34,13 @@ use crate::outbound::Outbound;
 use schema::Schema;
 use values::Values;
 
-/// What all paths begin with.
-pub(crate) const PREFIX: &str = "/v3/";
+/// What all paths begin with. etcd still serves the prefix of its version 3.3, which is the default of some clients.
+const PREFIXES: [&str; 2] = ["/v3/", "/v3beta/"];
 
 /// How many messages of a stream may wait each way.
 const QUEUED_MAX: usize = 4;
 
-/// Where each method is, below [`PREFIX`].
+/// Where each method is, below each of the [`PREFIXES`].
 const PATHS: &[(&str, Method)] = &[
     ("kv/range", Method::Range),
     ("kv/put", Method::Put),
@@ -95,7 +95,7 @@ const PATHS: &[(&str, Method)] = &[
     ("election/resign", Method::Resign),
 ];
 
-/// Answers one request to a path that begins with [`PREFIX`].
+/// Answers one request to a path below one of the [`PREFIXES`].
 pub(crate) async fn respond<B>(
     face: &Arc<Face>,
     verb: &Verb,
@@ -124,8 +124,13 @@ fn paths() -> impl Iterator<Item = (&'static str, Method)> {
     PATHS.iter().copied().chain(commands)
 }
 
+/// The rest of a path of the gateway; none for other paths.
+pub(crate) fn below_prefix(path: &str) -> Option<&str> {
+    PREFIXES.iter().find_map(|prefix| path.strip_prefix(prefix))
+}
+
 fn method_at(path: &str) -> Option<Method> {
-    let at = path.strip_prefix(PREFIX)?;
+    let at = below_prefix(path)?;
     paths().find(|(known, _)| *known == at).map(|(_, method)| method)
 }
 
@@ -265,7 +270,7 @@ fn stream(
     response
 }
 
-/// What etcd's gateway says instead of an answer.
+/// What etcd's gateway says instead of an answer. Only etcd 3.5 and earlier have `error`, and their clients read it.
 #[derive(Serialize)]
 struct Refusal<'a> {
     error: &'a str,
@@ -279,8 +284,10 @@ struct LastLine<'a> {
     error: Broken<'a>,
 }
 
+/// Since etcd 3.6 it has only `code` and `message`, and before that no `code`.
 #[derive(Serialize)]
 struct Broken<'a> {
+    code: i32,
     grpc_code: i32,
     http_code: u16,
     message: &'a str,
@@ -300,6 +307,7 @@ pub(crate) fn refusal(status: &Status) -> Response<Payload> {
 fn error_line(status: &Status) -> Bytes {
     let http = http_status(status.code());
     let error = Broken {
+        code: status.code() as i32,
         grpc_code: status.code() as i32,
         http_code: http.as_u16(),
         message: status.message(),

@@ -127,6 +127,11 @@ impl Body for Payload {
     }
 }
 
+/// Whether a request with this `content-type` is a gRPC call.
+pub(crate) fn is_grpc(content_type: Option<&[u8]>) -> bool {
+    content_type.is_some_and(|kind| kind.starts_with(b"application/grpc"))
+}
+
 /// The method at a path. A call of an unknown one is counted.
 pub(crate) fn method_at(face: &Face, path: &str) -> Result<Method, Error> {
     Method::at(path).ok_or_else(|| {

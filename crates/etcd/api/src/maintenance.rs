@@ -7,16 +7,14 @@ use quorate_frontend::access::OpenTo;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Revision;
 use quorate_node::error::Error as NodeError;
+use quorate_node::members::NO_MEMBER;
 use quorate_node::service::{Alarm, Member, MemberChange};
 
 use crate::error::Error;
-use crate::face::{ETCD_VERSION, Face};
+use crate::face::{ETCD_RELEASE, ETCD_VERSION, Face};
 use crate::proto::etcdserverpb::{
     self as wire, alarm_request::AlarmAction, downgrade_request::DowngradeAction,
 };
-
-/// The member id that stands for all members in a request.
-const ALL_MEMBERS: u64 = 0;
 
 /// How long a member may take to take over.
 const TRANSFERRED_WITHIN: Duration = Duration::from_secs(5);
@@ -36,27 +34,26 @@ impl Face {
         let before = self.node.members(true).await?.members;
         // Of no alarm, or of one that etcd has not, there is none.
         let named = Alarm::from_number(request.alarm).filter(|alarm| alarm.as_etcd() == *alarm);
-        let is_of_all = request.member_id == ALL_MEMBERS;
-        let is_meant = |member: u64| is_of_all || member == request.member_id;
         let of_kind = |alarm: &wire::AlarmMember| named.is_none_or(|of| alarm.alarm == of.number());
-        let raised = alarms(&before).into_iter().filter(of_kind);
+        let mut raised: Vec<_> = alarms(&before).into_iter().filter(of_kind).collect();
+        let is_of_no_member = request.member_id == NO_MEMBER.0;
         let alarms = match (action, named) {
-            (AlarmAction::Get, _) => raised.collect(),
+            (AlarmAction::Get, _) => raised,
             (AlarmAction::Activate, None) => Vec::new(),
             // Without an alarm, only "all alarms of all members" has a meaning.
-            (AlarmAction::Deactivate, None) if !is_of_all => Vec::new(),
+            (AlarmAction::Deactivate, None) if !is_of_no_member => Vec::new(),
             (AlarmAction::Activate, Some(alarm)) => {
-                let members = before.iter().map(|member| member.node.0);
-                let meant: Vec<u64> = match is_of_all {
-                    true => members.collect(),
-                    false => vec![request.member_id],
-                };
-                let alarm = |member_id| wire::AlarmMember { member_id, alarm: alarm.number() };
-                self.set_alarms(meant.into_iter().map(alarm).collect(), true, &before).await?
+                let alarm =
+                    wire::AlarmMember { member_id: request.member_id, alarm: alarm.number() };
+                self.set_alarms(vec![alarm], true, &before).await?
             }
             (AlarmAction::Deactivate, _) => {
-                let meant = raised.filter(|alarm| is_meant(alarm.member_id)).collect();
-                self.set_alarms(meant, false, &before).await?
+                let is_meant = |alarm: &wire::AlarmMember| alarm.member_id == request.member_id;
+                // Member 0 stands for all members, unless it has the named alarm itself.
+                if !is_of_no_member || (named.is_some() && raised.iter().any(is_meant)) {
+                    raised.retain(is_meant);
+                }
+                self.set_alarms(raised, false, &before).await?
             }
         };
         let status = self.node.status().await?;
@@ -78,8 +75,22 @@ impl Face {
                 .filter(|it| Some(it.as_etcd()) == alarm && Some(*it) != alarm)
                 .collect();
             for alarm in alarm.into_iter().chain(hidden) {
-                let change = MemberChange::SetAlarm { node: NodeId(*member_id), alarm, is_raised };
-                self.leading_node.change_members(change).await?;
+                let set = |node| {
+                    self.leading_node.change_members(MemberChange::SetAlarm {
+                        node,
+                        alarm,
+                        is_raised,
+                    })
+                };
+                match set(NodeId(*member_id)).await {
+                    // A leader of an earlier version knows only the alarms of members.
+                    Err(NodeError::MemberNotFound) if *member_id == NO_MEMBER.0 => {
+                        for member in members {
+                            set(member.node).await?;
+                        }
+                    }
+                    outcome => drop(outcome?),
+                }
             }
         }
         if !alarms.is_empty() {
@@ -125,7 +136,7 @@ impl Face {
             errors,
             db_size_in_use: as_wire(in_use),
             is_learner: status.is_learner,
-            storage_version: ETCD_VERSION.to_owned(),
+            storage_version: ETCD_RELEASE.to_owned(),
             db_size_quota: as_wire(status.quota_bytes.unwrap_or(0)),
             downgrade_info: Some(wire::DowngradeInfo::default()),
         })
@@ -183,13 +194,20 @@ impl Face {
         Ok(wire::MoveLeaderResponse { header: None })
     }
 
-    /// There is no older version that could read this version's data.
+    /// There is no older version that could read this version's data. As in etcd, a cancellation always succeeds.
     pub(crate) async fn downgrade(
         &self,
         request: wire::DowngradeRequest,
     ) -> Result<wire::DowngradeResponse, Error> {
         Err(match DowngradeAction::try_from(request.action) {
-            Ok(DowngradeAction::Cancel) => Error::NoDowngrade,
+            Ok(DowngradeAction::Cancel) => {
+                let status = self.node.status().await?;
+                let header = self.header(status.revision, status.term);
+                return Ok(wire::DowngradeResponse {
+                    header,
+                    version: self.admin.etcd_release().into(),
+                });
+            }
             Ok(_) if is_version(&request.version) => Error::BadDowngradeTarget,
             Ok(_) => Error::BadDowngradeVersion,
             Err(_) => Error::UnknownAction,
@@ -208,9 +226,10 @@ fn is_version(text: &str) -> bool {
 fn alarms(members: &[Member]) -> Vec<wire::AlarmMember> {
     let mut all = Vec::new();
     for member in members {
-        for alarm in member.info.alarms() {
-            let known = alarm.as_etcd();
-            let alarm = wire::AlarmMember { member_id: member.node.0, alarm: known.number() };
+        let carried = member.info.alarms().filter(|alarm| member.info.carries(*alarm));
+        let own = member.info.own_alarms().map(|alarm| (member.node, alarm));
+        for (node, alarm) in carried.map(|alarm| (NO_MEMBER, alarm)).chain(own) {
+            let alarm = wire::AlarmMember { member_id: node.0, alarm: alarm.as_etcd().number() };
             if !all.contains(&alarm) {
                 all.push(alarm);
             }

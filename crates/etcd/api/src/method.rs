@@ -174,7 +174,45 @@ impl Method {
             _ => None,
         };
         let shape = self.shape().name();
-        MethodLabels { service: self.service(), name: self.name(), shape, series }
+        MethodLabels {
+            service: self.service(),
+            name: self.name(),
+            shape,
+            series,
+            request_type: self.request_type(),
+        }
+    }
+
+    /// etcd's name for its requests in metrics. etcd measures reads of keys, and what goes through its log.
+    fn request_type(self) -> Option<&'static str> {
+        Some(match self {
+            Method::Range
+            | Method::Put
+            | Method::DeleteRange
+            | Method::Txn
+            | Method::LeaseGrant
+            | Method::LeaseRevoke
+            | Method::Alarm
+            | Method::Authenticate
+            | Method::AuthEnable
+            | Method::AuthDisable
+            | Method::AuthStatus => self.name(),
+            Method::Compact => "Compaction",
+            Method::UserAdd => "AuthUserAdd",
+            Method::UserGet => "AuthUserGet",
+            Method::UserList => "AuthUserList",
+            Method::UserDelete => "AuthUserDelete",
+            Method::UserChangePassword => "AuthUserChangePassword",
+            Method::UserGrantRole => "AuthUserGrantRole",
+            Method::UserRevokeRole => "AuthUserRevokeRole",
+            Method::RoleAdd => "AuthRoleAdd",
+            Method::RoleGet => "AuthRoleGet",
+            Method::RoleList => "AuthRoleList",
+            Method::RoleDelete => "AuthRoleDelete",
+            Method::RoleGrantPermission => "AuthRoleGrantPermission",
+            Method::RoleRevokePermission => "AuthRoleRevokePermission",
+            _ => return None,
+        })
     }
 
     /// The method at a path.

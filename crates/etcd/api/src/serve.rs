@@ -25,7 +25,7 @@ use crate::console;
 use crate::error::Error;
 use crate::face::Face;
 use crate::gateway;
-use crate::grpc::{self, Payload};
+use crate::grpc::{self, Payload, is_grpc};
 use crate::http2::{self, Head, Limits, Reply, Replying, RequestBody};
 use crate::metadata::Metadata;
 use crate::other_api;
@@ -266,7 +266,7 @@ impl Client {
                 let call =
                     async { grpc::call(face, grpc::method_at(face, path)?, metadata, body).await };
                 call.await.map_or_else(grpc::refusal, grpc::answered)
-            } else if path.starts_with(gateway::PREFIX) {
+            } else if gateway::below_prefix(path).is_some() {
                 match upgrade {
                     Some((upgrade, under_way)) => {
                         websocket::open(face, &head, common_name, upgrade, under_way)
@@ -318,10 +318,6 @@ impl Body for Answer {
     fn size_hint(&self) -> SizeHint {
         self.payload.size_hint()
     }
-}
-
-fn is_grpc(content_type: Option<&[u8]>) -> bool {
-    content_type.is_some_and(|kind| kind.starts_with(b"application/grpc"))
 }
 
 fn refusal(status: StatusCode, error: &dyn std::error::Error) -> Response<Payload> {

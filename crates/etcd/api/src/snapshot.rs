@@ -20,7 +20,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::backend::{BackendWriter, Written, mark};
 use crate::error::Error;
-use crate::face::{ETCD_VERSION, Face};
+use crate::face::{ETCD_RELEASE, Face};
 use crate::grpc;
 use crate::proto::backup::SaveRequest;
 use crate::proto::etcdserverpb as wire;
@@ -271,6 +271,6 @@ fn frame(
     blob: Bytes,
     remaining_bytes: u64,
 ) -> Result<Bytes, Error> {
-    let version = ETCD_VERSION.to_owned();
+    let version = ETCD_RELEASE.to_owned();
     grpc::frame(&wire::SnapshotResponse { header, remaining_bytes, blob, version })
 }

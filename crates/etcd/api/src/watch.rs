@@ -131,6 +131,13 @@ impl Call {
             let request = wire::WatchRequest::decode(message).map_err(Error::from)?;
             let stream = self.stream;
             let order = match request.request_union {
+                Some(RequestUnion::CreateRequest(create)) if create.start_revision < 0 => {
+                    Order::Refuse {
+                        stream,
+                        why: Refusal::NegativeRevision,
+                        history: history.clone(),
+                    }
+                }
                 Some(RequestUnion::CreateRequest(create)) => {
                     let history = history.clone();
                     match self.face.principal_of(&self.metadata).await {
@@ -224,6 +231,7 @@ impl Call {
     fn reason(&self, why: Refusal) -> String {
         let reason = match why {
             Refusal::EmptyRange => "mvcc: watcher range is empty",
+            Refusal::NegativeRevision => "etcdserver: mvcc: required revision has been compacted",
             Refusal::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream",
             Refusal::TooMany => "etcdserver: too many watches on one stream; open another",
             Refusal::Denied(why) => return self.denial(why),
@@ -263,8 +271,7 @@ fn part(whole: wire::WatchResponse, bytes_max: usize) -> Vec<wire::WatchResponse
     parts
 }
 
-/// A watch as a client asks for it. An empty key stands for the first one, which is one zero byte. A negative revision is
-/// before all others, so that the watch learns, as etcd's does, that something was compacted since.
+/// A watch as a client asks for it. An empty key stands for the first one, which is one zero byte.
 fn watch(request: wire::WatchCreateRequest, principal: Option<Principal>) -> Watch {
     use wire::watch_create_request::FilterType;
     let filters = |kind: FilterType| request.filters.contains(&(kind as i32));
@@ -272,7 +279,7 @@ fn watch(request: wire::WatchCreateRequest, principal: Option<Principal>) -> Wat
     let key = if request.key.is_empty() { Bytes::from_static(&[0]) } else { request.key };
     Watch {
         range: convert::key_range(bound(key), bound(request.range_end)),
-        start: Revision(if request.start_revision < 0 { 1 } else { request.start_revision }),
+        start: Revision(request.start_revision),
         no_put,
         no_delete,
         prev_kv: request.prev_kv,
@@ -320,14 +327,6 @@ mod tests {
         let events: usize = parts.iter().map(|part| part.events.len()).sum();
         assert_eq!(events, 10);
         assert_eq!(part(whole.clone(), 10_000), vec![whole]);
-    }
-
-    #[test]
-    fn a_negative_revision_is_before_all_others() {
-        for (asked, start) in [(-7, 1), (0, 0), (1, 1), (7, 7)] {
-            let request = wire::WatchCreateRequest { start_revision: asked, ..Default::default() };
-            assert_eq!(watch(request, None).start, Revision(start), "asked from {asked}");
-        }
     }
 
     #[test]

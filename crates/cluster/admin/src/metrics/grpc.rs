@@ -41,6 +41,12 @@ const CODES: [&str; 17] = [
 /// The first bound that `/metrics` shows, in seconds. From it on, the buckets are the defaults of Prometheus' clients.
 const FIRST_BOUND: f64 = 0.005;
 
+/// etcd's bounds for `etcd_server_request_duration_seconds`.
+const REQUEST_BUCKETS: [f64; 14] = [
+    0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024, 2.048, 4.096,
+    8.192,
+];
+
 /// The labels of one method.
 #[derive(Clone, Copy, Debug)]
 pub struct MethodLabels {
@@ -52,6 +58,8 @@ pub struct MethodLabels {
     pub shape: &'static str,
     /// The console's series that counts its calls, if one does.
     pub series: Option<&'static str>,
+    /// The label `type` in `etcd_server_request_duration_seconds`, if that counts its calls.
+    pub request_type: Option<&'static str>,
 }
 
 /// The counters of a gRPC server. A `method` is an index into the table given to [`GrpcMetrics::new`].
@@ -76,6 +84,8 @@ struct MethodCalls {
     handled: [AtomicU64; CODES.len()],
     /// The time until the last message of a call was sent.
     durations: Durations,
+    /// The type of its requests, and the durations of those that failed and of those that succeeded.
+    requests: Option<(&'static str, [Durations; 2])>,
 }
 
 /// A call in flight. If this is dropped before [`OpenCall::end`], the client has cancelled the call.
@@ -92,14 +102,18 @@ pub struct OpenCall {
 impl GrpcMetrics {
     /// Counters for these methods, all at zero.
     pub fn new(methods: impl Iterator<Item = MethodLabels>) -> Self {
-        let methods = methods.map(|MethodLabels { service, name, shape, series }| MethodCalls {
-            series,
-            labels: [("grpc_method", name), ("grpc_service", service), ("grpc_type", shape)],
-            started: AtomicU64::default(),
-            received: AtomicU64::default(),
-            sent: AtomicU64::default(),
-            handled: Default::default(),
-            durations: Durations::new(&BUCKETS),
+        let methods = methods.map(|MethodLabels { service, name, shape, series, request_type }| {
+            MethodCalls {
+                series,
+                labels: [("grpc_method", name), ("grpc_service", service), ("grpc_type", shape)],
+                started: AtomicU64::default(),
+                received: AtomicU64::default(),
+                sent: AtomicU64::default(),
+                handled: Default::default(),
+                durations: Durations::new(&BUCKETS),
+                requests: request_type
+                    .map(|it| (it, [(); 2].map(|()| Durations::new(&REQUEST_BUCKETS)))),
+            }
         });
         GrpcMetrics { methods: methods.collect(), ..GrpcMetrics::default() }
     }
@@ -120,6 +134,22 @@ impl GrpcMetrics {
     /// Counts a call to a method that is not in the table.
     pub fn count_unknown_call(&self) {
         self.unknown_calls.fetch_add(1, Relaxed);
+    }
+
+    fn encode_requests(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let (name, help) =
+            ("etcd_server_request_duration_seconds", "How long requests took, by type");
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        for (kind, by_success) in self.methods.iter().filter_map(|calls| calls.requests.as_ref()) {
+            for (success, durations) in ["false", "true"].into_iter().zip(by_success) {
+                let histogram = Histogram::of(durations);
+                if histogram.count() > 0 {
+                    histogram
+                        .encode(family.encode_family(&[("success", success), ("type", *kind)])?)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     fn encode_totals(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
@@ -147,6 +177,7 @@ impl GrpcMetrics {
 impl ApiMetrics for GrpcMetrics {
     fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         self.encode_totals(encoder)?;
+        self.encode_requests(encoder)?;
         let started: fn(&MethodCalls) -> &AtomicU64 = |calls| &calls.started;
         let families = [
             ("grpc_server_started", "Calls that have begun", started),
@@ -216,7 +247,11 @@ impl Drop for OpenCall {
     fn drop(&mut self) {
         let (calls, code) = (&self.metrics.methods[self.method], self.code);
         calls.handled[code as usize].fetch_add(1, Relaxed);
-        calls.durations.add(self.began.elapsed());
+        let took = self.began.elapsed();
+        calls.durations.add(took);
+        if let Some((_, by_success)) = &calls.requests {
+            by_success[usize::from(code == Code::Ok)].add(took);
+        }
         if let Some(span) = self.span.take() {
             let span = span.with("rpc.grpc.status_code", Attribute::Number(code as u64));
             span.end((code != Code::Ok).then(|| code.description()));

@@ -70,8 +70,7 @@ impl Scrape {
 
     /// The metrics whose information is in a label. Their value is 1.
     fn encode_names(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let version = self.endpoints.etcd_version;
-        let release = version.rsplit_once('.').map_or(version, |(release, _)| release);
+        let (version, release) = (self.endpoints.etcd_version, self.endpoints.etcd_release());
         let member = format!("{:x}", self.endpoints.member.0);
         let names = [
             (
@@ -146,6 +145,16 @@ fn totals(endpoints: &Endpoints, status: &Status) -> Vec<Sample<u64>> {
             "etcd_server_proposals_failed",
             "Commands that found no leader, timed out or were cut off by a stop",
             counters.proposals_failed.load(Relaxed),
+        ),
+        (
+            "etcd_server_read_indexes_failed",
+            "Linearizable reads that found no leader, or timed out",
+            runtime.reads_failed.load(Relaxed),
+        ),
+        (
+            "etcd_server_slow_read_indexes",
+            "Linearizable reads that timed out",
+            runtime.reads_timed_out.load(Relaxed),
         ),
         ("etcd_debugging_lease_granted", "Leases that were granted", stats.leases_granted),
         (

@@ -115,7 +115,7 @@ pub enum ConfigError {
     },
     /// This node is listed with more peer URLs than it has.
     #[error(
-        "--initial-cluster names {name} twice; rename one of the two, or give this node both URLs in --initial-advertise-peer-urls"
+        "--initial-cluster names {name} twice; rename one of the two, or give this node both in --initial-advertise-peer-urls"
     )]
     DuplicateName {
         /// The name.

@@ -332,11 +332,14 @@ fn a_member_is_where_its_fellows_know_it_unless_it_says_otherwise() {
 }
 
 #[test]
-fn a_member_has_one_peer_url() {
+fn each_advertised_peer_url_is_in_the_list_of_members() {
     let said = complaint(|s| {
         s.initial_advertise_peer_urls = strings(&["http://127.0.0.1:2390", "http://[::1]:2390"]);
     });
-    assert_says(&said, &["--initial-advertise-peer-urls http://127.0.0.1:2390,http://[::1]:2390"]);
+    assert_says(
+        &said,
+        &["--initial-advertise-peer-urls http://[::1]:2390", "make the two the same"],
+    );
 }
 
 #[test]

@@ -378,6 +378,9 @@ impl Connection {
     fn note(&mut self, id: u32, progress: Progress) {
         let queue = match progress {
             Progress::Waits => return,
+            Progress::Done if self.streams.get_mut(&id).is_some_and(|it| it.discards_rest()) => {
+                return;
+            }
             Progress::Done => return self.close(id, Some(Reason::NoError)),
             Progress::Failed => return self.close(id, Some(Reason::Internal)),
             Progress::HasMore => &mut self.has_more,

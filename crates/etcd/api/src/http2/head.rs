@@ -1,7 +1,8 @@
 //! The head of a request (RFC 9113, sections 8.2 and 8.3). A call reads it where it was decoded, without a map.
 
 use http::request::Parts;
-use http::{Request, Uri, Version};
+use http::uri::Authority;
+use http::{HeaderValue, Request, Uri, Version, header};
 
 /// A longer buffer is not kept for the next head.
 const KEPT_BYTES_MAX: usize = 8 << 10;
@@ -131,20 +132,29 @@ impl<'a> Head<'a> {
         self.fields.text.len() + self.fields.count() * MAP_ENTRY_BYTES
     }
 
-    /// The head in the types that HTTP/1.1 has too.
+    /// The head in the types that HTTP/1.1 has too. Clients put any text into `:authority`, such as the path of a socket. One
+    /// that no URI can hold becomes the header `host`, which is text.
     ///
     /// # Errors
     /// If the method or the URI is not valid, or there are more headers than a map can hold.
     pub(crate) fn to_parts(&self) -> Result<Parts, http::Error> {
         let mut uri = Uri::builder().path_and_query(self.target);
-        if let Some(authority) = self.authority {
-            uri = uri.scheme(self.scheme).authority(authority);
+        let mut host = None;
+        if let Some(text) = self.authority {
+            match Authority::try_from(text) {
+                Ok(authority) => uri = uri.scheme(self.scheme).authority(authority),
+                Err(_) => host = Some(HeaderValue::from_bytes(text)?),
+            }
         }
         let request =
             Request::builder().version(Version::HTTP_2).method(self.method).uri(uri.build()?);
         let request =
             self.headers().fold(request, |request, (name, value)| request.header(name, value));
-        Ok(request.body(())?.into_parts().0)
+        let mut parts = request.body(())?.into_parts().0;
+        if let Some(host) = host {
+            parts.headers.try_insert(header::HOST, host)?;
+        }
+        Ok(parts)
     }
 }
 

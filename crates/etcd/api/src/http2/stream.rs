@@ -14,7 +14,7 @@ use super::frame::{self, END_STREAM, PAYLOAD_BYTES_MAX, Reason};
 use super::head::Head;
 use super::output::{Output, ReceiveWindow};
 use super::{Reply, Replying};
-use crate::grpc::Payload;
+use crate::grpc::{Payload, is_grpc};
 
 /// How many unread bytes a request may have.
 pub(super) const WINDOW_BYTES: u32 = 1 << 20;
@@ -34,6 +34,8 @@ pub(super) struct Stream {
     credit: i64,
     /// A reply to `HEAD` has no body.
     wants_body: bool,
+    /// Whether the request would go on until the client is told to stop. Only a gRPC stream does.
+    is_endless: bool,
     state: State,
     /// The bytes that were taken from the payload and are not sent yet.
     piece: Bytes,
@@ -46,6 +48,8 @@ enum State {
     /// The headers are not sent yet.
     Replied(Reply),
     Sending(Payload),
+    /// The reply is complete, and the request is not.
+    Discarding,
 }
 
 /// How far a stream has come.
@@ -74,6 +78,7 @@ impl Stream {
             held_bytes: 0,
             credit: 0,
             wants_body: head.method != b"HEAD",
+            is_endless: head.content_length.is_none() && is_grpc(head.content_type),
             state: State::Replying(replying),
             piece: Bytes::new(),
             is_queued: false,
@@ -82,6 +87,20 @@ impl Stream {
 
     pub(super) fn is_receiving(&self) -> bool {
         self.receiving.is_some()
+    }
+
+    /// The reply is complete. Returns whether the stream stays open until its request has ended.
+    ///
+    /// RFC 9113 allows a reset instead (section 8.1), but curl then drops the reply and reports an error.
+    pub(super) fn discards_rest(&mut self) -> bool {
+        if !self.is_receiving() || self.is_endless {
+            return false;
+        }
+        self.state = State::Discarding;
+        self.link.close();
+        // The next poll releases the bytes that the call has not read.
+        self.waker.wake_by_ref();
+        true
     }
 
     /// Takes a part of the request. With its padding it had `frame_bytes`, which are held even if it is refused.
@@ -102,9 +121,12 @@ impl Stream {
         if is_last {
             self.receiving = None;
         }
-        self.link.deliver(data, is_last);
-        if frame_bytes > data.len() {
-            // No reader takes the padding, so none would have it released.
+        let is_discarding = matches!(self.state, State::Discarding);
+        if !is_discarding {
+            self.link.deliver(data, is_last);
+        }
+        if is_discarding || frame_bytes > data.len() {
+            // No reader takes padding or discarded bytes, so none would have them released.
             self.waker.wake_by_ref();
         }
         Ok(())
@@ -156,8 +178,10 @@ impl Stream {
 
     /// Sends about as much of the reply as one frame holds, so that a long reply does not hold up the others.
     pub(super) fn send(&mut self, output: &mut Output) -> Progress {
-        if matches!(self.state, State::Replying(_)) {
-            return Progress::Waits;
+        match self.state {
+            State::Discarding if !self.is_receiving() => return Progress::Done,
+            State::Replying(_) | State::Discarding => return Progress::Waits,
+            State::Replied(_) | State::Sending(_) => {}
         }
         if output.is_full() {
             return Progress::HasMore;

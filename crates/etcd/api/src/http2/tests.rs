@@ -311,8 +311,38 @@ fn the_window_returns_when_data_is_read_or_dropped_and_not_before() {
         granted(client.say(&[request(3, END_HEADERS, "/echo"), all(3, 0x08)])),
         WINDOW_BYTES
     );
-    let sent = client.say(&[request(5, END_HEADERS, "/1")]);
-    assert_eq!(sent.last(), Some(&reset(5, Reason::NoError)), "the rest is not needed");
+}
+
+#[test]
+fn a_reply_before_the_end_of_its_request_resets_only_a_grpc_stream() {
+    let grpc = ("content-type", "application/grpc");
+    let length = (3 * WINDOW_BYTES).to_string();
+    let mut client = Client::new();
+    let sent = client.say(&[frame(HEADERS, END_HEADERS, 1, &block("/1", &[grpc]))]);
+    assert_eq!(sent.last(), Some(&reset(1, Reason::NoError)), "the rest is not needed");
+    // More of them than may be open, so each must have been closed.
+    let streams = (3..).step_by(2).take(STREAMS_MAX as usize + 1);
+    for (stream, fields) in streams.zip(
+        [&[grpc, ("content-length", &length)][..]].into_iter().chain(std::iter::repeat(&[][..])),
+    ) {
+        let mut sent = client.say(&[frame(HEADERS, END_HEADERS, stream, &block("/1", fields))]);
+        assert_eq!(ended(&sent), [stream]);
+        for _ in 0..if fields.is_empty() { 0 } else { 3 * WINDOW_BYTES / 8192 } {
+            sent.extend(client.say(&[frame(DATA, 0, stream, &[7; 8192])]));
+        }
+        sent.extend(client.say(&[frame(DATA, END_STREAM, stream, &[])]));
+        assert!(sent.iter().all(|sent| sent.0 != RST_STREAM), "stream {stream}");
+    }
+}
+
+#[test]
+fn an_authority_that_is_no_host_becomes_the_header_host() {
+    for authority in ["#initially=[http://127.0.0.1:1]", "/run/etcd.sock", "a%2Fb", ""] {
+        let head = block("/echo", &[(":authority", authority), ("host", "another")]);
+        let sent = Client::new().say(&[frame(HEADERS, WHOLE, 1, &head)]);
+        let echoed = decoded(&mut Decoder::new(), &sent[0].3).unwrap();
+        assert!(echoed.contains(&format!(";host {authority};")), "{echoed}");
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! When a client disconnects, its calls and watches end.
 
 use quorate_api_etcd::proto::etcdserverpb::PutRequest;
-use quorate_node::service::{NodeRequest, NodeResponse};
+use quorate_node::service::{Members, NodeRequest, NodeResponse};
 use quorate_runtime::Handle;
 use quorate_runtime::handle::Question;
 
@@ -15,6 +15,9 @@ async fn pending(served: &Served, inbox: &mut Inbox) -> String {
         let question = inbox.recv().await.expect("a scrape asks after the status");
         let status = FakeNode::default().status(&Map::default());
         question.answer.send(NodeResponse::Status(status)).expect("the scrape waits");
+        let question = inbox.recv().await.expect("a scrape asks after the members");
+        let members = Members { term: 1, members: Vec::new() };
+        question.answer.send(NodeResponse::Members(Ok(members))).expect("the scrape waits");
     };
     let ((_, text), ()) = tokio::join!(ask(served, "GET /metrics"), answer);
     let line = text.lines().find(|line| line.starts_with("etcd_server_proposals_pending "));

@@ -49,7 +49,7 @@ async fn a_probe_that_fails_says_which_check_did() {
 
 #[tokio::test]
 async fn the_version_is_that_of_the_etcd_it_stands_in_for() {
-    let version = r#"{"etcdserver":"3.6.0","etcdcluster":"3.6.0"}"#;
+    let version = r#"{"etcdserver":"3.7.4","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
     assert_eq!(get(FakeNode::default(), "/version").await, (200, version.to_owned()));
 }
 

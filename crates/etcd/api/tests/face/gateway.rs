@@ -105,7 +105,7 @@ async fn a_stream_that_breaks_ends_with_a_line_that_says_why() {
     let served = Served::start(refusing.start()).await;
     let (status, lines) = post(&served, "lease/keepalive", r#"{"ID":"5"}"#).await;
     assert_eq!(status, 200, "{lines}");
-    let error = r#"{"error":{"grpc_code":14,"http_code":503,"message":"etcdserver: request timed out","http_status":"Service Unavailable"}}"#;
+    let error = r#"{"error":{"code":14,"grpc_code":14,"http_code":503,"message":"etcdserver: request timed out","http_status":"Service Unavailable"}}"#;
     assert!(lines.contains(error), "{lines}");
 }
 

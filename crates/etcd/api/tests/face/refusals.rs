@@ -137,7 +137,6 @@ async fn no_downgrade_is_possible_and_none_is_under_way() {
     let served = Served::start(FakeNode::default().start()).await;
     let mut maintenance = MaintenanceClient::new(served.channel().await);
     let expected = [
-        (DowngradeAction::Cancel as i32, "", Code::FailedPrecondition, "no inflight downgrade job"),
         (0, "3.5.0", Code::InvalidArgument, "invalid downgrade target version"),
         (0, "3.5.0-rc.1", Code::InvalidArgument, "invalid downgrade target version"),
         (1, "3.5", Code::InvalidArgument, "wrong downgrade target version format"),
@@ -149,6 +148,9 @@ async fn no_downgrade_is_possible_and_none_is_under_way() {
         let status = maintenance.downgrade(request).await.expect_err("it is refused");
         assert_eq!((status.code(), status.message()), (code, &*format!("etcdserver: {message}")));
     }
+    let cancel =
+        DowngradeRequest { action: DowngradeAction::Cancel.into(), version: String::new() };
+    assert_eq!(maintenance.downgrade(cancel).await.expect("it is done").get_ref().version, "3.7");
 }
 
 #[tokio::test]

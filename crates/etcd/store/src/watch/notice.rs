@@ -67,6 +67,8 @@ impl Watch {
 pub enum Refusal {
     /// The range holds no key, by its bounds alone.
     EmptyRange,
+    /// The revision to start from is negative.
+    NegativeRevision,
     /// The stream has a watch of this id.
     DuplicateId,
     /// The stream has as many watches as it may.

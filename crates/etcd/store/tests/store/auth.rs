@@ -245,7 +245,9 @@ fn users_are_managed_by_root_and_everybody_may_know_their_own_roles() {
     let store = guarded(Mutants::NONE);
     let alice = principal(&store, "alice");
     let asks = |query| store.authorize_query(Some(&alice), &Query::Auth(query));
-    for query in [AuthQuery::User("alice".into()), AuthQuery::Role("some".into())] {
+    for query in
+        [AuthQuery::User("alice".into()), AuthQuery::Role("some".into()), AuthQuery::Status]
+    {
         assert_eq!(asks(query), Ok(()));
     }
     let refused = [
@@ -253,7 +255,6 @@ fn users_are_managed_by_root_and_everybody_may_know_their_own_roles() {
         AuthQuery::Role("root".into()),
         AuthQuery::Users,
         AuthQuery::Roles,
-        AuthQuery::Status,
         AuthQuery::Root,
     ];
     for query in refused {

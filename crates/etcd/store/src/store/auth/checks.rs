@@ -10,7 +10,7 @@ use crate::auth::{Access, AuthCommand, AuthQuery, Denial, Principal};
 use crate::error::Error;
 use crate::ledger::LedgerCommand;
 use crate::request::{Command, LeaseId, Query};
-use crate::store::{Allowance, Store};
+use crate::store::Store;
 
 impl<E: Engine> Store<E> {
     /// Refuses a command that the user may not make; every command without a user, while authentication is enabled.
@@ -52,8 +52,12 @@ impl<E: Engine> Store<E> {
         principal: Option<&Principal>,
         query: &Query,
     ) -> Result<(), Error> {
-        let is_of_face = matches!(query, Query::Auth(AuthQuery::Password(_) | AuthQuery::TokenKey));
-        if !self.auth.is_enabled() || is_of_face {
+        // A client needs these to log in, or to find out whether it must.
+        let needs_no_user = matches!(
+            query,
+            Query::Auth(AuthQuery::Password(_) | AuthQuery::TokenKey | AuthQuery::Status)
+        );
+        if !self.auth.is_enabled() || needs_no_user {
             return Ok(());
         }
         let rights = self.auth.rights(principal, self.mutants)?;
@@ -65,7 +69,7 @@ impl<E: Engine> Store<E> {
             Query::LeaseStatus { id, keys: true } => {
                 self.authorize_bound(rights, Access::Read, *id)
             }
-            Query::LeaseStatus { id, keys: false } => self.authorize_look(rights, *id),
+            Query::LeaseStatus { keys: false, .. } => Ok(()),
             Query::Leases => self.authorize_all_bound(rights),
             Query::Auth(AuthQuery::RenewLease(id)) => self.authorize_unbinding(rights, *id),
             Query::Auth(query) => Ok(self.authorize_auth_query(rights, principal, query)?),
@@ -129,22 +133,6 @@ impl<E: Engine> Store<E> {
             }
         }
         Ok(())
-    }
-
-    /// Checks that a user may see how long a lease lives. That says nothing about the lease's keys, so permission for one of
-    /// the keys is enough.
-    fn authorize_look(&self, rights: Rights<'_>, id: LeaseId) -> Result<(), Error> {
-        let mut is_bare = true;
-        let bound = self.map().pass_bound(id).filter_map(Result::transpose);
-        for found in bound.take(Allowance::SHORT.keys) {
-            let (key, _) = found?;
-            let may = |access| rights.reach(access, &key) != Reach::Nowhere;
-            if may(Access::Read) || may(Access::Write) {
-                return Ok(());
-            }
-            is_bare = false;
-        }
-        if is_bare { Ok(()) } else { Err(Denial::PermissionDenied.into()) }
     }
 
     /// Refuses a user that may not read all keys that are bound to leases. Leases without keys are skipped at no cost.
