@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import json
 import os
 import platform
 import re
-import shutil
 import statistics
 import subprocess
 import sys
@@ -28,7 +26,7 @@ from local_cluster import (
     ClusterError,
     EtcdCluster,
     conda_program,
-    go_programs,
+    etcd_program,
 )
 
 VALKEY_VERSION = "9.1.0"
@@ -36,14 +34,6 @@ VALKEY_VERSION = "9.1.0"
 REDIS_PORT_OFFSET = 4
 # Every stall that is longer than this is seen by the probes.
 PROBE_INTERVAL_S = 0.01
-
-
-@functools.cache
-def etcd_program() -> Path:
-    """The etcd of benches/etcd/go.mod. Go builds it into the cache, which takes some minutes the first time."""
-    if not shutil.which("go"):
-        sys.exit("the benchmarks build etcd from benches/etcd, and need Go for that; put `go` on PATH")
-    return go_programs("benchmark-etcd", Path(__file__).resolve().parent / "etcd") / "etcd"
 
 
 def valkey_program() -> str:

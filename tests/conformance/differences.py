@@ -22,53 +22,6 @@ IN_OPERATION = {
 }
 
 DIFFERENCES = {
-    "auth.permissions_are_given_and_taken": Difference(
-        "A range that is empty or has no key permits nothing, so it is refused, as etcd does since 3.6; 3.5.1 keeps it.",
-        etcd=[
-            '< AuthRoleGrantPermissionResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+0 raft_term=<measured>}',
-            '< AuthRoleGrantPermissionResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+0 raft_term=<measured>}',
-            '< AuthRoleGrantPermissionResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+0 raft_term=<measured>}',
-            '< AuthRoleGrantPermissionResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+0 raft_term=<measured>}',
-            '    perm {}',
-            "    perm {range_end='\\x00'}",
-            "    perm {key='d' range_end='c'}",
-            "    perm {key='d' range_end='d'}",
-            '    perm {}',
-            "    perm {range_end='\\x00'}",
-            "    perm {key='d' range_end='c'}",
-            "    perm {key='d' range_end='d'}",
-        ],
-        quorate=[
-            '< INVALID_ARGUMENT: etcdserver: invalid auth management',
-            '< INVALID_ARGUMENT: etcdserver: invalid auth management',
-            '< INVALID_ARGUMENT: etcdserver: invalid auth management',
-            '< INVALID_ARGUMENT: etcdserver: invalid auth management',
-        ],
-    ),
-    "auth.before_it_is_enabled": Difference(
-        "While authentication is not enabled, tokens are ignored, as in etcd 3.6; 3.5.1 checks a token even then.",
-        etcd=[
-            '< UNAUTHENTICATED: etcdserver: invalid auth token',
-        ],
-        quorate=[
-            '< PutResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
-        ],
-    ),
-    "auth.without_authentication_again": Difference(
-        "While authentication is not enabled, tokens are ignored, as in etcd 3.6; 3.5.1 checks a token even then.",
-        etcd=[
-            '< UNAUTHENTICATED: etcdserver: invalid auth token',
-        ],
-        quorate=[
-            '< PutResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+2 raft_term=<measured>}',
-        ],
-    ),
     "auth.logging_in": Difference(
         "A failed login does not reveal that the user has no password.",
         etcd=[
@@ -78,140 +31,17 @@ DIFFERENCES = {
             '< INVALID_ARGUMENT: etcdserver: authentication failed, invalid user ID or password',
         ],
     ),
-    "auth.transactions_are_asked_about_throughout": Difference(
-        "Permissions are also checked for nested transactions, and a put that returns the previous value needs permission to read it; etcd 3.5.1 checks neither.",
-        etcd=[
-            '< TxnResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+4 raft_term=<measured>}',
-            '    succeeded True',
-            '    responses {response_txn={header={} succeeded=True responses=[{response_put={header={revision=r+4}}}]}}',
-            '< TxnResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+4 raft_term=<measured>}',
-            '    succeeded True',
-            '    responses {response_txn={header={} succeeded=True}}',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+4 raft_term=<measured>}',
-            '< TxnResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+5 raft_term=<measured>}',
-            '    succeeded True',
-            '    responses {response_put={header={revision=r+5}}}',
-        ],
-        quorate=[
-            '< PERMISSION_DENIED: etcdserver: permission denied',
-            '< PERMISSION_DENIED: etcdserver: permission denied',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+3 raft_term=<measured>}',
-            '< PERMISSION_DENIED: etcdserver: permission denied',
-        ],
-    ),
-    "auth.leases_guard_what_is_bound_to_them": Difference(
-        "A lease's keys are shown only to users who may read them, as in etcd 3.6, and its time to live only to users who may read or write some of them.",
-        etcd=[
-            '< LeaseTimeToLiveResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
-            '    ID 700',
-            '    TTL <about what was granted>',
-            '    grantedTTL 100',
-            '< LeaseTimeToLiveResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
-            '    ID 700',
-            '    TTL <about what was granted>',
-            '    grantedTTL 100',
-            "    keys 'apple'",
-        ],
-        quorate=[
-            '< PERMISSION_DENIED: etcdserver: permission denied',
-            '< PERMISSION_DENIED: etcdserver: permission denied',
-        ],
-    ),
-    "auth.who_keeps_a_lease_and_who_sees_it": Difference(
-        "To renew a lease, a user needs permission to write its keys; to list leases, permission to read all attached keys. This is as in etcd 3.6; 3.5.1 checks neither.",
-        etcd=[
-            '< LeaseKeepAliveResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
-            '    ID 710',
-            '    TTL 100',
-            '< LeaseLeasesResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
-            '    leases {ID=710}',
-            '< LeaseTimeToLiveResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
-            '    ID 710',
-            '    TTL <about what was granted>',
-            '    grantedTTL 100',
-            '< LeaseKeepAliveResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
-            '    ID 710',
-            '    TTL 100',
-            '< LeaseLeasesResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
-            '    leases {ID=710}',
-            '< LeaseTimeToLiveResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
-            '    ID 710',
-            '    TTL <about what was granted>',
-            '    grantedTTL 100',
-        ],
-        quorate=[
-            '< PERMISSION_DENIED: etcdserver: permission denied',
-            '< PERMISSION_DENIED: etcdserver: permission denied',
-            '< PERMISSION_DENIED: etcdserver: permission denied',
-            '< INVALID_ARGUMENT: etcdserver: user name is empty',
-            '< INVALID_ARGUMENT: etcdserver: user name is empty',
-            '< INVALID_ARGUMENT: etcdserver: user name is empty',
-        ],
-    ),
-    "auth.a_watch_with_a_wrong_token": Difference(
-        "A watch that was refused has the id -1 and says that the token is wrong, as in etcd since 3.5.5, so that clients log in again.",
-        etcd=[
-            "    cancel_reason 'rpc error: code = PermissionDenied desc = etcdserver: permission denied'",
-        ],
-        quorate=[
-            '    watch_id -1',
-            "    cancel_reason 'rpc error: code = Unauthenticated desc = etcdserver: invalid auth token'",
-        ],
-    ),
     "auth.who_is_not_root_runs_nothing": Difference(
-        "Permission is checked before the arguments, and the refusal always has the same words.",
+        "Permission is checked before the arguments.",
         etcd=[
             '< INVALID_ARGUMENT: etcdserver: given member URLs are invalid',
-            '< UNKNOWN: auth: permission denied',
-            '< UNKNOWN: auth: permission denied',
         ],
         quorate=[
             '< PERMISSION_DENIED: etcdserver: permission denied',
-            '< PERMISSION_DENIED: etcdserver: permission denied',
-            '< PERMISSION_DENIED: etcdserver: permission denied',
-        ],
-    ),
-    "auth.watches_are_asked_about": Difference(
-        "A watch that was refused has the id -1, as in etcd since 3.5.5.",
-        etcd=[
-        ],
-        quorate=[
-            '    watch_id -1',
-            '    watch_id -1',
-        ],
-    ),
-    "auth.a_watch_without_a_token": Difference(
-        "A watch that was refused has the id -1 and says what is missing, as in etcd since 3.5.5.",
-        etcd=[
-            "    cancel_reason 'rpc error: code = PermissionDenied desc = etcdserver: permission denied'",
-        ],
-        quorate=[
-            '    watch_id -1',
-            "    cancel_reason 'rpc error: code = InvalidArgument desc = etcdserver: user name is empty'",
-        ],
-    ),
-    "cluster.a_learner_comes_and_goes": Difference(
-        "An update of a learner's URLs leaves it a learner; etcd 3.5.1 forgets that it is one.",
-        etcd=[
-            "# ID=<newcomer 1> peerURLs=['http://127.0.0.1:3']",
-        ],
-        quorate=[
-            "# ID=<newcomer 1> peerURLs=['http://127.0.0.1:3'] isLearner=True",
         ],
     ),
     "cluster.a_peer_url_without_a_host": Difference(
-        'A URL without a host is refused, since no node can be reached there.',
+        "A URL without a host is refused, since no node can be reached there.",
         etcd=[
             '# taken',
         ],
@@ -220,7 +50,7 @@ DIFFERENCES = {
         ],
     ),
     "cluster.updates_that_are_wrong": Difference(
-        'URLs are checked first, and then whether another member has them; etcd accepts any URL for a known member.',
+        "URLs are checked first, and then whether another member has them; etcd accepts any URL for a known member.",
         etcd=[
             '< NOT_FOUND: etcdserver: member not found',
         ],
@@ -228,8 +58,30 @@ DIFFERENCES = {
             '< INVALID_ARGUMENT: etcdserver: given member URLs are invalid',
         ],
     ),
+    "gateway.fields_of_errors": Difference(
+        "An error also has the fields of etcd 3.5, which its clients read. The other cases leave them out.",
+        etcd=[
+            "# instead of an answer: ['code', 'message']",
+            "# its fields: ['code', 'message']",
+        ],
+        quorate=[
+            "# instead of an answer: ['code', 'error', 'message']",
+            "# its fields: ['code', 'grpc_code', 'http_code', 'http_status', 'message']",
+        ],
+    ),
+    "gateway.where_nothing_is": Difference(
+        "Another method than POST gets 405, as in etcd 3.5; 3.7 says 501.",
+        etcd=[
+            '# GET /v3/kv/range: 501',
+            '# PUT /v3/kv/range: 501',
+        ],
+        quorate=[
+            '# GET /v3/kv/range: 405',
+            '# PUT /v3/kv/range: 405',
+        ],
+    ),
     "http.health": Difference(
-        'The answer has the content type of JSON.',
+        "The answer has the content type of JSON.",
         etcd=[
             '# /health: (200, \'text/plain\', \'{"health":"true","reason":""}\')',
             '# /health?serializable=true: (200, \'text/plain\', \'{"health":"true","reason":""}\')',
@@ -244,7 +96,7 @@ DIFFERENCES = {
         ],
     ),
     "http.health_under_an_alarm": Difference(
-        'The answer has the content type of JSON, and ends after the JSON.',
+        "The answer has the content type of JSON, and ends after the JSON.",
         etcd=[
             '# /health: (503, \'text/plain\', \'{"health":"false","reason":"ALARM CORRUPT"}\\n\')',
             '# /health?exclude=NOSPACE: (503, \'text/plain\', \'{"health":"false","reason":"ALARM CORRUPT"}\\n\')',
@@ -261,8 +113,8 @@ DIFFERENCES = {
         ],
     ),
     "http.metrics": Difference(
-        'No clock is read while entries are applied, so none counts as slow. Heartbeats are ordinary messages, and failed '
-        'sends are counted for each peer (etcd_network_peer_sent_failures_total). There is no quota unless one is set.',
+        "No clock is read while entries are applied, so none counts as slow. Heartbeats are ordinary messages, and failed"
+        " sends are counted for each peer (etcd_network_peer_sent_failures_total). There is no quota unless one is set.",
         etcd=[
             '# etcd_server_slow_apply_total: there',
             '# etcd_server_quota_backend_bytes: there',
@@ -274,35 +126,9 @@ DIFFERENCES = {
             '# etcd_server_heartbeat_send_failures_total: missing',
         ],
     ),
-    "kv.a_range_in_parts": Difference(
-        'etcd has this method since 3.7.',
-        etcd=[
-            '< UNIMPLEMENTED: unknown method RangeStream for service etcdserverpb.KV',
-        ],
-        quorate=[
-            '< RangeStreamResponse',
-            ('    range_response {header={cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>} '
-            "kvs=[{key='a' create_revision=r+1 mod_revision=r+1 version=1 value='1'}] count=1}"),
-        ],
-    ),
-    "kv.in_an_unknown_order": Difference(
-        'etcd 3.5.1 ignores this; later versions refuse it with the same text.',
-        etcd=[
-            '< RangeResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+16 raft_term=<measured>}',
-            "    kvs {key='a' create_revision=r+2 mod_revision=r+7 version=2}",
-            "    kvs {key='b' create_revision=r+4 mod_revision=r+13 version=5}",
-            "    kvs {key='c' create_revision=r+1 mod_revision=r+8 version=2}",
-            "    kvs {key='d' create_revision=r+5 mod_revision=r+16 version=4}",
-            "    kvs {key='e' create_revision=r+3 mod_revision=r+14 version=3}",
-            '    count 5',
-        ],
-        quorate=[
-            '< INVALID_ARGUMENT: etcdserver: invalid sort option',
-        ],
-    ),
     "kv.comparisons_with_an_unknown_result": Difference(
-        'A condition that cannot be understood is refused, because it is there to prevent something; etcd treats it as true.',
+        "A condition that cannot be understood is refused, because it is there to prevent something; etcd treats it as "
+        "true.",
         etcd=[
             '< TxnResponse',
             '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
@@ -313,7 +139,8 @@ DIFFERENCES = {
         ],
     ),
     "kv.comparisons_with_an_unknown_target": Difference(
-        'A condition that cannot be understood is refused, because it is there to prevent something; etcd treats it as true.',
+        "A condition that cannot be understood is refused, because it is there to prevent something; etcd treats it as "
+        "true.",
         etcd=[
             '< TxnResponse',
             '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
@@ -324,101 +151,42 @@ DIFFERENCES = {
         ],
     ),
     "kv.garbage": Difference(
-        'The code is the same; the text is that of another decoder.',
+        "The code is the same; the text is that of another decoder.",
         etcd=[
-            '< INTERNAL: grpc: error unmarshalling request: unexpected EOF',
+            '< INTERNAL: grpc: error unmarshalling request: proto: cannot parse invalid wire-format data',
         ],
         quorate=[
             '< INTERNAL: grpc: the message does not parse: failed to decode Protobuf message: invalid varint',
         ],
     ),
-    "maintenance.alarms_of_no_member": Difference(
-        "An alarm for member 0 is raised on all members, and cleared from all.",
+    "maintenance.fields_of_a_status": Difference(
+        "There is no quota unless one is set.",
         etcd=[
-            '    alarms {alarm=NOSPACE}',
-            '    alarms {alarm=NOSPACE}',
-            '    alarms {alarm=NOSPACE}',
+            '    dbSizeQuota <measured>',
         ],
-        quorate=[
-            '    alarms {memberID=n1 alarm=NOSPACE}',
-            '    alarms {memberID=n2 alarm=NOSPACE}',
-            '    alarms {memberID=n3 alarm=NOSPACE}',
-            '    alarms {memberID=n1 alarm=NOSPACE}',
-            '    alarms {memberID=n2 alarm=NOSPACE}',
-            '    alarms {memberID=n3 alarm=NOSPACE}',
-            '    alarms {memberID=n1 alarm=NOSPACE}',
-            '    alarms {memberID=n2 alarm=NOSPACE}',
-            '    alarms {memberID=n3 alarm=NOSPACE}',
-        ],
+        quorate=[],
     ),
-    "maintenance.a_downgrade_that_etcd_could_make": Difference(
-        "There is no older version that could read this version's data.",
+    "maintenance.hashes_that_are_wrong": Difference(
+        "The answer names the revision that was hashed; etcd repeats the negative one of the request.",
         etcd=[
-            '< DowngradeResponse',
-            '    header {cluster_id=<this cluster> member_id=n1 revision=r+0 raft_term=<measured>}',
-            "    version '3.5.0'",
+            '    hash_revision -1',
         ],
         quorate=[
-            '< INVALID_ARGUMENT: etcdserver: invalid downgrade target version',
-        ],
-    ),
-    "watch.garbage_ends_the_stream": Difference(
-        'The code is the same; the text is that of another decoder.',
-        etcd=[
-            '< INTERNAL: grpc: failed to unmarshal the received message unexpected EOF',
-        ],
-        quorate=[
-            '< INTERNAL: grpc: the message does not parse: failed to decode Protobuf message: invalid varint',
-        ],
-    ),
-    "auth.who_may_call_what": Difference(
-        "With authentication, every call needs a user, and those that change members, alarms or history need root, as in etcd since 3.5.28 (CVE-2026-33413); 3.5.1 allows some of them without a user.",
-        etcd=[
-            '# nobody Cluster.MemberList : done',
-            '# nobody Maintenance.Status : done',
-            '# nobody Maintenance.Alarm : done',
-            '# nobody Maintenance.Alarm action alarm: done',
-            '# nobody Maintenance.Hash : UNKNOWN: auth: user name is empty',
-            '# nobody Maintenance.HashKV : UNKNOWN: auth: user name is empty',
-            '# nobody Maintenance.Defragment : UNKNOWN: auth: user name is empty',
-            '# nobody Lease.LeaseGrant TTL: done',
-            '# nobody Lease.LeaseLeases : done',
-            '# nobody KV.Compact revision: OUT_OF_RANGE: etcdserver: mvcc: required revision has been compacted',
-            '# nobody Maintenance.MoveLeader targetID: FAILED_PRECONDITION: etcdserver: bad leader transferee',
-            '# alice Maintenance.Alarm action alarm: done',
-            '# alice Maintenance.Hash : UNKNOWN: auth: permission denied',
-            '# alice Maintenance.HashKV : UNKNOWN: auth: permission denied',
-            '# alice Maintenance.Defragment : UNKNOWN: auth: permission denied',
-            '# alice KV.Compact revision: OUT_OF_RANGE: etcdserver: mvcc: required revision has been compacted',
-            '# alice Maintenance.MoveLeader targetID: FAILED_PRECONDITION: etcdserver: bad leader transferee',
-        ],
-        quorate=[
-            '# nobody Cluster.MemberList : INVALID_ARGUMENT: etcdserver: user name is empty',
-            '# nobody Maintenance.Status : INVALID_ARGUMENT: etcdserver: user name is empty',
-            '# nobody Maintenance.Alarm : INVALID_ARGUMENT: etcdserver: user name is empty',
-            '# nobody Maintenance.Alarm action alarm: INVALID_ARGUMENT: etcdserver: user name is empty',
-            '# nobody Maintenance.Hash : INVALID_ARGUMENT: etcdserver: user name is empty',
-            '# nobody Maintenance.HashKV : INVALID_ARGUMENT: etcdserver: user name is empty',
-            '# nobody Maintenance.Defragment : INVALID_ARGUMENT: etcdserver: user name is empty',
-            '# nobody Lease.LeaseGrant TTL: INVALID_ARGUMENT: etcdserver: user name is empty',
-            '# nobody Lease.LeaseLeases : INVALID_ARGUMENT: etcdserver: user name is empty',
-            '# nobody KV.Compact revision: INVALID_ARGUMENT: etcdserver: user name is empty',
-            '# nobody Maintenance.MoveLeader targetID: INVALID_ARGUMENT: etcdserver: user name is empty',
-            '# alice Maintenance.Alarm action alarm: PERMISSION_DENIED: etcdserver: permission denied',
-            '# alice Maintenance.Hash : PERMISSION_DENIED: etcdserver: permission denied',
-            '# alice Maintenance.HashKV : PERMISSION_DENIED: etcdserver: permission denied',
-            '# alice Maintenance.Defragment : PERMISSION_DENIED: etcdserver: permission denied',
-            '# alice KV.Compact revision: PERMISSION_DENIED: etcdserver: permission denied',
-            '# alice Maintenance.MoveLeader targetID: PERMISSION_DENIED: etcdserver: permission denied',
+            '    hash_revision r+2',
         ],
     ),
     "nodes.flags_as_go_reads_them": Difference(
-        "A node waits for a leader for five heartbeats at least, so that `--heartbeat-interval` can be given alone. The value of a flag without effect is not checked.",
+        "The `experimental-` names of earlier versions are still taken. A node waits for a leader for five heartbeats at "
+        "least, so that `--heartbeat-interval` can be given alone. The value of a flag without effect is not checked.",
         etcd=[
+            '# --experimental-initial-corrupt-check --experimental-corrupt-check-time=5m: does not start',
+            '# --experimental-watch-progress-notify-interval=5s: does not start',
             '# --pre-vote=maybe: does not start',
             '# --heartbeat-interval=2000: does not start',
         ],
         quorate=[
+            "# --experimental-initial-corrupt-check --experimental-corrupt-check-time=5m: serves as n1 ['http://<peer>'] ['http://<client>']",
+            "# --experimental-watch-progress-notify-interval=5s: serves as n1 ['http://<peer>'] ['http://<client>']",
             "# --pre-vote=maybe: serves as n1 ['http://<peer>'] ['http://<client>']",
             "# --heartbeat-interval=2000: serves as n1 ['http://<peer>'] ['http://<client>']",
         ],
@@ -432,6 +200,52 @@ DIFFERENCES = {
         quorate=[
             "# listen-client-urls=http://{client}, advertise-client-urls= http://{client}: serves as n1 ['http://<peer>'] ['http://<client>']",
             "# advertise-client-urls=http://{client}/: serves as n1 ['http://<peer>'] ['http://<client>']",
+        ],
+    ),
+    "nodes.yaml_files": Difference(
+        "An empty section is skipped.",
+        etcd=[
+            '# empty sections and values: does not start',
+        ],
+        quorate=[
+            "# empty sections and values: serves as n1 ['http://<peer>'] ['http://<client>']",
+        ],
+    ),
+    "transport.base64_in_lines": Difference(
+        "Line breaks in base64 are skipped, as in etcd 3.5.",
+        etcd=[
+            '# 400',
+            '    header {cluster_id=<this cluster> member_id=n1 revision=r+0 raft_term=<measured>}',
+            '# 400',
+            '    header {cluster_id=<this cluster> member_id=n1 revision=r+0 raft_term=<measured>}',
+        ],
+        quorate=[
+            '# 200',
+            '    header {cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>}',
+            "    kvs {key='a' create_revision=r+1 mod_revision=r+1 version=1 value=<250 bytes>}",
+            '    count 1',
+            '# 200',
+            '    header {cluster_id=<this cluster> member_id=n1 revision=r+2 raft_term=<measured>}',
+            "    kvs {key='a' create_revision=r+1 mod_revision=r+2 version=2 value=<250 bytes>}",
+            '    count 1',
+        ],
+    ),
+    "watch.garbage_ends_the_stream": Difference(
+        "The code is the same; the text is that of another decoder.",
+        etcd=[
+            '< INTERNAL: grpc: failed to unmarshal the received message: proto: cannot parse invalid wire-format data',
+        ],
+        quorate=[
+            '< INTERNAL: grpc: the message does not parse: failed to decode Protobuf message: invalid varint',
+        ],
+    ),
+    "watch.progress_on_request_without_watches": Difference(
+        "A request for progress is answered on a stream without watches too, as in etcd 3.5.",
+        etcd=[
+            '# it is answered: False',
+        ],
+        quorate=[
+            '# it is answered: True',
         ],
     ),
 }

@@ -12,7 +12,7 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from local_cluster import EtcdCluster, etcd_binaries, free_base_port
+from local_cluster import EtcdCluster, etcd_go_clients, etcd_program, free_base_port
 
 SERVES_WITHIN_S = 30
 LISTED_WITHIN_S = 5
@@ -20,10 +20,17 @@ STOPS_WITHIN_S = 20
 COMMAND_WITHIN_S = 30
 
 
+class ReferenceEtcd(EtcdCluster):
+    """The etcd whose answers are right."""
+
+    def program(self):
+        return etcd_program()
+
+
 def program(cluster, name):
     """The program of this name that belongs to a cluster: etcd's own, or a link to Quorate."""
     if isinstance(cluster, EtcdCluster):
-        return etcd_binaries() / name
+        return etcd_program() if name == "etcd" else etcd_go_clients() / name
     link = cluster.directory / name
     with contextlib.suppress(FileExistsError):
         link.symlink_to(cluster.binary)
@@ -87,7 +94,7 @@ class Node:
 
     def accepts(self):
         with contextlib.suppress(OSError), socket.create_connection(self.client.rsplit(":", 1), timeout=1):
-            return "ready to serve" in self.log() or "node started" in self.log()
+            return "ready to serve client requests" in self.log()
         return False
 
     def log(self):

@@ -1,9 +1,13 @@
 #!/usr/bin/env python3
 """Asks Quorate and etcd the same by raw requests, and compares what they answer, field by field.
 
-    tests/conformance/run.py target/release/quorate                      every case, and the page docs/etcd/conformance.md
+    tests/conformance/run.py target/release/quorate                      every case, against etcd's recorded answers
     tests/conformance/run.py target/release/quorate --case watch --show  those whose names begin so, and what was said
+    tests/conformance/run.py target/release/quorate --live               against a running etcd; needs Go
+    tests/conformance/run.py target/release/quorate --record             the same, and write its answers and the page
     tests/conformance/run.py --list                                      the names of the cases
+
+`--live` also checks the recordings and the page docs/etcd/conformance.md. benches/etcd/go.mod names etcd's version.
 
 No case says what is right: etcd does. Both are clusters of three nodes. What may differ from run to run (ids, terms,
 measurements) is replaced before the comparison, as `transcript` tells; where Quorate is known to differ, `differences`
@@ -15,22 +19,25 @@ clusters that lose their majority, and command lines of etcdctl. There, Quorate 
 """
 
 import argparse
+import contextlib
 import difflib
 import importlib
 import json
 import os
 import sys
 import tempfile
-import threading
 import time
 import traceback
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
 HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE), str(HERE.parents[1] / "tools")]
-from local_cluster import ROOT, ClusterError, EtcdCluster, QuorateCluster, python_with, stop_when_terminated
+import recordings
+from local_cluster import ROOT, ClusterError, QuorateCluster, python_with, stop_when_terminated
+from programs import ReferenceEtcd
 
 PAGE = ROOT / "docs" / "etcd" / "conformance.md"
 PACKAGES = ("grpcio==1.85.1", "grpcio-tools==1.85.1")
@@ -70,23 +77,14 @@ class Outcome:
             self.transcript.lines += traceback.format_exc().splitlines()
         finally:
             session.close()
+        # As a recording has them.
+        self.lines = [line for text in self.transcript.lines for line in text.split("\n")]
 
 
-def on_both(servers, case, methods):
-    """The outcomes of a case, both asked at the same time."""
-    outcomes = [None, None]
-
-    def run(k):
-        outcomes[k] = Outcome(servers[k], case, methods)
-
-    threads = [threading.Thread(target=run, args=(k,)) for k in range(2)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    if None in outcomes:
-        raise ClusterError("a server could not be made ready for a case")
-    return outcomes
+def on_all(servers, case, methods):
+    """The outcome of a case on each server. All are asked at the same time."""
+    with ThreadPoolExecutor() as threads:
+        return list(threads.map(lambda server: Outcome(server, case, methods), servers))
 
 
 def judge(name, ours, theirs, known):
@@ -108,8 +106,10 @@ def judge(name, ours, theirs, known):
     return None
 
 
-def ask(servers, chosen, methods, known, show):
+def ask(servers, chosen, methods, known, recorded, args):
     """Runs the cases. Returns what is wrong with those that failed, and the rows that each covered on both.
+
+    `servers` has Quorate, and etcd if it runs. With --record, etcd's answers go into `recorded`.
 
     A case that fails is run once more. If it holds then, what was wrong is printed at the end and doesn't stop a change that
     need have nothing to do with it; it is to be looked into all the same.
@@ -117,9 +117,17 @@ def ask(servers, chosen, methods, known, show):
     failed, unsteady, ours, theirs = {}, {}, {}, {}
 
     def attempt(name, case):
-        quorate, etcd = on_both(servers, case, methods)
-        ours[name], theirs[name] = quorate.coverage.rows, etcd.coverage.rows
-        return etcd, judge(name, quorate.transcript.lines, etcd.transcript.lines, known)
+        quorate, *live = on_all(servers, case, methods)
+        for etcd in live:
+            ours[name], theirs[name] = quorate.coverage.rows, etcd.coverage.rows
+            if args.record:
+                recorded[name] = etcd.lines
+        if name not in recorded:
+            return [], "it is not recorded yet; run it with --record"
+        for etcd in live:
+            if drift := list(difflib.unified_diff(recorded[name], etcd.lines, "recorded", "etcd", lineterm="")):
+                return etcd.lines, "its recording is out of date; write it again with --record:\n" + "\n".join(drift)
+        return recorded[name], judge(name, quorate.lines, recorded[name], known)
 
     for name, case in chosen.items():
         began = time.monotonic()
@@ -127,10 +135,10 @@ def ask(servers, chosen, methods, known, show):
         if wrong:
             unsteady[name] = wrong
             etcd, wrong = attempt(name, case)
-        if show:
-            print("\n".join(etcd.transcript.lines))
+        if args.show:
+            print("\n".join(etcd))
         verdict = "FAILED" if wrong else "differs" if name in known else "same"
-        print(f"{verdict:7} {name}  ({len(etcd.transcript.lines)} lines, {time.monotonic() - began:.1f} s)")
+        print(f"{verdict:7} {name}  ({len(etcd)} lines, {time.monotonic() - began:.1f} s)")
         if wrong:
             failed[name] = wrong
             del unsteady[name]
@@ -152,7 +160,7 @@ def check_page(methods, ours, theirs, known, server, write):
     found = PAGE.read_text() if PAGE.exists() else ""
     drift = list(difflib.unified_diff(found.splitlines(), page.splitlines(), "docs/etcd/conformance.md", "this run", lineterm="", n=0))
     if drift:
-        print("docs/etcd/conformance.md is out of date; write it again with --write-docs:\n" + "\n".join(drift[:40]))
+        print("docs/etcd/conformance.md is out of date; write it again with --record:\n" + "\n".join(drift[:40]))
     return not drift
 
 
@@ -163,7 +171,8 @@ def main():
     parser.add_argument("--without", nargs="+", default=[], metavar="FILE", help="leave out these files of cases, and the page")
     parser.add_argument("--list", action="store_true", help="print the names of the cases")
     parser.add_argument("--show", action="store_true", help="print what was asked and what etcd answered")
-    parser.add_argument("--write-docs", action="store_true", help=f"write {PAGE.relative_to(ROOT)}")
+    parser.add_argument("--live", action="store_true", help="ask a running etcd too, and check the recordings and the page")
+    parser.add_argument("--record", action="store_true", help=f"as --live, but write the recordings and {PAGE.relative_to(ROOT)}")
     args = parser.parse_args()
     in_environment()
     chosen = {name: case for name, case in cases().items() if name.startswith(args.case)}
@@ -179,15 +188,17 @@ def main():
     from session import Server
     from wire import methods as all_methods
     methods = all_methods()
-    with (
-        tempfile.TemporaryDirectory(prefix="quorate-conformance-") as temporary,
-        QuorateCluster(args.binary, Path(temporary) / "quorate", NODES) as ours,
-        EtcdCluster(Path(temporary) / "etcd", NODES) as theirs,
-    ):
-        servers = [Server("quorate", ours, methods), Server("etcd", theirs, methods)]
-        failed, *rows = ask(servers, chosen, methods, DIFFERENCES, args.show)
-        is_whole = not args.case and not args.without and not failed
-        is_true = not is_whole or check_page(methods, *rows, DIFFERENCES, servers[1], args.write_docs)
+    recorded, is_live = recordings.read(), args.live or args.record
+    with tempfile.TemporaryDirectory(prefix="quorate-conformance-") as temporary, contextlib.ExitStack() as running:
+        clusters = {"quorate": QuorateCluster(args.binary, Path(temporary) / "quorate", NODES)}
+        if is_live:
+            clusters["etcd"] = ReferenceEtcd(Path(temporary) / "etcd", NODES)
+        servers = [Server(kind, running.enter_context(cluster), methods) for kind, cluster in clusters.items()]
+        failed, *rows = ask(servers, chosen, methods, DIFFERENCES, recorded, args)
+        if args.record:
+            recordings.write(recorded, cases())
+        is_whole = is_live and not args.case and not args.without and not failed
+        is_true = not is_whole or check_page(methods, *rows, DIFFERENCES, servers[1], args.record)
     print(f"{len(chosen) - len(failed)} as expected, {len(failed)} failed")
     return 1 if failed or not is_true else 0
 

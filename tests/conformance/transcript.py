@@ -8,11 +8,9 @@ REVISIONS = {
     "revision", "create_revision", "mod_revision", "start_revision", "compact_revision", "hash_revision",
     "min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision",
 }
-MEASURED = {"raft_term", "raftTerm", "raftIndex", "raftAppliedIndex", "dbSize", "dbSizeInUse", "hash", "remaining_bytes"}
+MEASURED = {"raft_term", "raftTerm", "raftIndex", "raftAppliedIndex", "dbSize", "dbSizeInUse", "dbSizeQuota", "hash",
+            "remaining_bytes"}
 MEMBERS = {"member_id", "memberID", "targetID"}
-# etcd has these since a later version than the one beside which Quorate is put here.
-LATER = {"HashKVResponse.hash_revision", "StatusResponse.storageVersion", "StatusResponse.dbSizeQuota",
-         "StatusResponse.downgradeInfo", "SnapshotResponse.version"}
 # What is left of a lease may be this much less than what was granted, so slow is a machine.
 TTL_SLACK_S = 3
 # Longer values are shown by their lengths.
@@ -81,8 +79,6 @@ class Transcript:
         """An answer: one line a field."""
         self.lines.append(f"{sign} {message.DESCRIPTOR.name}")
         for field, value in message.ListFields():
-            if f"{message.DESCRIPTOR.name}.{field.name}" in LATER:
-                continue
             if field.is_repeated:
                 # etcd lists a lease's keys in no order, and leases in one that only its leader knows. Alarms are in the order of
                 # the members' ids, which are others in each run.
@@ -134,7 +130,8 @@ class Transcript:
         return repr(self.replaced(value)) if isinstance(value, str) else str(value)
 
     def replaced(self, text):
-        """Text without ports."""
+        """Text without ports, and without the no-break spaces that Go's protobuf puts into its errors in some builds."""
+        text = text.replace("\N{NO-BREAK SPACE}", " ")
         for url, meaning in self.urls.items():
             text = text.replace(url, meaning)
         return text

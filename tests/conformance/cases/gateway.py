@@ -7,17 +7,17 @@ from catalogue import case
 from session import PASSWORD
 
 VARIES = {"cluster_id": "this cluster", "member_id": "a member", "raft_term": "a term", "token": "a token"}
+FAR_REVISION = 1 << 40
 
 
 def b64(data):
     return base64.b64encode(data).decode()
 
 
-def post(s, path, body, headers=None, raw=False):
-    """Asks, and records the status, the type and the answer, in which revisions are counted from the case's first."""
-    sent = body if raw else json.dumps(body)
-    status, kind, text = s.http(f"/v3/{path}", "POST", headers, sent.encode())
-    s.note(f"{path} {sent}: {status} {kind}")
+def post(s, path, body, headers=None, prefix="v3"):
+    """Asks, and records the status, the type and the answer. Revisions are counted from the case's first."""
+    status, kind, text = s.http(f"/{prefix}/{path}", "POST", headers, json.dumps(body).encode())
+    s.note(f"{path} {json.dumps(shown(s, body))}: {status} {kind}")
     try:
         answer = json.loads(text)
     except ValueError:
@@ -34,11 +34,14 @@ def shown(s, answer):
         return answer
     out = {}
     for name, value in answer.items():
+        if name == "error" and value == answer.get("message"):
+            # `fields_of_errors` shows this difference once.
+            continue
         if name in VARIES:
             out[name] = VARIES[name]
         elif name == "authRevision":
             out[name] = f"a{int(value) - s.server.auth_base:+}"
-        elif name.endswith("revision"):
+        elif name.endswith("revision") and 0 < int(value) < FAR_REVISION:
             out[name] = f"r{int(value) - s.base:+}"
         else:
             out[name] = shown(s, value)
@@ -93,8 +96,28 @@ def leases(s):
 def refusals(s):
     post(s, "kv/put", {"key": ""})
     post(s, "kv/range", {})
-    post(s, "kv/range", {"key": b64(b"k"), "revision": 1 << 40})
+    post(s, "kv/range", {"key": b64(b"k"), "revision": FAR_REVISION})
     post(s, "kv/put", {"key": b64(b"k"), "lease": "4242"})
+
+
+@case
+def fields_of_errors(s):
+    _, _, text = s.http("/v3/kv/range", "POST", None, b"{}")
+    s.note(f"instead of an answer: {sorted(json.loads(text))}")
+    root = {"name": "root", "password": PASSWORD}
+    s.quietly("Auth.UserAdd", **root)
+    s.quietly("Auth.UserGrantRole", user="root", role="root")
+    s.quietly("Auth.AuthEnable")
+    _, _, text = s.http("/v3/lease/keepalive", "POST", None, b'{"ID": 1}')
+    error = json.loads(text)["error"]
+    s.note(f"in a stream: {error['code']}, {error['message']}")
+    s.note(f"its fields: {sorted(error)}")
+
+
+@case
+def under_the_prefix_of_etcd_3_3(s):
+    post(s, "kv/put", {"key": b64(b"k"), "value": b64(b"1")}, prefix="v3beta")
+    post(s, "kv/range", {"key": b64(b"k")}, prefix="v3beta")
 
 
 @case

@@ -1,6 +1,7 @@
 """What is asked over plain HTTP."""
 
 import json
+import re
 
 from catalogue import case
 
@@ -18,6 +19,8 @@ etcd_debugging_mvcc_events_total etcd_debugging_lease_granted_total etcd_debuggi
 etcd_debugging_lease_renewed_total etcd_network_client_grpc_received_bytes_total
 etcd_network_client_grpc_sent_bytes_total etcd_network_peer_sent_bytes_total etcd_network_peer_received_bytes_total
 etcd_server_quota_backend_bytes etcd_server_heartbeat_send_failures_total
+etcd_server_request_duration_seconds etcd_server_read_indexes_failed_total etcd_server_slow_read_indexes_total
+etcd_network_active_peers etcd_network_known_peers
 grpc_server_started_total grpc_server_handled_total grpc_server_msg_received_total grpc_server_msg_sent_total
 process_resident_memory_bytes process_open_fds process_max_fds process_cpu_seconds_total process_start_time_seconds
 """.split()  # noqa: SIM905 - the names are easier to read without quotes
@@ -58,6 +61,18 @@ def metrics(s):
     for name in METRICS:
         is_there = any(line.startswith((f"{name} ", f"{name}{{", f"{name}_bucket{{")) for line in lines)
         s.note(f"{name}: {'there' if is_there else 'missing'}")
+
+
+@case
+def labels_of_metrics(s):
+    s.put(b"a")
+    lines = s.http("/metrics")[2].splitlines()
+    for name in ("etcd_network_active_peers", "etcd_network_known_peers"):
+        peers = [re.sub('"[0-9a-f]+"', "ID", line) for line in lines if line.startswith(name) and line.endswith(" 1")]
+        s.note(f"{peers}")
+    puts = [line.split()[0] for line in lines if line.startswith("etcd_server_request_duration") and '"true",type="Put"' in line]
+    for series in sorted(puts):
+        s.note(series)
 
 
 @case

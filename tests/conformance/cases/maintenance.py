@@ -53,6 +53,17 @@ def alarms_of_no_member(s):
     s.call("KV.Put", key=b"a", value=b"1")
 
 
+@case
+def alarms_of_no_member_and_of_one(s):
+    member = s.server.members[0].ID
+    for raised, cleared in (((0, member), (0, member)), ((member, 0), (0, member)), ((0, member), (member, 0))):
+        for action, members in (("ACTIVATE", raised), ("DEACTIVATE", cleared)):
+            for each in members:
+                s.call("Maintenance.Alarm", action=action, memberID=each, alarm="NOSPACE")
+                s.call("Maintenance.Alarm")
+                s.call("KV.Put", key=b"a", value=b"1")
+
+
 def under_alarm(s, alarm):
     """What is still done while an alarm is on; each finds the key as the one before it left it, or not."""
     s.put(b"a", b"1")

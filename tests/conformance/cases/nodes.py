@@ -1,9 +1,10 @@
 """Nodes that are started with the flags, variables and files that people have for etcd."""
 
 import socket
+import time
 
 from catalogue import case
-from programs import Node
+from programs import LISTED_WITHIN_S, Node
 
 
 def tried(s, what, words=None, variables=(), changed=None, file=None):
@@ -100,6 +101,17 @@ def started_again_with_other_initial_flags(s):
                 after = node.ask("cluster/member/list")
                 is_same = before["members"][0]["ID"] == after["members"][0]["ID"]
                 s.note(f"the same member: {is_same}; its data: {node.ask('kv/range', key='YQ==')['kvs'][0]['value']}")
+
+
+@case
+def lines_of_the_log_that_harnesses_wait_for(s):
+    with Node(s) as node:
+        s.note(f"serves: {node.start()}")
+        deadline = time.monotonic() + LISTED_WITHIN_S
+        for words in ("ready to serve client requests", "serving client traffic insecurely"):
+            while words not in node.log() and time.monotonic() < deadline:
+                time.sleep(0.02)
+            s.note(f"{words}: {words in node.log()}")
 
 
 @case

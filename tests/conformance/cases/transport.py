@@ -45,6 +45,15 @@ def metadata_that_is_long(s):
 
 
 @case
+def an_authority_that_is_no_host(s):
+    method = s.server.methods["KV.Range"]
+    for authority in ("#initially=[http://127.0.0.1:2379]", "/run/etcd.sock", "run%2Fetcd.sock"):
+        with grpc.insecure_channel(s.server.endpoints[0], [("grpc.default_authority", authority)]) as channel:
+            answer = channel.unary_unary(method.path)(method.request(key=b"a").SerializeToString(), timeout=WITHIN_S)
+            s.note(f"{authority}: answered: {bool(answer)}")
+
+
+@case
 def whether_it_serves(s):
     send(s, "Health.Check")
     send(s, "Health.Check", service="nonsense")

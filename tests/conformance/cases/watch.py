@@ -105,7 +105,8 @@ def from_a_negative_revision(s):
     s.quietly("KV.Compact", revision=last, physical=True)
     watch = s.watch()
     watch.create(b"a", start_revision=-1)
-    watch.recv()
+    # The stream goes on.
+    watch.create(b"a")
 
 
 @case
@@ -288,7 +289,8 @@ def progress_on_request(s):
 def progress_on_request_without_watches(s):
     watch = s.watch()
     watch.send(progress_request={})
-    watch.recv()
+    watch.send(create_request={"key": b"a"})
+    s.note(f"it is answered: {not watch.next().created}")
 
 
 @case
