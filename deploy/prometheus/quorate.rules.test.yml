@@ -218,3 +218,24 @@ tests:
             exp_annotations:
               summary: n1 begins HTTP and TCP checks 10s late on average
               description: The health of instances is out of date. Deregister dead instances, shorten timeouts, or allow more open files.
+  - name: one change feed is near its bound, and another has stopped
+    interval: 1m
+    input_series:
+      - {series: 'quorate_feed_backlog_ratio{job="quorate", instance="n1", feed="1"}', values: 0.75x5}
+      - {series: 'quorate_feed_stopped{job="quorate", instance="n1", feed="1"}', values: 0x5}
+      - {series: 'quorate_feed_stopped{job="quorate", instance="n1", feed="2"}', values: 1x5}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: QuorateFeedNearBound
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, feed: "1"}
+            exp_annotations:
+              summary: Change feed 1 has used 75% of its backlog
+              description: It stops at the bound. Look for a partition of its topic without a leader, or a full disk or quota.
+      - eval_time: 3m
+        alertname: QuorateFeedStopped
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, feed: "2"}
+            exp_annotations:
+              summary: Change feed 2 has stopped
+              description: "`quorate feed list` says why. Delete it, and create it again with --contents."

@@ -168,3 +168,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} begins HTTP and TCP checks {{ $value | humanizeDuration }} late on average"
           description: "The health of instances is out of date. Deregister dead instances, shorten timeouts, or allow more open files."
+      - alert: QuorateFeedNearBound
+        expr: max by (job, feed) (quorate_feed_backlog_ratio{job="quorate"}) > 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Change feed {{ $labels.feed }} has used {{ $value | humanizePercentage }} of its backlog"
+          description: "It stops at the bound. Look for a partition of its topic without a leader, or a full disk or quota."
+      - alert: QuorateFeedStopped
+        expr: max by (job, feed) (quorate_feed_stopped{job="quorate"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Change feed {{ $labels.feed }} has stopped"
+          description: "`quorate feed list` says why. Delete it, and create it again with --contents."

@@ -201,6 +201,9 @@ def check_nodes(checks, binary, directory, what, nodes, series=()):
             # The series of shards appear after the first survey.
             deadline = time.monotonic() + READY_WITHIN_S
             while (missing := set(series) - series_of(endpoints)) and time.monotonic() < deadline:
+                # It is refused until the members serve Kafka, and once it exists.
+                feed = [str(binary), "feed", "create", "--keyspace=etcd", "--prefix=k", "--topic=k", "--endpoints", endpoints[0]]
+                subprocess.run(feed, check=False, capture_output=True)
                 time.sleep(0.1)
             checks.holds("each series of the alerts and the dashboard is there", not missing, sorted(missing))
     finally:

@@ -38,9 +38,13 @@ def test_the_page_lists_all_metrics(cluster):
     node, _, lost = cluster.start(3, [*apis, "--shards", "1", *quotas], lambda index: {} if index else dns)
     cluster.until("a key is written", lambda: node.command("put", "key", "value"))
     cluster.until("the keys are in shards", lambda: node.metric("quorate_etcd_shards ") > 0)
+    feed = "feed", "create", "--keyspace", "redis", "--prefix", "", "--topic", "changes"
+    cluster.until("there is a feed", lambda: node.command(*feed) or "changes" in (node.command("feed", "list") or ""))
     lost.kill()
     cluster.until("a shard is unhealthy", lambda: node.metric("quorate_shard_unhealthy") > 0)
-    text = http(node, "/metrics")[1]
+    texts = []
+    cluster.until("the feed's lag is known", lambda: texts.append(http(node, "/metrics")[1]) or "quorate_feed_lag{" in texts[-1])
+    text = texts[-1]
     found = families(text)
     assert sorted(found) == sorted(re.findall(r"^# HELP (\w+)", text, re.MULTILINE)), "each family has a sample"
     assert [name for name in names_in_source() if not {name, f"{name}_total"} & set(found)] == []

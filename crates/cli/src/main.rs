@@ -25,6 +25,7 @@ mod elect;
 mod endpoint;
 mod endpoints;
 mod error;
+mod feed;
 mod fields;
 mod go_string;
 mod group;
@@ -132,6 +133,7 @@ enum Command {
     Redis(Box<redis::RedisArgs>),
     Task(Box<task::TaskArgs>),
     Topic(Box<topic::TopicArgs>),
+    Feed(Box<feed::FeedArgs>),
     Group(Box<group::GroupArgs>),
     Acl(Box<acl::AclArgs>),
     Service(Box<service::ServiceArgs>),
@@ -194,6 +196,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::MakeMirror(args) => mirror::run(*args),
         Command::Redis(args) => redis::run(*args),
         Command::Task(args) => task::run(*args),
+        Command::Feed(args) => feed::run(&args),
         Command::Topic(args) => topic::run(*args),
         Command::Group(args) => group::run(*args),
         Command::Acl(args) => acl::run(*args),

@@ -33,6 +33,7 @@ pub mod client;
 mod connector;
 pub mod endpoint;
 pub mod error;
+mod feeds;
 mod lease;
 mod login;
 mod recipes;

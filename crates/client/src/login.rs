@@ -15,7 +15,7 @@ use crate::proto::etcdserverpb::auth_client::AuthClient;
 use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 
 /// The calls that a Redis password guards. No other call carries it.
-const GUARDED: [&str; 11] = [
+const GUARDED: [&str; 12] = [
     "MemberAdd",
     "MemberRemove",
     "MemberUpdate",
@@ -27,6 +27,7 @@ const GUARDED: [&str; 11] = [
     "SetReplicas",
     "AddDataNode",
     "Recover",
+    "CreateFeed",
 ];
 
 /// The name of a Redis user, a space and its password.

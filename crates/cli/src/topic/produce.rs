@@ -10,7 +10,7 @@ use bytes::Bytes;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use quorate_kafka_wire::ErrorCode;
-use quorate_kafka_wire::batch::{Builder, Compression};
+use quorate_kafka_wire::batch::{Builder, Compression, partition_of_key};
 use quorate_kafka_wire::messages::{
     InitProducerIdRequest, PartitionProduceData, ProduceRequest, TopicProduceData,
 };
@@ -126,7 +126,7 @@ impl<'a> Producer<'a> {
         }
         let partition = match (self.args.partition, key) {
             (Some(partition), _) => partition as usize,
-            (None, Some(key)) => (murmur2(key) & 0x7fff_ffff) as usize % self.sequences.len(),
+            (None, Some(key)) => partition_of_key(key, self.sequences.len()),
             (None, None) => self.keyless_partition,
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -179,20 +179,4 @@ impl<'a> Producer<'a> {
             }
         }
     }
-}
-
-/// MurmurHash2 of 32 bits, with the seed of Kafka's default partitioner.
-fn murmur2(key: &[u8]) -> u32 {
-    const FACTOR: u32 = 0x5bd1_e995;
-    let (words, rest) = key.as_chunks::<4>();
-    let mut hash = words.iter().fold(0x9747_b28c ^ key.len() as u32, |hash, word| {
-        let word = u32::from_le_bytes(*word).wrapping_mul(FACTOR);
-        hash.wrapping_mul(FACTOR) ^ (word ^ (word >> 24)).wrapping_mul(FACTOR)
-    });
-    if !rest.is_empty() {
-        let word = rest.iter().rev().fold(0, |word, byte| (word << 8) | u32::from(*byte));
-        hash = (hash ^ word).wrapping_mul(FACTOR);
-    }
-    hash = (hash ^ (hash >> 13)).wrapping_mul(FACTOR);
-    hash ^ (hash >> 15)
 }

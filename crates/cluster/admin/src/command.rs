@@ -5,13 +5,14 @@
 use bytes::Bytes;
 use prost::Message;
 use quorate_etcd_proto::shards::{self as wire, configure_request::Change};
-use quorate_frontend::access::OpenTo;
+pub use quorate_feed::FeedError;
+use quorate_frontend::access::{OpenTo, RedisNeed};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
 use quorate_node::error::Error as NodeError;
 
 use crate::audit::{member, part};
-use crate::{health, recovery, shards, topology};
+use crate::{feeds, health, recovery, shards, topology};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +43,12 @@ pub enum Command {
     Health,
     /// Lets shards that have lost their majority go on.
     ShardRecover,
+    /// Creates a change feed.
+    FeedCreate,
+    /// Lists the change feeds.
+    FeedList,
+    /// Deletes a change feed.
+    FeedDelete,
     /// Lists the shards of the Kafka API.
     PartitionList,
 }
@@ -55,6 +62,9 @@ pub enum CommandError {
     /// The node returned an error.
     #[error(transparent)]
     Node(#[from] NodeError),
+    /// A command on a change feed has failed.
+    #[error(transparent)]
+    Feed(#[from] FeedError),
 }
 
 impl Command {
@@ -76,6 +86,9 @@ impl Command {
         Command::DataNodeAdd,
         Command::Health,
         Command::ShardRecover,
+        Command::FeedCreate,
+        Command::FeedList,
+        Command::FeedDelete,
         Command::PartitionList,
     ];
 
@@ -95,6 +108,9 @@ impl Command {
             Command::DataNodeAdd => "AddDataNode",
             Command::Health => "Health",
             Command::ShardRecover => "Recover",
+            Command::FeedCreate => "CreateFeed",
+            Command::FeedList => "Feeds",
+            Command::FeedDelete => "DeleteFeed",
             Command::PartitionList => "Partitions",
         }
     }
@@ -115,6 +131,9 @@ impl Command {
             Command::DataNodeAdd => "shards/adddatanode",
             Command::Health => "shards/health",
             Command::ShardRecover => "shards/recover",
+            Command::FeedCreate => "feeds/create",
+            Command::FeedList => "feeds/list",
+            Command::FeedDelete => "feeds/delete",
             Command::PartitionList => "shards/partitions",
         }
     }
@@ -124,6 +143,7 @@ impl Command {
         !matches!(
             self,
             Command::ShardList
+                | Command::FeedList
                 | Command::Placement
                 | Command::RangeList
                 | Command::PartitionList
@@ -134,7 +154,20 @@ impl Command {
 
     /// The users that may send the command.
     pub fn open_to(self) -> OpenTo {
-        if self.is_change() { OpenTo::Root } else { OpenTo::Users }
+        // Those on feeds check the permissions for their keys and their topic.
+        let is_on_feed = matches!(self, Command::FeedCreate | Command::FeedDelete);
+        if self.is_change() && !is_on_feed { OpenTo::Root } else { OpenTo::Users }
+    }
+
+    /// What the Redis users must permit to the client of a change, if anything.
+    pub fn redis_need(self, node: &NodeClient, message: &Bytes) -> Option<RedisNeed> {
+        match self {
+            Command::FeedCreate => {
+                Some(RedisNeed::Prefix(feeds::redis_prefix(message.clone())?, node.user().cloned()))
+            }
+            Command::FeedDelete => None,
+            _ => Some(RedisNeed::Administration),
+        }
     }
 
     /// The subject of a request in the audit log; none if it changes nothing or does not parse.
@@ -176,7 +209,13 @@ impl Command {
                 Change::Undrain(id) => format!("undrain {}", member(id)),
                 Change::Unpin(shard) => format!("unpin shard {shard}"),
             },
+            Command::FeedCreate => {
+                let feed = wire::CreateFeedRequest::decode(message).ok()?;
+                format!("{} {} to {}", part(&feed.keyspace), part(&feed.prefix), part(&feed.topic))
+            }
+            Command::FeedDelete => part(&wire::DeleteFeedRequest::decode(message).ok()?.topic),
             Command::ShardList
+            | Command::FeedList
             | Command::Placement
             | Command::RangeList
             | Command::PartitionList
@@ -213,19 +252,26 @@ impl Command {
             Command::DataNodeAdd => run(message, |it| topology::add_data_node(leader, it)).await,
             Command::Health => run(message, |it| health::health(node, vitals, it)).await,
             Command::ShardRecover => run(message, |it| recovery::recover(node, vitals, it)).await,
+            Command::FeedCreate => run(message, |it| feeds::create(node, it)).await,
+            Command::FeedList => run(message, |it| feeds::list(node, it)).await,
+            Command::FeedDelete => run(message, |it| feeds::delete(node, it)).await,
             Command::PartitionList => run(message, |it| shards::partition_list(node, it)).await,
         }
     }
 }
 
 /// Decodes the request, runs its handler, and encodes the response.
-async fn run<Q, A, F>(message: Bytes, handler: impl FnOnce(Q) -> F) -> Result<Vec<u8>, CommandError>
+async fn run<Q, A, E, F>(
+    message: Bytes,
+    handler: impl FnOnce(Q) -> F,
+) -> Result<Vec<u8>, CommandError>
 where
     Q: Message + Default,
     A: Message,
-    F: Future<Output = Result<A, NodeError>>,
+    E: Into<CommandError>,
+    F: Future<Output = Result<A, E>>,
 {
-    Ok(handler(Q::decode(message)?).await?.encode_to_vec())
+    Ok(handler(Q::decode(message)?).await.map_err(E::into)?.encode_to_vec())
 }
 
 #[cfg(test)]

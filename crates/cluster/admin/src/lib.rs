@@ -18,6 +18,7 @@ pub mod audit;
 pub mod command;
 pub mod console;
 pub mod endpoints;
+mod feeds;
 mod health;
 pub mod metrics;
 mod probes;

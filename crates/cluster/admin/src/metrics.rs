@@ -5,6 +5,7 @@
 //! begin with `quorate_`.
 
 pub mod encode;
+mod feeds;
 pub mod grpc;
 mod health;
 mod peers;

@@ -1,14 +1,24 @@
 //! Access checks for requests that name no keys. The node itself checks the permissions for keys.
 
-use quorate_kv::auth::AuthQuery;
+use bytes::Bytes;
+use quorate_kv::auth::{AuthQuery, Principal};
 use quorate_kv::request::Query;
 use quorate_node::error::Error;
 use quorate_runtime::Handle;
 
 use crate::node_client::NodeClient;
 
-/// Checks a client that changes members or shards, if a Redis password guards the data. An error says what to do.
-pub type RedisGuard = Handle<RedisLogin, Result<(), String>>;
+/// Checks a client of another API against the Redis users. An error says what to do.
+pub type RedisGuard = Handle<(RedisLogin, RedisNeed), Result<(), String>>;
+
+/// What such a client wants to do.
+#[derive(Debug)]
+pub enum RedisNeed {
+    /// To change members or shards.
+    Administration,
+    /// To read all keys with a prefix. It may also have logged in as one of the cluster's users.
+    Prefix(Bytes, Option<Principal>),
+}
 
 /// The Redis user that a client of another API has named. A text that the client has not given is empty.
 #[derive(Default)]

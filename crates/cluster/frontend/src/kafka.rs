@@ -5,10 +5,12 @@
 //! | this one | the requests to shards |
 //! | `kafka/catalog.rs` | the topics and brokers at one moment |
 //! | `kafka/changes.rs` | changes of topics, the registration of brokers, and producer ids |
+//! | `kafka/feeds.rs` | changes of feeds |
 //! | `kafka/transactions.rs` | brings the verdicts of transactions to their participants |
 
 mod catalog;
 mod changes;
+mod feeds;
 mod transactions;
 
 use std::collections::BTreeMap;

@@ -10,6 +10,7 @@
 
 mod brokers;
 mod eventual;
+mod feeds;
 mod keyspaces;
 mod placement;
 mod ranges;
@@ -32,6 +33,7 @@ use crate::wire::WireError;
 use crate::{EVENT_LOOPS_MAX, EventLoop};
 pub use brokers::Broker;
 pub use eventual::{EventualKeys, EventualPrefix, EventualRefusal, PrefixState};
+pub use feeds::{FEED_SETTING, Feed, FeedRefusal};
 pub use keyspaces::{Keyspace, KeyspaceRef, Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{Halves, RANGE_GROUPS, RANGES_MAX};

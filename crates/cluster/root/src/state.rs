@@ -7,9 +7,10 @@ use quorate_core::RequestId;
 use quorate_engine::{BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, Query, Response, Revision};
+use quorate_kv::request::{Command, CompactResponse, Query, Response, Revision};
 use quorate_kv::store::{Allowance, Answered, Applied, Read, Store};
 use quorate_kv::wire::{self, WireError};
+use quorate_multiraft::directory::Directory;
 use quorate_multiraft::model::{Committed, Digest, StateMachine, Stop, Storage};
 use quorate_raft::Raft;
 
@@ -81,12 +82,26 @@ impl<E: Engine> State<E> {
                 }
                 self.change(|store, next| store.apply_within(command, next, None))
             }
+            // Its node notes it in the directory, and it is made once the feeds have passed its revision.
+            Command::Compact(compact) if self.is_held_by_feeds(compact.revision) => {
+                let response =
+                    Response::Compact(CompactResponse { revision: self.store.revision() });
+                self.store.authorize(user, command).map(|()| Applied::whole(response))
+            }
             // Permission is decided here: by all entries before this one, and by none after it.
             _ => self.store.authorize(user, command).and_then(|()| {
                 let reads = entry.id.map(|_| Allowance::SHORT);
                 self.change(|store, next| store.apply_within(command, next, reads))
             }),
         })
+    }
+
+    /// Whether a valid compaction would drop changes that a feed has not delivered.
+    fn is_held_by_feeds(&self, revision: Revision) -> bool {
+        let hold = || Directory::read(self.store.directory().clone()).ok()?.history_hold();
+        self.store.compact_revision() < revision
+            && revision <= self.store.revision()
+            && hold().is_some_and(|hold| hold < revision.0)
     }
 
     /// Where a revision comes from is decided here, and only here: it is counted, also for the writes of shards.

@@ -334,7 +334,8 @@ impl MembershipService {
     pub(crate) async fn compact(&self, revision: Revision) -> Result<(), Error> {
         let root = Principal { user: ROOT.to_owned(), checked_at: None };
         let command = Command::Compact(CompactRequest { revision, physical: false });
-        self.node.on_behalf_of(root).command(command).await.map(|_| ())
+        self.node.on_behalf_of(root).command(command).await?;
+        self.node.follow_compaction(revision, Duration::ZERO).await
     }
 
     pub(crate) async fn status(&self) -> Result<Status, Error> {

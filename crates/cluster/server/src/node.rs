@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::spans::{Exporter, observer};
 use quorate_agent::Agent;
 use quorate_api_etcd::{ClientListener, Face, FaceConfig, TokenKind};
@@ -368,6 +369,7 @@ async fn run(
         !config.zone.is_empty(),
     ));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
+    let feeds: Arc<dyn ApiMetrics> = Arc::new(quorate_feed::start(&client, me));
     let agent = Agent::start(&client, me, config.consul);
     let (face, services) =
         crate::consul::attach(face, &config, (agent.clone(), cluster), &auth, &stopped);
@@ -388,7 +390,7 @@ async fn run(
     let discovery =
         discovery::serve(ports.dns, &config, connections_max, &agent, &stopped, &mut faces);
     let (api_metrics, views): (Vec<_>, Vec<_>) = redis.into_iter().chain(kafka).unzip();
-    let face = face.with_api_metrics(api_metrics.into_iter().chain(discovery));
+    let face = face.with_api_metrics(api_metrics.into_iter().chain(discovery).chain([feeds]));
     let face = face.with_console(views.into_iter().chain(services));
     serve_clients(ports.clients, ports.metrics, face, &stopped, &mut faces);
     let mut end = End::Asked;

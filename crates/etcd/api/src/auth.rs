@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_frontend::access::OpenTo;
+use quorate_frontend::access::RedisNeed;
 use quorate_frontend::password::PASSWORD_BYTES_MAX;
 use quorate_kv::auth::{
     Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, Permission, Principal, TokenKey,
@@ -103,9 +104,14 @@ impl Face {
     }
 
     /// Refuses a call that lacks the Redis password, if one guards the data.
-    pub(crate) async fn admit_to_redis_data(&self, metadata: &Metadata) -> Result<(), Error> {
+    pub(crate) async fn admit_to_redis_data(
+        &self,
+        metadata: &Metadata,
+        need: RedisNeed,
+    ) -> Result<(), Error> {
         let Some(guard) = &self.redis_guard else { return Ok(()) };
-        let verdict = guard.ask(metadata.redis_login()).await.map_err(|_| NodeError::Stopped)?;
+        let verdict =
+            guard.ask((metadata.redis_login(), need)).await.map_err(|_| NodeError::Stopped)?;
         verdict.map_err(Error::RedisGuard)
     }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use quorate_admin::command::CommandError;
+use quorate_admin::command::{CommandError, FeedError};
 use quorate_frontend::password::{PASSWORD_BYTES_MAX, PasswordError};
 use quorate_kv::error::Error as StoreError;
 use quorate_node::error::Error as NodeError;
@@ -28,6 +28,9 @@ pub enum Error {
     /// A Redis password guards the data that the call could give away or destroy.
     #[error("{0}")]
     RedisGuard(String),
+    /// A command on a change feed was refused.
+    #[error("{1}")]
+    Feed(Code, String),
     /// A sort order or target outside the closed set.
     #[error("etcdserver: invalid sort option")]
     InvalidSortOption,
@@ -160,6 +163,7 @@ impl Error {
             Error::MessageTooLarge { .. } | Error::AnswerTooLarge { .. } => Code::ResourceExhausted,
             Error::PasswordTooLong => Code::InvalidArgument,
             Error::Password(_) => Code::Internal,
+            Error::Feed(code, _) => *code,
             Error::RedisGuard(_) => Code::PermissionDenied,
             Error::CannotSign | Error::Backup(_) => Code::FailedPrecondition,
             Error::Framing(_)
@@ -206,7 +210,12 @@ impl From<CommandError> for Error {
     fn from(error: CommandError) -> Error {
         match error {
             CommandError::Malformed(error) => error.into(),
-            CommandError::Node(error) => error.into(),
+            CommandError::Node(error) | CommandError::Feed(FeedError::Node(error)) => error.into(),
+            CommandError::Feed(FeedError::Invalid(why)) => Error::Feed(Code::InvalidArgument, why),
+            CommandError::Feed(FeedError::Refused(why)) => {
+                Error::Feed(Code::FailedPrecondition, why)
+            }
+            CommandError::Feed(denied) => Error::Feed(Code::PermissionDenied, denied.to_string()),
         }
     }
 }

@@ -32,6 +32,7 @@ use crate::method::{Method, Shape};
 use crate::outbound::Outbound;
 use crate::proto::{etcdserverpb as wire, health, v3electionpb};
 use quorate_frontend::access::OpenTo;
+use quorate_frontend::access::RedisNeed;
 use quorate_frontend::backups::{Order, Scope};
 use quorate_frontend::boxed;
 use quorate_frontend::memory_budget::Reservation;
@@ -309,7 +310,13 @@ async fn carry_out_guarded(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Payload, Error> {
-    face.admit_to_redis_data(metadata).await?;
+    let need = match method {
+        Method::Admin(command) => command.redis_need(&face.node, &message),
+        _ => Some(RedisNeed::Administration),
+    };
+    if let Some(need) = need {
+        face.admit_to_redis_data(metadata, need).await?;
+    }
     carry_out(face, method, message).await
 }
 

@@ -1,5 +1,7 @@
 //! The KV service: reads go to the node as queries, everything else as commands.
 
+use std::time::Duration;
+
 use quorate_frontend::boxed;
 use quorate_frontend::node_client::Ranged;
 use quorate_kv::request::{Command, Operation, Query, Response, TxnRequest, TxnResponse};
@@ -87,9 +89,13 @@ impl Face {
         &self,
         request: wire::CompactionRequest,
     ) -> Result<wire::CompactionResponse, Error> {
-        let command = Command::Compact(convert::compact_request(request));
-        match self.command(command).await? {
+        /// How long the answer waits for change feeds that still need the history.
+        const FEEDS_WITHIN: Duration = Duration::from_secs(2);
+        let request = convert::compact_request(request);
+        let revision = request.revision;
+        match self.command(Command::Compact(request)).await? {
             (term, Response::Compact(compact)) => {
+                self.node.follow_compaction(revision, FEEDS_WITHIN).await?;
                 Ok(wire::CompactionResponse { header: self.header(compact.revision, term) })
             }
             (_, other) => unreachable!("the node answered a compaction with {other:?}"),

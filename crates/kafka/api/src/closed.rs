@@ -5,12 +5,11 @@
 use quorate_frontend::kafka::Catalog;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::FOLLOWS_CONFIG;
+use quorate_node::directory::FEED_SETTING as FEED_CONFIG;
 
 use crate::configs::table::{Settings, invalid};
 use crate::errors::Refused;
 
-/// The setting whose value names the feed that writes a topic.
-pub(crate) const FEED_CONFIG: &str = "quorate.feed";
 /// The settings that close a topic. Clients see them as configs.
 pub(crate) const CONFIGS: [&str; 2] = [FEED_CONFIG, FOLLOWS_CONFIG];
 
@@ -19,7 +18,9 @@ pub(crate) fn check(settings: &Settings) -> Result<(), Refused> {
     let why = if settings.contains_key(FOLLOWS_CONFIG) {
         "the topic follows another cluster; `quorate topic switch` opens it for producers".into()
     } else if let Some(feed) = settings.get(FEED_CONFIG) {
-        format!("only the feed {feed} writes to this topic")
+        format!(
+            "only a change feed writes to this topic; `quorate feed delete {feed}` opens it for producers"
+        )
     } else {
         return Ok(());
     };

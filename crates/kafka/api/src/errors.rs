@@ -148,6 +148,10 @@ impl From<TopicRefusal> for Refused {
                 ErrorCode::INVALID_REPLICATION_FACTOR,
                 "a partition has 1 to 15 replicas, each on another node",
             ),
+            TopicRefusal::CompactsFeed => Refused::new(
+                ErrorCode::INVALID_CONFIG,
+                "the topic of a Redis feed cannot be compacted, because its records build on earlier ones",
+            ),
             TopicRefusal::SettingsTooLarge => {
                 Refused::new(ErrorCode::INVALID_CONFIG, "the configs are too long")
             }

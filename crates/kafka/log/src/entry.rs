@@ -4,13 +4,14 @@ use bytes::{Buf, Bytes};
 use prost::Message as _;
 use quorate_kafka_groups::transactions::{Ticket, Verdict};
 
+use crate::feeds::Deliver;
 use crate::store::VERSION;
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Entry {
     #[prost(uint64, tag = "1")]
     pub(crate) time_ms: u64,
-    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 15")]
+    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 15, 19")]
     pub(crate) change: Option<Change>,
 }
 
@@ -26,6 +27,8 @@ pub(crate) enum Change {
     Clean(Clean),
     #[prost(message, tag = "5")]
     Settle(Settle),
+    #[prost(message, tag = "19")]
+    Deliver(Deliver),
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

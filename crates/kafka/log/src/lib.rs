@@ -15,6 +15,7 @@
 mod batch;
 mod copies;
 mod entry;
+mod feeds;
 mod log;
 mod partition;
 mod partitions;
@@ -32,6 +33,7 @@ mod waits;
 
 pub use batch::Aborted;
 pub use copies::Stretch;
+pub use feeds::{Cursors, Delivery, Source};
 pub use partition::{Partition, Query};
 pub use partitions::Partitions;
 pub use reads::{Records, Search};

@@ -11,7 +11,7 @@ use crate::entry::{Append, Clean};
 use crate::producers::{Appended, Claim, Producers};
 use crate::store::{Folder, Segment, Span};
 use crate::transactions::Transactions;
-use crate::{Refusal, Reply};
+use crate::{Cursors, Refusal, Reply};
 
 /// Of more leader epochs the oldest are forgotten. They then seem to end later, which makes no consumer go back.
 const EPOCHS_MAX: usize = 1_024;
@@ -28,6 +28,8 @@ pub(crate) struct Log {
     pub(crate) epochs: Vec<EpochStart>,
     pub(crate) producers: Producers,
     pub(crate) transactions: Transactions,
+    /// None until a change feed has written here.
+    pub(crate) cursors: Option<Cursors>,
     /// The newest compaction that was applied.
     pub(crate) goal: Clean,
     /// The compactions whose tombstones are still there, in order.

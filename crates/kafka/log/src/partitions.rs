@@ -18,6 +18,7 @@ use quorate_raft::Membership;
 use crate::batch::Batch;
 use crate::copies::Copied;
 use crate::entry::{Append, Change, Entry, Settle, Trim};
+use crate::feeds::Deliver;
 use crate::partition::Question;
 use crate::settings::Settings;
 use crate::waits::Waits;
@@ -190,7 +191,8 @@ impl Partitions {
     /// Executes a command that the router has brought. A full disk takes markers too, or nothing could be trimmed.
     fn serve(&mut self, group: GroupId, origin: Origin<()>, command: Routed, cx: &mut Context<'_>) {
         let settings = self.settings_to_append(group, cx.host);
-        let (Some(settings), Some(now), Some(_)) = (settings, self.now, self.leader(group)) else {
+        let (Some(settings), Some(now), Some(leader)) = (settings, self.now, self.leader(group))
+        else {
             return self.shards.answer(group, origin, Err(Failure::Unavailable), cx);
         };
         let (Settings { segment_bytes, segment_ms, .. }, next_producer) =
@@ -199,6 +201,15 @@ impl Partitions {
             Routed::Settle(verdict) => {
                 Change::Settle(Settle { verdict, segment_bytes, segment_ms, next_producer })
             }
+            Routed::Cursor(source) => {
+                let reply =
+                    leader.has_caught_up().then(|| Some(leader.state.volume.log().cursor(source)));
+                return self.shards.answer(group, origin, reply.ok_or(Failure::Unavailable), cx);
+            }
+            Routed::Deliver(delivery) if leader.is_full() && !delivery.batch.is_empty() => {
+                return self.shards.answer(group, origin, Err(Failure::NoSpace), cx);
+            }
+            Routed::Deliver(delivery) => Change::Deliver(Deliver::new(delivery, &settings, now)),
         };
         let id = self.shards.accept(group, origin);
         let payload = Entry { time_ms: now.0, change: Some(change) }.to_bytes();

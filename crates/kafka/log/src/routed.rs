@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_kafka_groups::transactions::Verdict;
 
-use crate::Reply;
+use crate::{Delivery, Reply, Source};
 
 /// A command that is sent again until a leader has answered. So a second copy must change nothing.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
@@ -12,6 +12,12 @@ pub enum Routed {
     /// Ends a transaction with a marker. The reply is [`Reply::Settled`].
     #[prost(message, tag = "1")]
     Settle(Verdict),
+    /// Appends the records of a change feed. The reply is [`Reply::Cursor`].
+    #[prost(message, tag = "15")]
+    Deliver(Delivery),
+    /// Asks for that reply without an entry. A deposed leader may give an earlier cursor.
+    #[prost(message, tag = "16")]
+    Cursor(Source),
 }
 
 /// The replies that such commands get.
@@ -19,17 +25,21 @@ pub enum Routed {
 enum Answer {
     #[prost(message, tag = "1")]
     Settled(()),
+    #[prost(bytes = "bytes", tag = "15")]
+    Cursor(Bytes),
+    #[prost(message, tag = "16")]
+    NoCursor(()),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WholeCommand {
-    #[prost(oneof = "Routed", tags = "1")]
+    #[prost(oneof = "Routed", tags = "1, 15, 16")]
     command: Option<Routed>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WholeAnswer {
-    #[prost(oneof = "Answer", tags = "1")]
+    #[prost(oneof = "Answer", tags = "1, 15, 16")]
     answer: Option<Answer>,
 }
 
@@ -45,6 +55,9 @@ pub(crate) fn decode(bytes: Bytes) -> Option<Routed> {
 pub(crate) fn encode_reply(reply: &Option<Reply>) -> Bytes {
     let answer = match reply {
         Some(Reply::Settled) => Some(Answer::Settled(())),
+        Some(Reply::Cursor(cursor)) => {
+            Some(cursor.clone().map_or(Answer::NoCursor(()), Answer::Cursor))
+        }
         _ => None,
     };
     WholeAnswer { answer }.encode_to_vec().into()
@@ -53,5 +66,7 @@ pub(crate) fn encode_reply(reply: &Option<Reply>) -> Bytes {
 pub(crate) fn decode_reply(bytes: Bytes) -> Option<Option<Reply>> {
     Some(Some(match WholeAnswer::decode(bytes).ok()?.answer? {
         Answer::Settled(()) => Reply::Settled,
+        Answer::Cursor(cursor) => Reply::Cursor(Some(cursor)),
+        Answer::NoCursor(()) => Reply::Cursor(None),
     }))
 }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::all_keys::AllKeys;
 use crate::bitmap::Bitmap;
 use crate::blocking::Block;
+use crate::capture::Capture;
 use crate::cardinality::Cardinality;
 use crate::cross_shard::CrossShard;
 use crate::dump::Dump;
@@ -53,6 +54,8 @@ pub enum Extended {
     Bitmap(Bitmap),
     /// Of blocked clients.
     Block(Box<Block>),
+    /// On the outboxes of change feeds.
+    Capture(Capture),
     /// On HyperLogLogs.
     Cardinality(Cardinality),
     /// Of transactions across shards.
@@ -90,6 +93,7 @@ impl Extended {
             Extended::AllKeys(command) => command,
             Extended::Bitmap(command) => command,
             Extended::Block(command) => &**command,
+            Extended::Capture(command) => command,
             Extended::Cardinality(command) => command,
             Extended::CrossShard(command) => command,
             Extended::Dump(command) => command,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::capture::Capture;
 use crate::command::Command;
 use crate::extended::Extended;
 use crate::script::Script;
@@ -47,6 +48,8 @@ impl Footprint {
                 Extended::AllKeys(_) | Extended::Statistics(Statistics::Slots { .. }) => {
                     self.is_whole = true
                 }
+                // The first feed of a shard removes all expired keys, which no lock may hold back.
+                Extended::Capture(Capture::Configure { .. }) => self.is_whole = true,
                 Extended::Sort(Sort::Elements(sorting)) => {
                     self.is_whole |= sorting
                         .by

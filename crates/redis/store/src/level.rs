@@ -9,6 +9,7 @@
 use crate::all_keys::AllKeys;
 use crate::bitmap::{Access, Bitmap, Operator};
 use crate::blocking::Block;
+use crate::capture::Capture;
 use crate::cardinality::Cardinality;
 use crate::collection::{Aggregate, Collection, HashAction, ListAction, Named, SortedAction};
 use crate::command::{Command, Kind, ONLY_LIVE};
@@ -264,6 +265,9 @@ fn extended(command: &Extended) -> StoreLevel {
         }
         Extended::Bitmap(command) => bitmap(command),
         Extended::Block(command) => block(command),
+        Extended::Capture(
+            Capture::Configure { .. } | Capture::Read { .. } | Capture::Advance { .. },
+        ) => StoreLevel::Prefixes,
         Extended::Cardinality(command) => cardinality(command),
         Extended::CrossShard(CrossShard::Step { step: Step::Run(run), .. }) => {
             highest(StoreLevel::CrossShard, &run.commands)

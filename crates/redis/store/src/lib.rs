@@ -12,6 +12,7 @@
 pub mod all_keys;
 pub mod bitmap;
 pub mod blocking;
+pub mod capture;
 pub mod cardinality;
 pub mod collection;
 pub mod command;

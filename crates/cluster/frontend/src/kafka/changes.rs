@@ -202,7 +202,7 @@ impl NodeClient {
     }
 
     /// Commits the directory that `change` gives, if any. The cached catalog has it when this returns.
-    async fn change<T>(
+    pub(super) async fn change<T>(
         &self,
         change: impl Fn(&Cluster) -> Result<(Option<Directory>, T), TopicError>,
     ) -> Result<T, TopicError> {
@@ -228,11 +228,11 @@ impl NodeClient {
 }
 
 /// The coordinators come first: they show the feature level, and fix the event loops and the placement.
-fn with_coordinators(cluster: &Cluster) -> Result<&Directory, TopicError> {
+pub(super) fn with_coordinators(cluster: &Cluster) -> Result<&Directory, TopicError> {
     Some(&*cluster.directory).filter(|it| !it.coordinators().is_empty()).ok_or(TopicError::NotReady)
 }
 
-fn draw_topic_id() -> TopicId {
+pub(super) fn draw_topic_id() -> TopicId {
     // The first bits keep it from Kafka's reserved ids, and its text from beginning with a dash, which tools take for a flag.
     let high = draw() >> 2 | 1 << 62;
     (u128::from(high) << 64 | u128::from(draw())).to_be_bytes()

@@ -90,6 +90,11 @@ pub enum EventualRefusal {
     /// One of the two begins with the other.
     #[error("the prefix overlaps the eventual prefix \"{}\"", .0.escape_ascii())]
     Overlaps(Bytes),
+    /// The change feed of this topic has some of its keys.
+    #[error(
+        "the prefix overlaps that of the change feed of the topic {0}, and eventual keys have no order of changes"
+    )]
+    Feed(String),
 }
 
 impl EventualPrefix {
@@ -162,6 +167,9 @@ impl Directory {
             }
             Some(old) => return Err(EventualRefusal::Overlaps(old.prefix.clone())),
             None => {}
+        }
+        if let Some(topic) = self.feed_overlap(&new.prefix) {
+            return Err(EventualRefusal::Feed(topic.into()));
         }
         let members = self.due_ring_members(root);
         if new.r.max(new.w) as usize > members.len() {

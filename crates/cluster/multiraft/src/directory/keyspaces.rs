@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_raft::Membership;
 
 use super::placement::checked_replicas;
-use super::{Directory, REPLICAS, SHARDS_MAX, ShardEntry};
+use super::{Directory, Feed, REPLICAS, SHARDS_MAX, ShardEntry};
 use crate::EventLoop;
 
 /// The name of the only keyspace of the kind [`Kind::SLOTS`].
@@ -62,6 +62,9 @@ pub struct Keyspace {
     /// The leader epochs of a topic are above this one. Those of the topics that were deleted before it are not.
     #[prost(uint64, tag = "9")]
     pub epoch_floor: u64,
+    /// The change feed that writes to a topic. Since level 12.
+    #[prost(message, optional, boxed, tag = "24")]
+    pub(super) feed: Option<Box<Feed>>,
 }
 
 /// Any keyspace: of slots, of ranges or of partitions.

@@ -116,6 +116,7 @@ impl Directory {
             false => self.allocate_groups(1),
         };
         let kind = self.partition_of(old).map_or(Kind::SLOTS, |(it, _)| Kind(it.kind as u8));
+        self.stop_feeds_of(old, kind);
         let shard = self.placed_mut().find(|it| it.group() == old)?;
         let kept: BTreeSet<u32> = shard.ancestry().chain(source).map(|it| it.0).collect();
         let (kept, copied) = (kept.into_iter().collect(), source.map(|it| it.0));

@@ -67,6 +67,7 @@ impl Directory {
             }
             next.keyspaces.push(Keyspace { shards, ..old.clone() });
         }
+        next.stop_restored_feeds();
         (next, restored)
     }
 

@@ -63,6 +63,12 @@ pub(super) struct Registry {
     /// The [`Keyspace::epoch_floor`] of the next topic.
     #[prost(uint64, tag = "8")]
     epoch_floor: u64,
+    /// See [`Directory::feeds_version`]. This and the next belong to level 12.
+    #[prost(uint64, tag = "23")]
+    pub(super) feeds_version: u64,
+    /// See [`Directory::deferred_compaction`].
+    #[prost(int64, tag = "24")]
+    pub(super) deferred_compaction: i64,
 }
 
 /// A topic that is to be created.
@@ -95,6 +101,8 @@ pub enum TopicRefusal {
     InvalidReplicas,
     /// The settings exceed [`SETTINGS_BYTES_MAX`].
     SettingsTooLarge,
+    /// The topic of a Redis feed is to be compacted.
+    CompactsFeed,
 }
 
 impl Keyspace {
@@ -118,6 +126,12 @@ impl Registry {
             producer_id_floor: self.producer_id_floor,
             topics_created: self.topics_created,
             epoch_floor: self.epoch_floor,
+            // A salvaged shard may have a later version than the directory.
+            feeds_version: if self.feeds_version > 0 {
+                self.feeds_version + RESTORE_MARGIN
+            } else {
+                0
+            },
             ..Registry::default()
         }
     }
@@ -222,6 +236,9 @@ impl Directory {
     pub fn delete_topic(&self, id: [u8; 16]) -> Result<Directory, TopicRefusal> {
         let place = self.place_of_topic(id)?;
         let mut next = self.successor();
+        if self.keyspaces[place].feed.is_some() {
+            next.raise_feeds_version();
+        }
         let bases = next.keyspaces.remove(place).shards.into_iter().map(|shard| shard.epoch_base);
         let registry = next.registry.get_or_insert_default();
         registry.producer_id_floor = registry.next_producer_id.saturating_sub(1);
@@ -272,6 +289,9 @@ impl Directory {
     ) -> Result<Directory, TopicRefusal> {
         let place = self.place_of_topic(id)?;
         check_settings(&settings)?;
+        if self.keyspaces[place].feed.as_ref().is_some_and(|feed| !feed.permits(&settings)) {
+            return Err(TopicRefusal::CompactsFeed);
+        }
         let mut next = self.successor();
         next.keyspaces[place].settings = settings;
         Ok(next)
@@ -292,7 +312,8 @@ impl Directory {
         (next, ids)
     }
 
-    pub(super) fn successor(&self) -> Directory {
+    /// This directory as the next version.
+    pub fn successor(&self) -> Directory {
         Directory { version: self.version + 1, ..self.clone() }
     }
 

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api_redis::acl::{Acl, Purpose};
-use quorate_frontend::access::{RedisGuard, RedisLogin};
+use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed};
 use quorate_frontend::backups::{Order, Scope};
 use quorate_frontend::node_client::NodeClient;
+use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
 use quorate_node::levels::REDIS_USERS;
 use quorate_runtime::handle::Question;
@@ -35,15 +36,22 @@ impl Guard {
         Arc::new(Guard { acl, node, log_throttle: LogThrottle::default() })
     }
 
-    /// Begins to check clients that change members or shards. It ends when all handles are dropped.
+    /// Begins to check clients that change members or shards, or create feeds. It ends when all handles are dropped.
     pub(crate) fn serve_administration(self: Arc<Self>) -> RedisGuard {
         let (handle, mut asked) = RedisGuard::channel();
         tokio::spawn(async move {
-            while let Some(Question { request, answer, .. }) = asked.recv().await {
+            while let Some(Question { request: (login, need), answer, .. }) = asked.recv().await {
                 let guard = self.clone();
                 // A send fails if the client has left.
                 tokio::spawn(async move {
-                    drop(answer.send(guard.admit(&request, Purpose::Administration).await));
+                    drop(answer.send(match need {
+                        RedisNeed::Administration => {
+                            guard.admit(&login, Purpose::Administration).await
+                        }
+                        RedisNeed::Prefix(prefix, user) => {
+                            guard.admit_reader(&login, user.as_ref(), &prefix).await
+                        }
+                    }));
                 });
             }
         });
@@ -56,6 +64,26 @@ impl Guard {
             Scope::Etcd => Ok(()),
             Scope::All | Scope::Salvage => self.admit(&order.redis_login, Purpose::Backup).await,
         }
+    }
+
+    async fn admit_reader(
+        &self,
+        login: &RedisLogin,
+        user: Option<&Principal>,
+        prefix: &[u8],
+    ) -> Result<(), String> {
+        if !self.acl.is_ready() {
+            return Err(NOT_STORED.into());
+        }
+        let (table, is_newest) = self.users().await?;
+        if !is_newest {
+            return Err("the cluster has not confirmed its Redis users; see `quorate status`, and try again".into());
+        }
+        let why = "permission denied: a feed needs a Redis user that may run DUMP on all keys with its prefix, in all databases; \
+                   name one with --user, or with --redis-user and --redis-password";
+        let is_admitted =
+            self.acl.admits_reader(&table, (&login.user, login.password.as_bytes()), user, prefix);
+        is_admitted.then_some(()).ok_or_else(|| why.into())
     }
 
     async fn admit(&self, login: &RedisLogin, purpose: Purpose) -> Result<(), String> {

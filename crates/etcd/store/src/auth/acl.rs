@@ -107,7 +107,8 @@ pub struct Acls {
 pub struct ClientAcls {
     /// Those of its user, and those of all users.
     rules: Vec<Arc<Rules>>,
-    address: IpAddr,
+    /// None if it is not known.
+    address: Option<IpAddr>,
 }
 
 /// The ACLs of one principal, by resource type and pattern.
@@ -141,7 +142,11 @@ impl Acl {
         })
     }
 
-    fn is_for(&self, address: IpAddr) -> bool {
+    /// Without an address, a denial for any host counts, and an allowance only for all hosts.
+    fn is_for(&self, address: Option<IpAddr>) -> bool {
+        let Some(address) = address else {
+            return self.host == WILDCARD || self.effect() == Effect::Deny;
+        };
         let has = |(first, length): (IpAddr, u32)| {
             let differing = match (first, address) {
                 (IpAddr::V4(one), IpAddr::V4(other)) => {
@@ -187,9 +192,14 @@ impl Acls {
 
     /// The ACLs that count for a user at an address.
     pub fn of_client(&self, user: &str, address: IpAddr) -> ClientAcls {
+        ClientAcls { address: Some(address.to_canonical()), ..self.of_user(user) }
+    }
+
+    /// The same for a user at an unknown address. They allow only what it may do from everywhere.
+    pub fn of_user(&self, user: &str) -> ClientAcls {
         let rules = |user| self.by_principal.get(&format!("{USER_PREFIX}{user}")).cloned();
         let rules = [user, WILDCARD].into_iter().filter_map(rules).collect();
-        ClientAcls { rules, address: address.to_canonical() }
+        ClientAcls { rules, address: None }
     }
 
     pub(crate) fn count(&self) -> usize {

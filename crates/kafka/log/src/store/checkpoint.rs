@@ -21,6 +21,7 @@ use quorate_multiraft::model::Stop;
 use super::folder::Folder;
 use super::pool::lock;
 use super::segment::{Extent, Files, Segment, Span, Writer, unless_damaged};
+use crate::Cursors;
 use crate::entry::Clean;
 use crate::log::{Compacted, EpochStart, Log, Marked, Trimmed};
 use crate::producers::{Producer, Producers};
@@ -60,6 +61,8 @@ pub(super) struct Summary {
     goal: Clean,
     #[prost(message, repeated, tag = "8")]
     compactions: Vec<Compacted>,
+    #[prost(message, optional, tag = "23")]
+    cursors: Option<Cursors>,
     #[prost(message, repeated, tag = "9")]
     pub(super) transactions: Vec<Open>,
 }
@@ -112,6 +115,7 @@ impl Checkpoint {
             first_new_producer: log.producers.first_new_id,
             goal: log.goal,
             compactions: log.compactions.clone(),
+            cursors: log.cursors.clone(),
             transactions: log.transactions.to_vec(),
         };
         let segments = log.segments.iter().map(SegmentRecord::of).collect();
@@ -130,6 +134,7 @@ impl Checkpoint {
             transactions: Transactions::new(summary.transactions),
             goal: summary.goal,
             compactions: summary.compactions,
+            cursors: summary.cursors,
             cleaned,
             segments: segments.into_iter().map(segment).collect(),
         };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
 
 use super::DEFAULT;
@@ -62,6 +63,26 @@ impl Acl {
             Purpose::Administration => it.permits(&[b"acl", b"setuser", b"default"]),
         };
         self.holds(table, &login) && self.rights_in(table, Some(&login)).is_none_or(suffice)
+    }
+
+    /// Whether a client of the etcd API may read all keys with a prefix: as the Redis user that it names, or as `user`.
+    pub fn admits_reader(
+        &self,
+        table: &AuthTable,
+        (name, password): (&str, &[u8]),
+        user: Option<&Principal>,
+        prefix: &[u8],
+    ) -> bool {
+        let named = redis_login(table, if name.is_empty() { DEFAULT } else { name }, password);
+        let own = user.filter(|_| table.is_enabled()).map(|it| Login {
+            user: it.user.clone(),
+            revision: it.checked_at.unwrap_or(table.revision()),
+            credential: Credential::Cluster,
+        });
+        own.into_iter().chain([named]).any(|login| {
+            self.holds(table, &login)
+                && self.rights_in(table, Some(&login)).is_none_or(|it| it.may_read_prefix(prefix))
+        })
     }
 
     /// What a connection with a valid login, or without one, may do. None if it may do everything.

@@ -86,6 +86,11 @@ impl Rights {
         spec.is_some_and(|spec| self.check(spec, &words, Database::FIRST).is_ok())
     }
 
+    /// Whether one selector has the permission to read all keys with a prefix.
+    pub(super) fn may_read_prefix(&self, prefix: &[u8]) -> bool {
+        self.selectors.iter().any(|selector| selector.may_read_prefix(prefix))
+    }
+
     /// Whether some selector has the permission to read a key.
     pub(crate) fn may_read(&self, key: &[u8]) -> bool {
         self.selectors.iter().any(|selector| selector.may_read(key))

@@ -332,6 +332,19 @@ impl Selector {
         self.has_key(key, READ)
     }
 
+    /// Whether it may read every key with a prefix, of any type and in any database.
+    pub(super) fn may_read_prefix(&self, prefix: &[u8]) -> bool {
+        // A pattern that ends with a wildcard also matches all that is longer than a match.
+        let is_open =
+            |it: &Bytes| it.ends_with(b"*") && !it.contains(&b'[') && !it.ends_with(b"\\*");
+        let covers = |(it, has): &(Bytes, u8)| {
+            has & READ != 0 && is_open(it) && pattern::matches(it, prefix)
+        };
+        self.keys.as_ref().is_none_or(|keys| keys.iter().any(covers))
+            && table::find(b"dump").is_some_and(|spec| self.commands.has(spec))
+            && self.lacking_database(ALL_DATABASES).is_none()
+    }
+
     fn has_key(&self, key: &[u8], needs: u8) -> bool {
         let permits = |(it, has): &(Bytes, u8)| has & needs == needs && pattern::matches(it, key);
         self.keys.as_ref().is_none_or(|keys| keys.iter().any(permits))

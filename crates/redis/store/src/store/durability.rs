@@ -95,6 +95,7 @@ impl<E: Engine> Store<E> {
         if meta.slots != self.meta.slots {
             meta.limit = meta.limit.of_new_shard();
             meta.expirations.expired_keys = 0;
+            meta.captures = meta.captures.of_new_shard();
         }
         Ok(SnapshotReader::new(self.engine.view(), meta, applied, chunk_bytes_max))
     }

@@ -39,6 +39,7 @@ use super::named::score_in;
 use super::pack::Pack;
 use super::value::Value;
 use super::{Found, Store, map};
+use crate::capture::Splice;
 use crate::command::{BITMAP_BYTES_MAX, Kind, UnixMillis};
 use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
@@ -119,6 +120,8 @@ pub(super) struct Elements {
     pub(super) seen_at: UnixMillis,
     /// The elements themselves, while they have no records of their own.
     pub(super) pack: Option<Pack>,
+    /// What the command has done to a list that a feed has. It is not stored.
+    pub(super) splices: Option<Vec<Splice>>,
 }
 
 impl Elements {
@@ -140,6 +143,7 @@ impl Elements {
             expiring: 0,
             seen_at: UnixMillis(0),
             pack: None,
+            splices: None,
         }
     }
 
@@ -279,7 +283,8 @@ impl<E: Engine> Store<E> {
         let elements = match &live {
             Some(value) => match Elements::of(key, value)? {
                 Some(elements) if elements.kind == kind => {
-                    Elements { seen_at: self.meta.now, ..elements }
+                    let splices = (kind == Kind::List && self.is_captured(key)).then(Vec::new);
+                    Elements { seen_at: self.meta.now, splices, ..elements }
                 }
                 _ => return Err(Refusal::WrongType.into()),
             },
@@ -330,6 +335,7 @@ impl<E: Engine> Store<E> {
             self.pending.budget.set_charging(was_charging);
         }
         elements.version = self.next_number();
+        self.capturing.splices = elements.splices.take();
         let (is_paged, is_packed) = (elements.kind == Kind::String, elements.pack.is_some());
         let value =
             Value { kind: elements.kind, deadline, is_paged, is_packed, data: elements.encode() };

@@ -32,6 +32,7 @@ pub(super) struct Savepoint {
     garbage: usize,
     watches: usize,
     events: usize,
+    captured: usize,
     author: u64,
     numbers: u64,
     databases: Databases,
@@ -119,6 +120,7 @@ impl<E: Engine> Store<E> {
             garbage: self.garbage.changes(),
             watches: self.watches.changes(),
             events: self.feed.staged(),
+            captured: self.capturing.changes(),
             author: self.changes.author,
             numbers: self.meta.numbers,
             databases: self.meta.databases,
@@ -135,6 +137,7 @@ impl<E: Engine> Store<E> {
         self.garbage.roll_back_to(savepoint.garbage);
         self.watches.roll_back_to(savepoint.watches);
         self.feed.roll_back_to(savepoint.events);
+        self.roll_back_capture_to(savepoint.captured);
         self.changes = Default::default();
         self.changes.author = savepoint.author;
         self.meta.numbers = savepoint.numbers;
@@ -149,6 +152,7 @@ impl<E: Engine> Store<E> {
         run: impl FnOnce(&mut Self) -> Result<Reply, EngineError>,
     ) -> Result<Reply, EngineError> {
         let before = self.savepoint();
+        self.capturing.begin_transaction();
         let reply = run(self)?;
         if self.aborts(&reply) {
             self.roll_back_to(before);

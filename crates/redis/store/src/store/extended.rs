@@ -13,6 +13,7 @@ impl<E: Engine> Store<E> {
         match command {
             Extended::AllKeys(command) => self.read_all_keys(now, command),
             Extended::Bitmap(command) => self.read_bitmap(now, command),
+            Extended::Capture(command) => self.read_capture(command),
             Extended::Cardinality(command) => self.read_cardinality(now, command),
             Extended::Block(_) | Extended::CrossShard(_) => Err(Refusal::Unsupported.into()),
             Extended::Dump(command) => self.read_dump(now, command),
@@ -35,6 +36,7 @@ impl<E: Engine> Store<E> {
             Extended::AllKeys(command) => self.change_all_keys(command),
             Extended::Bitmap(command) => self.change_bitmap(command),
             Extended::Block(_) | Extended::Statistics(_) => Err(Refusal::Unsupported.into()),
+            Extended::Capture(command) => self.change_capture(command),
             Extended::Cardinality(command) => self.change_cardinality(command),
             Extended::CrossShard(command) => self.change_cross_shard(command),
             Extended::Dump(command) => self.change_dump(command),

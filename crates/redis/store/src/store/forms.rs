@@ -288,6 +288,7 @@ impl<E: Engine> Store<E> {
         item: &Bytes,
     ) -> Result<(), EngineError> {
         let index = if to == End::First { 0 } else { list.length };
+        list.note_splice(index, 0, Some(item));
         if !self.put_packed_item(list, Row { first: index, count: 0 }, item)? {
             list.first = list.first.wrapping_sub(i64::from(to == End::First));
             self.pending.set_given(list.item_key(index), item);
@@ -303,6 +304,7 @@ impl<E: Engine> Store<E> {
         index: u64,
         item: &Bytes,
     ) -> Result<(), EngineError> {
+        list.note_splice(index, 1, Some(item));
         if !self.put_packed_item(list, Row { first: index, count: 1 }, item)? {
             self.pending.set_given(list.item_key(index), item);
         }

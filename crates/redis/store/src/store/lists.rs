@@ -166,8 +166,19 @@ impl<E: Engine> Store<E> {
         Ok(popped.into_iter().map(Reply::Value).collect())
     }
 
-    /// Removes all elements but some in a row. Where that is less work, those are copied, and the others go later.
+    /// Removes all elements but some in a row.
     fn trim(&mut self, list: &mut Elements, kept: Row) -> Outcome<()> {
+        let end = kept.first + kept.count;
+        list.note_splice(end, list.length.saturating_sub(end), None);
+        list.note_splice(0, kept.first, None);
+        let splices = list.splices.take();
+        self.cut(list, kept)?;
+        list.splices = splices;
+        Ok(())
+    }
+
+    /// The work of [`Store::trim`]. Where that is less work, those are copied, and the others go later.
+    fn cut(&mut self, list: &mut Elements, kept: Row) -> Outcome<()> {
         let removed = list.length - kept.count;
         if kept.count == 0 {
             self.keep_items(list, Row { first: 0, count: 0 });
@@ -205,6 +216,8 @@ impl<E: Engine> Store<E> {
         let found = self.find_items(list, pivot, false, u64::MAX, 1)?;
         let Some(found) = found.first() else { return Ok(Reply::Integer(-1)) };
         let index = found + u64::from(is_behind);
+        list.note_splice(index, 0, Some(value));
+        let splices = list.splices.take();
         // The elements between the place and the nearer end make room.
         let (before, behind) = (index, list.length - index);
         if before < behind {
@@ -217,6 +230,7 @@ impl<E: Engine> Store<E> {
             self.shift_items(list, index + 1, moved);
         }
         self.set_item(list, index, value)?;
+        list.splices = splices;
         let length = list.length;
         self.close(open)?;
         Ok(Reply::Integer(length as i64))
@@ -242,7 +256,10 @@ impl<E: Engine> Store<E> {
         let kept: Vec<Bytes> = kept.map(|(_, item)| item).collect();
         let rest = Row { first: if is_before { removed } else { 0 }, count: list.length - removed };
         self.shift_items(list, if is_before { removed } else { first }, kept);
-        self.trim(list, rest)?;
+        found.iter().rev().for_each(|index| list.note_splice(*index, 1, None));
+        let splices = list.splices.take();
+        self.cut(list, rest)?;
+        list.splices = splices;
         self.close(open)?;
         Ok(Reply::Integer(removed as i64))
     }

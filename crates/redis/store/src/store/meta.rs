@@ -7,6 +7,7 @@ use super::databases::Databases;
 use super::eviction::Limit;
 use super::expirations::Expirations;
 use super::layout::damaged;
+use crate::capture::Captures;
 use crate::command::UnixMillis;
 use crate::level::StoreLevel;
 use crate::notification::{Classes, Setting};
@@ -48,6 +49,8 @@ pub(super) struct Meta {
     pub(super) expirations: Expirations,
     /// The prefixes of eventual keys.
     pub(super) reserved: Reserved,
+    /// The outboxes of change feeds.
+    pub(super) captures: Captures,
 }
 
 impl Meta {
@@ -56,6 +59,7 @@ impl Meta {
         let mut record = Vec::with_capacity(200 + 4 * self.slots.len() + applied.len());
         let format = match self.numbers {
             _ if self.level >= StoreLevel::Prefixes || self.reserved.version > 0 => FORMAT,
+            _ if self.captures.version > 0 => FORMAT,
             _ if self.level >= StoreLevel::Counted => FORMAT_OF_EXPIRATIONS,
             _ if self.level >= StoreLevel::Packed => FORMAT_OF_PACKS,
             _ if self.level >= StoreLevel::CrossShard || self.databases != Databases::default() => {
@@ -95,6 +99,7 @@ impl Meta {
         }
         if format >= FORMAT {
             self.reserved.encode(&mut record);
+            self.captures.put_into(&mut record);
         }
         record.extend_from_slice(applied);
         record.into()
@@ -141,6 +146,8 @@ impl Meta {
             };
             let reserved =
                 if format < FORMAT { Reserved::default() } else { Reserved::decode(&mut rest)? };
+            let captures =
+                if format < FORMAT { Captures::default() } else { Captures::take_from(&mut rest)? };
             Some(Meta {
                 now,
                 slots,
@@ -151,6 +158,7 @@ impl Meta {
                 databases,
                 expirations,
                 reserved,
+                captures,
             })
         };
         let meta = read().ok_or_else(|| damaged(WHAT, "it is cut short"))?;

@@ -44,6 +44,7 @@
 mod all_keys;
 mod bitmap;
 mod budget;
+mod capture;
 mod cardinality;
 mod collections;
 mod combine;
@@ -111,6 +112,7 @@ use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::reserved::Reserved;
 use crate::slot::{Slot, SlotRange};
+use capture::Capturing;
 use counts::Counts;
 pub use cross_shard::{Fork, Journal, Scripting};
 use databases::{DatabaseId, Databases};
@@ -138,6 +140,7 @@ pub struct Store<E: Engine = MemoryEngine> {
     sweeps: Sweeps,
     feed: Feed,
     changes: Changes,
+    capturing: Capturing,
     garbage: Garbage,
     watches: Watches,
     journal: Journal,
@@ -222,6 +225,7 @@ impl<E: Engine> Store<E> {
             sweeps: Sweeps::default(),
             feed: Feed::default(),
             changes: Changes::default(),
+            capturing: Capturing::default(),
             garbage: Garbage::default(),
             watches: Watches::default(),
             journal: Journal::default(),
@@ -359,7 +363,10 @@ impl<E: Engine> Store<E> {
         self.prefetch(&command, true);
         let removals = if let Command::Tick = command { removal::AT_A_TICK } else { 0 };
         self.apply_entry(at, locked_since, removals, |store| {
-            store.execute(&command).and_then(|reply| store.meter().map(|()| reply))
+            store.capturing.horizon = store.horizon(locked_since);
+            let reply = store.execute(&command)?;
+            store.expire_for_feeds(&command)?;
+            store.meter().map(|()| reply)
         })
     }
 
@@ -391,12 +398,7 @@ impl<E: Engine> Store<E> {
             return reply;
         }
         let steps = steps.max(self.pending.changes()).max(removal::AT_A_COMMAND);
-        let horizon = self
-            .journal
-            .prepared()
-            .map(|set| set.at)
-            .fold(self.meta.now.min(locked_since), UnixMillis::min);
-        self.at_time(horizon, |store| store.remove_some(steps));
+        self.at_time(self.horizon(locked_since), |store| store.remove_some(steps));
         self.count_some(steps);
         self.count_some_expiring(steps);
         self.dispatch_events();
@@ -489,6 +491,7 @@ impl<E: Engine> Store<E> {
             }
             _ => told(self.change_string(command)),
         }?;
+        self.capture(command)?;
         self.announce(command);
         Ok(reply)
     }
@@ -517,6 +520,7 @@ impl<E: Engine> Store<E> {
         self.passed.set(0);
         self.pending.begin();
         self.feed.begin();
+        self.begin_capture();
         self.counts.begin();
         self.garbage.begin();
         self.watches.begin();
@@ -530,6 +534,7 @@ impl<E: Engine> Store<E> {
     fn roll_back(&mut self) {
         self.pending.roll_back();
         self.roll_back_events();
+        self.roll_back_capture();
         self.counts.roll_back();
         self.garbage.roll_back();
         self.watches.roll_back_to(0);
@@ -594,6 +599,7 @@ impl<E: Engine> Store<E> {
     /// As [`Store::put`], and leaves a watch as it is.
     fn put_record(&mut self, key: &Bytes, stored: Option<&Value>, value: Option<Value>) {
         self.note_change(key, stored, value.as_ref());
+        self.note_for_feeds(key, stored, value.as_ref());
         self.relist_queue(key, stored, value.as_ref());
         let (id, slot) = (self.selected_id(), Slot::of(key));
         self.count_expiry((key, slot), stored, value.as_ref());

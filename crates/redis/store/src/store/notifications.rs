@@ -182,6 +182,7 @@ impl Change {
             // A script's writes come as commands of their own.
             Extended::AllKeys(_)
             | Extended::Block(_)
+            | Extended::Capture(_)
             | Extended::CrossShard(_)
             | Extended::Eviction(_)
             | Extended::Message(_)

@@ -28,7 +28,7 @@ use crate::reply::{ANSWER_BYTES_MAX, Refusal};
 use crate::slot::Slot;
 
 /// The family of the records of pages. Their keys end with the number of the page.
-const PAGES: u8 = b'p';
+pub(super) const PAGES: u8 = b'p';
 /// The longest string that a command on bits leaves whole.
 pub(super) const WHOLE_BYTES_MAX: usize = 4 * PAGE_BYTES;
 /// Work on so many bytes counts as much as a look at one element: see [`Store::passed`].

@@ -36,6 +36,8 @@ pub(super) struct Pending {
     /// What the present command has written over, oldest first: none where nothing was pending.
     overwritten: Vec<(Bytes, Option<Change>)>,
     mark: u64,
+    /// The keys of the records that were written since [`Pending::log_writes`], if they are wanted.
+    logged: Option<Vec<Bytes>>,
     pub(super) budget: Budget,
     pub(super) runs: TombstoneRuns,
 }
@@ -69,6 +71,19 @@ impl Pending {
             written.entry(key).or_insert(before);
         }
         written
+    }
+
+    /// Begins a new list of the records that are written, or keeps none.
+    pub(super) fn log_writes(&mut self, is_wanted: bool) {
+        match is_wanted {
+            true => self.logged.get_or_insert_default().clear(),
+            false => self.logged = None,
+        }
+    }
+
+    /// Ends that list.
+    pub(super) fn take_logged_writes(&mut self) -> Vec<Bytes> {
+        self.logged.take().unwrap_or_default()
     }
 
     /// Takes back all that was done since the last [`Pending::begin`].
@@ -111,6 +126,9 @@ impl Pending {
     /// Returns what is to be charged for the record now, and the most that was since the last mark.
     fn insert(&mut self, key: Bytes, change: Change, charge: u64) -> (u64, u64) {
         self.budget.add_traffic(cost(&key, change.as_deref().unwrap_or_default()));
+        if let Some(logged) = &mut self.logged {
+            logged.push(key.clone());
+        }
         if change.is_some() {
             self.runs.split(&key, &self.changes);
         }
@@ -156,6 +174,7 @@ impl Pending {
     /// Moves everything to a batch, and returns its bytes.
     pub(super) fn drain_into(&mut self, batch: &mut Batch) -> u64 {
         self.begin();
+        self.logged = None;
         self.runs = TombstoneRuns::default();
         let mut bytes = 0;
         for (key, Written { change, .. }) in std::mem::take(&mut self.changes) {

@@ -64,6 +64,11 @@ impl Deadlines {
         }
     }
 
+    /// The time before which no key of a partition expires.
+    pub(super) fn earliest(&self, partition: Partition) -> UnixMillis {
+        self.of_partitions.get(&partition).copied().unwrap_or_default()
+    }
+
     /// The next partition in which a key may have expired.
     pub(super) fn due(&self, now: UnixMillis) -> Option<Partition> {
         self.in_order
@@ -152,6 +157,7 @@ impl<E: Engine> Store<E> {
         self.deadlines.given_up = given_up;
         self.counts.give_up_bytes(&self.deadlines.given_up);
         self.watches.retain(|slot| is_owned(&slot));
+        self.note_split();
         self.meta.slots = slots;
         self.is_meta_stale = true;
         Ok(())
@@ -164,12 +170,19 @@ impl<E: Engine> Store<E> {
         self.counts.give_up_bytes(&self.deadlines.given_up);
     }
 
+    /// No key that expires after this time may be removed: a transaction may yet write it.
+    pub(super) fn horizon(&self, locked_since: UnixMillis) -> UnixMillis {
+        let prepared = self.journal.prepared().map(|set| set.at);
+        prepared.fold(self.meta.now.min(locked_since), UnixMillis::min)
+    }
+
     /// Removes at most about so many records. What can't be read is left for another time.
     pub(super) fn remove_some(&mut self, mut records: usize) {
         let traffic = self.pending.budget.traffic();
         while records > 0 && self.pending.budget.traffic() - traffic < TRAFFIC_MAX {
             self.begin();
-            let removed = if let Some(partition) = self.deadlines.due(self.meta.now) {
+            let due = self.deadlines.due(self.meta.now).filter(|_| !self.expires_in_order());
+            let removed = if let Some(partition) = due {
                 self.remove_expired(partition, records)
             } else if let Some(slot) = self.deadlines.given_up.first().copied() {
                 self.remove_slot(slot, records)
@@ -237,7 +250,7 @@ impl<E: Engine> Store<E> {
         limit: usize,
     ) -> Result<usize, EngineError> {
         // There are only tombstones before the earliest deadline.
-        let earliest = self.deadlines.of_partitions.get(&partition).copied().unwrap_or_default();
+        let earliest = self.deadlines.earliest(partition);
         let records =
             map::scan(&self.engine, &self.pending, layout::deadlines_from(partition, earliest));
         let records = records.take(limit.saturating_add(1)).collect::<Result<Vec<_>, _>>()?;

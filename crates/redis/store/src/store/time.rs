@@ -26,7 +26,11 @@ impl<E: Engine> Store<E> {
         }
         while let Some(partition) = self.deadlines.due(from) {
             self.begin();
-            self.remove_expired(partition, AT_A_TICK).inspect_err(|_| self.roll_back())?;
+            let removed = match self.has_feeds() {
+                true => self.expire_in_order(AT_A_TICK as u64).and_then(|()| self.meter()),
+                false => self.remove_expired(partition, AT_A_TICK).map(|_| ()),
+            };
+            removed.inspect_err(|_| self.roll_back())?;
             self.dispatch_events();
         }
         self.meta.now = to;

@@ -24,6 +24,7 @@ const CROSS_SHARD: u8 = 14;
 const BLOCK: u8 = 15;
 const TASK: u8 = 16;
 const STATISTICS: u8 = 17;
+const CAPTURE: u8 = 32;
 
 fn put_in_family(family: u8, command: &impl Field, into: &mut BytesMut) {
     into.put_u8(family);
@@ -36,6 +37,7 @@ impl Field for Extended {
             Extended::AllKeys(command) => put_in_family(ALL_KEYS, command, into),
             Extended::Bitmap(command) => put_in_family(BITMAP, command, into),
             Extended::Block(command) => put_in_family(BLOCK, &**command, into),
+            Extended::Capture(command) => put_in_family(CAPTURE, command, into),
             Extended::Cardinality(command) => put_in_family(CARDINALITY, command, into),
             Extended::CrossShard(command) => put_in_family(CROSS_SHARD, command, into),
             Extended::Dump(command) => put_in_family(DUMP, command, into),
@@ -58,6 +60,7 @@ impl Field for Extended {
             ALL_KEYS => Field::take(reader).map(Extended::AllKeys),
             BITMAP => Field::take(reader).map(Extended::Bitmap),
             BLOCK => Field::take(reader).map(Box::new).map(Extended::Block),
+            CAPTURE => Field::take(reader).map(Extended::Capture),
             CARDINALITY => Field::take(reader).map(Extended::Cardinality),
             CROSS_SHARD => Field::take(reader).map(Extended::CrossShard),
             DUMP => Field::take(reader).map(Extended::Dump),

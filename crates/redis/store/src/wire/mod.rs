@@ -10,6 +10,7 @@
 mod all_keys;
 mod bitmap;
 mod blocking;
+mod capture;
 mod cardinality;
 mod collection;
 mod command;

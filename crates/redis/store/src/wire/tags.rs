@@ -15,7 +15,7 @@ use crate::{
 const RELEASED: (u8, u32) = (6, 2_528_244_553);
 
 /// The bytes before the tag of each kind of command. A zero is an empty key or name.
-const COMMANDS: [(&str, &[u8]); 26] = [
+const COMMANDS: [(&str, &[u8]); 27] = [
     ("command", &[]),
     ("collection", &[27]),
     ("named", &[27, 1, 2, 0]),
@@ -42,6 +42,7 @@ const COMMANDS: [(&str, &[u8]); 26] = [
     ("stream-group", &[31, 12, 2, 0, 0]),
     ("task", &[31, 16]),
     ("statistics", &[31, 17]),
+    ("capture", &[31, 32]),
 ];
 
 type Accepts = fn(u8) -> bool;

@@ -9,7 +9,7 @@ use crate::task::life::Life;
 use crate::task::records::{Exported, Head, Index, Record};
 use crate::task::{Action, Cron, Plan, Rank, Schedule, Start, State, Task, TaskRefusal};
 
-/// A record of a queue.
+/// A record of a queue or of a feed.
 pub(crate) trait Stored: Sized {
     fn encode(&self) -> Bytes;
     fn decode(bytes: Bytes) -> Result<Self, WireError>;
@@ -32,6 +32,8 @@ macro_rules! stored {
         }
     )*};
 }
+
+pub(super) use stored;
 
 stored!(Record, Head, Exported);
 

@@ -1,6 +1,7 @@
 //! The store of a shard, by data type and by feature. The tests are one program, so that what they share is compiled once.
 
 mod bitmap;
+mod capture;
 mod collections;
 mod databases;
 mod dump;

@@ -19,8 +19,8 @@ use quorate_redis::score::Score;
 use quorate_redis::sort::{Lookup, Sort, Sorting};
 use quorate_redis::{Command, Reply, SlotRange, Store, StoreLevel};
 
-const KINDS: [Kind; 4] = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet];
-const KEYS: [Bytes; 2] = [Bytes::from_static(b"one"), Bytes::from_static(b"other")];
+pub(crate) const KINDS: [Kind; 4] = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet];
+pub(crate) const KEYS: [Bytes; 2] = [Bytes::from_static(b"one"), Bytes::from_static(b"other")];
 const KEY: Bytes = Bytes::from_static(b"one");
 
 /// A store that counts its bytes.
@@ -59,7 +59,7 @@ fn score(number: usize) -> Score {
     Score::new(number as f64 - 3.0).expect("a number")
 }
 
-fn add(kind: Kind, key: Bytes, names: Vec<Bytes>, value: usize) -> Command {
+pub(crate) fn add(kind: Kind, key: Bytes, names: Vec<Bytes>, value: usize) -> Command {
     Command::Collection(match kind {
         Kind::Hash => {
             let fields = names.into_iter().map(|name| (name, value.to_string().into())).collect();
@@ -95,9 +95,9 @@ fn all(kind: Kind, key: Bytes) -> Command {
 }
 
 /// Draws commands on two keys of one type.
-struct Commands {
-    random: TestRng,
-    kind: Kind,
+pub(crate) struct Commands {
+    pub(crate) random: TestRng,
+    pub(crate) kind: Kind,
 }
 
 impl Commands {
@@ -133,7 +133,7 @@ impl Commands {
         }
     }
 
-    fn next(&mut self) -> Command {
+    pub(crate) fn next(&mut self) -> Command {
         let (first, kind) = (self.below(2), self.kind);
         let (key, to) = (KEYS[first].clone(), KEYS[1 - first].clone());
         match self.below(32) {
@@ -214,7 +214,7 @@ impl Commands {
 }
 
 /// The elements under a key, in an order that does not depend on the form.
-fn contents(store: &mut Store, kind: Kind, key: Bytes) -> Vec<Vec<Reply>> {
+pub(crate) fn contents(store: &mut Store, kind: Kind, key: Bytes) -> Vec<Vec<Reply>> {
     let Reply::List(replies) = apply(store, all(kind, key)) else { panic!("elements are a list") };
     let width = if matches!(kind, Kind::Hash | Kind::SortedSet) { 2 } else { 1 };
     let mut elements: Vec<_> = replies.chunks(width).map(<[Reply]>::to_vec).collect();

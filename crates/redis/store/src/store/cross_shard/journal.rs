@@ -189,6 +189,7 @@ impl<E: Engine> Store<E> {
     fn replay(&mut self, set: &mut WriteSet, skipped: usize) -> Result<usize, EngineError> {
         let shift = self.meta.numbers.saturating_sub(set.numbers);
         (self.participation, self.changes.author) = (Some(shift), set.author);
+        self.capturing.shared = Some(set.id);
         // The level may have risen since the evaluation, and packs and trees cost more than the records that the fork has
         // charged. A refusal here would tear the transaction, and leave half of a command.
         self.pending.budget.set_unlimited(self.rules() >= StoreLevel::Packed);
@@ -206,7 +207,7 @@ impl<E: Engine> Store<E> {
             }
             store.meter().map(|()| applied)
         });
-        self.participation = None;
+        (self.participation, self.capturing.shared) = (None, None);
         self.pending.budget.set_unlimited(false);
         applied.inspect(|_| set.numbers = self.meta.numbers - shift)
     }

@@ -38,8 +38,8 @@ use crate::command::{Kind, UnixMillis};
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::stream::{Action, GroupAction, Id, Stream, StreamRefusal};
 pub(super) use events::{LOG_MARK_BYTES, is_mark_of_log};
-pub(super) use records::ENTRIES;
-use records::{Head, State, decode_entry, id_in};
+pub(super) use records::{ENTRIES, decode_entry, id_in};
+use records::{Head, State};
 
 /// Records whose keys end with ids, each with its id.
 type ById<'a> = Box<dyn Iterator<Item = Result<(Id, Bytes), EngineError>> + 'a>;
@@ -168,6 +168,11 @@ impl<E: Engine> Store<E> {
     fn look_stream(&self, now: UnixMillis, key: &[u8]) -> Outcome<Option<State>> {
         let elements = self.look(now, Kind::Stream, key)?;
         Ok(elements.map(|elements| self.load_stream(elements)).transpose()?)
+    }
+
+    /// The key of the record of a stream's oldest entry.
+    pub(super) fn first_entry_key(&self, elements: &Elements) -> Result<Bytes, EngineError> {
+        self.load_stream(elements.clone()).map(|stream| stream.entry_key(stream.head.first_id))
     }
 
     fn load_stream(&self, elements: Elements) -> Result<State, EngineError> {

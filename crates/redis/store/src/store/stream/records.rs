@@ -269,7 +269,9 @@ pub(super) fn encode_entry(fields: &[(Bytes, Bytes)]) -> Result<Bytes, StreamRef
     Ok(record.freeze())
 }
 
-pub(super) fn decode_entry(mut record: Bytes) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
+pub(in crate::store) fn decode_entry(
+    mut record: Bytes,
+) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
     let take = |record: &mut Bytes| {
         let length = record.try_get_u32().map_err(|_| cut_short())? as usize;
         if length <= record.len() { Ok(record.split_to(length)) } else { Err(cut_short()) }
@@ -282,7 +284,7 @@ pub(super) fn decode_entry(mut record: Bytes) -> Result<Vec<(Bytes, Bytes)>, Eng
 }
 
 /// The id at the end of a key or record.
-pub(super) fn id_in(key: &[u8]) -> Result<Id, EngineError> {
+pub(in crate::store) fn id_in(key: &[u8]) -> Result<Id, EngineError> {
     key.last_chunk().copied().map(Id::from_be_bytes).ok_or_else(cut_short)
 }
 

@@ -26,8 +26,8 @@ use crate::task::{
     Action, Claimed, ID_BYTES_MAX, PAYLOAD_BYTES_MAX, Plan, REASON_BYTES_MAX, RESULTS_BYTES_MAX,
     Rank, Start, State, Task, TaskRefusal,
 };
-pub(super) use queue::RECORDS_OF_A_TASK;
 use queue::{Entry, Queue};
+pub(super) use queue::{RECORDS_OF_A_TASK, TASKS};
 pub(super) use sweeps::Sweeps;
 pub(super) use transfer::is_exported_task;
 

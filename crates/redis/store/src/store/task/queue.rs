@@ -13,6 +13,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
+use crate::capture::Part;
 use crate::command::{Kind, UnixMillis};
 use crate::reply::Refusal;
 use crate::slot::Slot;
@@ -29,7 +30,7 @@ const HEAD: u8 = b'h';
 const INDEX: u8 = b'i';
 const PAYLOADS: u8 = b'p';
 const RESULTS: u8 = b'r';
-const TASKS: u8 = b't';
+pub(in crate::store) const TASKS: u8 = b't';
 /// The families that have up to one record for each task.
 pub(in crate::store) const RECORDS_OF_A_TASK: [u8; 3] = [TASKS, INDEX, PAYLOADS];
 
@@ -266,6 +267,17 @@ impl<E: Engine> Store<E> {
         if !text.is_empty() {
             self.pending.set_given(key, text);
         }
+    }
+
+    /// What a feed shows of the task in a record.
+    pub(in crate::store) fn task_part(
+        &self,
+        queue: &Elements,
+        id: Bytes,
+        record: Bytes,
+    ) -> Result<Part, EngineError> {
+        let payload = self.load_text(&queue.key(PAYLOADS, &[&id]))?;
+        Ok(Part::Task { id, state: decode::<Record>(record)?.life.state, payload })
     }
 
     /// Reads a payload or a result.

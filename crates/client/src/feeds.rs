@@ -1,0 +1,46 @@
+//! Change feeds: the changes of etcd or Redis keys as a topic.
+
+use crate::client::{BoxFuture, Client};
+use crate::error::ClientError;
+use crate::proto::shards::shards_client::ShardsClient;
+use crate::proto::shards::{CreateFeedRequest, DeleteFeedRequest, Feed, FeedsRequest};
+
+impl Client {
+    /// Creates a feed, and returns its id. It has all changes from when its state is no longer `starting`.
+    pub fn create_feed(
+        &self,
+        request: CreateFeedRequest,
+    ) -> BoxFuture<'_, Result<u64, ClientError>> {
+        Box::pin(async move {
+            let create = |connection| {
+                let request = request.clone();
+                async move { ShardsClient::new(connection).create_feed(request).await }
+            };
+            Ok(self.change(create).await?.id)
+        })
+    }
+
+    /// Lists the feeds with their lag, or only the feed of one topic.
+    pub fn feeds(&self, topic: Option<&str>) -> BoxFuture<'_, Result<Vec<Feed>, ClientError>> {
+        let request = FeedsRequest { topic: topic.unwrap_or_default().to_owned() };
+        Box::pin(async move {
+            let list = |connection| {
+                let request = request.clone();
+                async move { ShardsClient::new(connection).feeds(request).await }
+            };
+            Ok(self.ask(list).await?.feeds)
+        })
+    }
+
+    /// Deletes the feed of a topic. The topic stays.
+    pub fn delete_feed(&self, topic: &str) -> BoxFuture<'_, Result<(), ClientError>> {
+        let request = DeleteFeedRequest { topic: topic.to_owned() };
+        Box::pin(async move {
+            let delete = |connection| {
+                let request = request.clone();
+                async move { ShardsClient::new(connection).delete_feed(request).await }
+            };
+            self.change(delete).await.map(|_| ())
+        })
+    }
+}

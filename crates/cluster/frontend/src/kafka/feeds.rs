@@ -1,0 +1,87 @@
+//! Changes of feeds, and compactions that feeds have put off.
+
+use std::time::Duration;
+
+use quorate_kv::request::Revision;
+use quorate_node::directory::{Directory, Feed, FeedRefusal, NewTopic};
+use quorate_node::error::Error;
+use quorate_node::kafka::Cluster;
+use quorate_node::levels::KAFKA_TRANSACTIONS;
+use tokio::time::{Instant, sleep};
+
+use super::TopicError;
+use super::changes::{draw_topic_id, with_coordinators};
+use crate::node_client::NodeClient;
+
+/// How often a client that waits for a compaction checks.
+const CHECK_EVERY: Duration = Duration::from_millis(20);
+
+impl NodeClient {
+    /// Adds a feed, and returns its id. With `new` the same change creates the topic, unless it exists.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn add_feed(
+        &self,
+        topic: &str,
+        feed: &Feed,
+        new: Option<&NewTopic>,
+    ) -> Result<Result<u64, FeedRefusal>, TopicError> {
+        let id = draw_topic_id();
+        self.change(|cluster: &Cluster| {
+            let directory = with_coordinators(cluster)?;
+            if cluster.level < KAFKA_TRANSACTIONS.0 {
+                return Err(Error::Unsupported("a feed before all members run this version").into());
+            }
+            let next = match new.filter(|_| directory.topic(topic).is_none()) {
+                Some(new) => directory.create_topic(new, id, &cluster.members)?,
+                None => directory.successor(),
+            };
+            Ok(match next.with_feed(topic, feed) {
+                Ok((next, id)) => (Some(next), Ok(id)),
+                Err(refusal) => (None, Err(refusal)),
+            })
+        })
+        .await
+    }
+
+    /// Commits the directory that `change` makes from the newest one, and returns whether it has made one.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn change_feeds(
+        &self,
+        change: impl Fn(&Directory) -> Option<Directory>,
+    ) -> Result<bool, Error> {
+        let changed = self.change(|cluster: &Cluster| {
+            let next = change(&cluster.directory);
+            let is_change = next.is_some();
+            Ok((next, is_change))
+        });
+        changed.await.map_err(|error| match error {
+            TopicError::Node(error) => error,
+            TopicError::Refused(_) | TopicError::NotReady => Error::NoLeader,
+        })
+    }
+
+    /// To be called after root has accepted a compaction. If a feed has put that off, it is noted for root's leader, and awaited
+    /// for at most `patience`.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn follow_compaction(
+        &self,
+        revision: Revision,
+        patience: Duration,
+    ) -> Result<(), Error> {
+        if self.status().await?.compact_revision >= revision {
+            return Ok(());
+        }
+        self.change_feeds(|directory| directory.defer_compaction(revision.0)).await?;
+        let deadline = Instant::now() + patience;
+        while Instant::now() < deadline && self.status().await?.compact_revision < revision {
+            sleep(CHECK_EVERY).await;
+        }
+        Ok(())
+    }
+}

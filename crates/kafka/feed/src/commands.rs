@@ -1,0 +1,277 @@
+//! What operators do with feeds. Each command runs as the user of its node.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use quorate_frontend::kafka::{NewTopic, TopicError, TopicRefusal};
+use quorate_frontend::node_client::NodeClient;
+use quorate_kv::auth::ROOT;
+use quorate_kv::auth::acl::{CLUSTER_NAME, Operation, ResourceType};
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{Query, RangeRequest};
+use quorate_kv::store::AuthTable;
+use quorate_node::directory::{
+    Feed, FeedRefusal, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX, TOPIC_REPLICAS, is_topic_name,
+};
+use quorate_node::error::Error;
+use quorate_redis::capture::Outbox;
+use tokio::time::timeout;
+
+use crate::delivery::Target;
+use crate::{Interruption, etcd, redis};
+
+/// The bounds of a backlog unless its creator chooses others, and the lowest that it may choose.
+const BYTES_DEFAULT: u64 = 1 << 30;
+const BYTES_MIN: u64 = 1 << 20;
+const REVISIONS_DEFAULT: u64 = 10_000_000;
+/// How long a command waits for shards. Its client waits not much longer.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// A feed that is to be created.
+#[derive(Clone, Debug)]
+pub struct NewFeed {
+    /// The topic. It is created if it does not exist.
+    pub topic: String,
+    /// How many partitions the topic has. None for one, or for any number if it exists.
+    pub partitions: Option<u32>,
+    /// Whether the keys are those of the Redis API. The caller has checked that the user may read those.
+    pub is_redis: bool,
+    /// What the keys begin with.
+    pub prefix: Bytes,
+    /// Whether the feed begins with the keys that exist.
+    pub has_contents: bool,
+    /// See [`Feed::backlog_max`]; none for the default.
+    pub backlog_max: Option<u64>,
+}
+
+/// A feed at one moment.
+#[derive(Clone, Debug)]
+pub struct Status {
+    /// Its topic.
+    pub topic: String,
+    /// What the directory says.
+    pub feed: Feed,
+    /// Its lag, or why that is not known. None unless it has started and is live.
+    pub lag: Option<Result<Lag, String>>,
+}
+
+/// How far a feed is behind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lag {
+    /// The records in the outboxes of Redis shards, or the revisions of etcd's keyspace that it has not passed.
+    pub changes: u64,
+    /// The bytes of the largest outbox.
+    pub bytes: u64,
+    /// Whether some of the keys that it begins with are still to be read.
+    pub is_copying: bool,
+}
+
+/// Why a command has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum FeedError {
+    /// The request is wrong. Nothing has happened.
+    #[error("{0}")]
+    Invalid(String),
+    /// The cluster's state does not permit it. Nothing has happened.
+    #[error("{0}")]
+    Refused(String),
+    /// The user may not do it.
+    #[error("permission denied: {0}")]
+    Denied(&'static str),
+    /// The node has failed. After a timeout the command may have happened.
+    #[error(transparent)]
+    Node(#[from] Error),
+}
+
+impl Status {
+    /// Its state in a word.
+    pub fn state(&self) -> &'static str {
+        match &self.lag {
+            _ if !self.feed.is_live() => "stopped",
+            None => "starting",
+            Some(Err(_)) => "unavailable",
+            Some(Ok(lag)) if lag.is_copying => "copying",
+            Some(Ok(_)) => "running",
+        }
+    }
+}
+
+impl From<TopicError> for FeedError {
+    fn from(error: TopicError) -> Self {
+        FeedError::Refused(match error {
+            TopicError::Node(error) => return error.into(),
+            TopicError::NotReady => error.to_string(),
+            TopicError::Refused(TopicRefusal::TooManyPartitions) => {
+                format!("a cluster has at most {PARTITIONS_MAX} partitions")
+            }
+            TopicError::Refused(_) => "no member can have the new topic now; try again".into(),
+        })
+    }
+}
+
+/// Creates a feed, and returns its id. If its shards do not answer soon, root's leader starts it later.
+///
+/// # Errors
+/// See [`FeedError`].
+pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
+    let NewFeed { topic, partitions, is_redis, prefix, has_contents, backlog_max } = new;
+    let backlog_max =
+        backlog_max.unwrap_or(if is_redis { BYTES_DEFAULT } else { REVISIONS_DEFAULT });
+    if !is_topic_name(&topic) {
+        return Err(FeedError::Invalid(
+            "a topic's name has 1 to 249 of the characters a-z A-Z 0-9 . _ -".into(),
+        ));
+    } else if partitions.is_some_and(|it| it > TOPIC_PARTITIONS_MAX) {
+        return Err(FeedError::Invalid(format!(
+            "a topic has 1 to {TOPIC_PARTITIONS_MAX} partitions"
+        )));
+    } else if is_redis && backlog_max < BYTES_MIN {
+        return Err(FeedError::Invalid(format!(
+            "the bound of the backlog is at least {BYTES_MIN} bytes"
+        )));
+    }
+    let (catalog, users) = (node.catalog(true).await?, node.history(None).await?.auth);
+    if !may(&users, node, Operation::Write, (ResourceType::Topic, &topic)) {
+        return Err(FeedError::Denied("a feed needs an ACL that allows WRITE on its topic"));
+    }
+    if !is_redis {
+        let read = RangeRequest {
+            limit: 1,
+            keys_only: true,
+            skips_count: true,
+            ..RangeRequest::of(etcd::with_prefix(&prefix))
+        };
+        node.query(Query::Range(read), false).await.map_err(|error| match error {
+            Error::Store(StoreError::PermissionDenied) => {
+                FeedError::Denied("a feed needs a role that may read all keys with its prefix")
+            }
+            other => other.into(),
+        })?;
+    }
+    let known = catalog.topic(&topic).map(|it| it.partitions.len() as u32);
+    if let Some((known, _)) = known.zip(partitions).filter(|(known, wanted)| known != wanted) {
+        return Err(FeedError::Refused(format!(
+            "the topic exists, with {known} partitions; leave --partitions out"
+        )));
+    }
+    let may_create = may(&users, node, Operation::Create, (ResourceType::Topic, &topic))
+        || may(&users, node, Operation::Create, (ResourceType::Cluster, CLUSTER_NAME));
+    let partitions = partitions.unwrap_or(1);
+    let new =
+        NewTopic { name: topic.clone(), partitions, replicas: TOPIC_REPLICAS, settings: [].into() };
+    let feed = Feed { is_redis, prefix, has_contents, backlog_max, ..Feed::default() };
+    let id = match node.add_feed(&topic, &feed, may_create.then_some(&new)).await? {
+        Ok(id) => id,
+        Err(FeedRefusal::NoTopic) => {
+            return Err(FeedError::Denied(
+                "the topic does not exist, and no ACL allows CREATE on it",
+            ));
+        }
+        Err(refusal) => return Err(FeedError::Refused(refusal.to_string())),
+    };
+    timeout(ANSWER_WITHIN, start(node, id)).await.ok();
+    Ok(id)
+}
+
+/// Deletes the feed of a topic. The topic stays.
+///
+/// # Errors
+/// See [`FeedError`].
+pub async fn delete(node: &NodeClient, topic: &str) -> Result<(), FeedError> {
+    let (catalog, users) = (node.catalog(true).await?, node.history(None).await?.auth);
+    if !may(&users, node, Operation::Write, (ResourceType::Topic, topic)) {
+        return Err(FeedError::Denied(
+            "to delete a feed needs an ACL that allows WRITE on its topic",
+        ));
+    }
+    let id = catalog.directory().feeds().find(|(name, _)| *name == topic).map(|(_, feed)| feed.id);
+    let id = id.ok_or_else(|| {
+        FeedError::Refused("no feed writes to this topic; see `quorate feed list`".into())
+    })?;
+    node.change_feeds(|directory| directory.delete_feed(id)).await?;
+    Ok(())
+}
+
+/// The feeds whose topics the user may see, in the order of those; or only that of one topic.
+///
+/// # Errors
+/// See [`FeedError`].
+pub async fn list(node: &NodeClient, topic: Option<&str>) -> Result<Vec<Status>, FeedError> {
+    // Without a majority, an operator gets what this node knows.
+    let has_leader = node.status().await?.leader.is_some();
+    let (catalog, users) = (node.catalog(has_leader).await?, node.history(None).await?.auth);
+    let mut feeds: Vec<_> = catalog.directory().feeds().collect();
+    feeds.retain(|(name, _)| {
+        topic.is_none_or(|it| it == *name)
+            && may(&users, node, Operation::Describe, (ResourceType::Topic, name))
+    });
+    feeds.sort_by_key(|(name, _)| *name);
+    Ok(inspect(node, feeds).await)
+}
+
+/// Makes a new feed take all changes from now on.
+pub(crate) async fn start(node: &NodeClient, id: u64) -> Result<(), Interruption> {
+    let catalog = node.catalog(true).await?;
+    let revision = match Target::of(node, id).await?.feed.is_redis {
+        true => redis::configure(node, catalog.directory()).await.map(|()| 0)?,
+        false => node.status().await?.revision.0,
+    };
+    node.change_feeds(|directory| directory.start_feed(id, revision)).await?;
+    Ok(())
+}
+
+pub(crate) async fn inspect(node: &NodeClient, feeds: Vec<(&str, &Feed)>) -> Vec<Status> {
+    let mut all = Vec::new();
+    for (topic, feed) in feeds {
+        all.push(status(node, topic, feed));
+    }
+    join_all(all).await
+}
+
+async fn status(node: &NodeClient, topic: &str, feed: &Feed) -> Status {
+    let lag = match feed.start.filter(|_| feed.is_live()) {
+        None => None,
+        Some(start) => Some(match timeout(ANSWER_WITHIN, lag(node, feed, start)).await {
+            Ok(lag) => lag.map_err(|why| why.to_string()),
+            Err(_) => {
+                Err("a shard of its keyspace or its topic does not answer; see `quorate status`"
+                    .into())
+            }
+        }),
+    };
+    Status { topic: topic.to_owned(), feed: feed.clone(), lag }
+}
+
+async fn lag(node: &NodeClient, feed: &Feed, start: i64) -> Result<Lag, Interruption> {
+    if !feed.is_redis {
+        let now = node.status().await?.revision.0;
+        let delivered = etcd::delivered(&Target::of(node, feed.id).await?).await?;
+        let changes = now.saturating_sub(delivered.unwrap_or(start)).max(0).unsigned_abs();
+        return Ok(Lag { changes, bytes: 0, is_copying: delivered.is_none() });
+    }
+    let mut lag = Lag::default();
+    for page in redis::inspect(node, feed.id).await? {
+        let outbox: Outbox = page.outbox.ok_or(Interruption::Ended)?;
+        // The rest of a large value counts, and so does an overflow: a lag of 0 means that the topic is complete.
+        let owed = u64::from(outbox.owes_contents() || outbox.has_overflowed);
+        lag.changes += outbox.next.saturating_sub(outbox.first) + owed;
+        lag.bytes = lag.bytes.max(outbox.bytes);
+        lag.is_copying |= outbox.is_scanning();
+    }
+    Ok(lag)
+}
+
+/// Whether Kafka's ACLs allow an operation to the user of a node.
+fn may(
+    users: &AuthTable,
+    node: &NodeClient,
+    operation: Operation,
+    (kind, name): (ResourceType, &str),
+) -> bool {
+    !users.is_enabled()
+        || node.user().filter(|it| users.is_valid(it)).is_some_and(|user| {
+            users.has_role(user, ROOT)
+                || users.acls().of_user(&user.user).operations(kind, name).has(operation)
+        })
+}

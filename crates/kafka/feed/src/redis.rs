@@ -1,0 +1,241 @@
+//! The relay of a feed of Redis keys. Each shard is a source, named by its first slot, and has a task of its own.
+//!
+//! A split leaves the earlier changes of the new shard's keys in the outbox of the old one. So the new shard waits until it is
+//! *cleared*: the shard before it is cleared itself, and has delivered all from before its last split. That shard is the old one,
+//! or was split off later than the new one.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use quorate_frontend::node_client::NodeClient;
+use quorate_node::directory::{Directory, Feed};
+use quorate_redis::capture::{Capture, Change, Effect, Page, Wanted, Write};
+use quorate_redis::{Command, Reply, Slot, SlotRange};
+use quorate_tls::LogThrottle;
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
+
+use crate::delivery::{Record, Target, Writer};
+use crate::supervisor::{RETRY_AFTER, log_retry};
+use crate::{Interruption, json, off_loop};
+
+const PAGE_BYTES: u64 = 1 << 20;
+/// How many shards of a feed have a page in memory at a time.
+const PAGES_MAX: usize = 32;
+/// The pause of a shard that has caught up, so that changes share their entries. It doubles while there are none.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(80);
+/// How often a relay looks for new shards.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How often a shard is asked to remove expired keys in steps, and how often to take a configuration.
+const TICKS_MAX: usize = 256;
+const TRIES_MAX: usize = 50;
+
+/// What the tasks of a feed share.
+struct Relay<'a> {
+    node: &'a NodeClient,
+    feed: &'a Feed,
+    cleared: Mutex<BTreeSet<Slot>>,
+    pages: Semaphore,
+    log_throttle: LogThrottle,
+}
+
+/// What one round has found.
+enum Round {
+    Idle,
+    CaughtUp,
+    Behind,
+}
+
+/// Delivers until the feed must stop.
+pub(crate) async fn run(node: &NodeClient, feed: &Feed) -> Result<Infallible, Interruption> {
+    let (cleared, pages) = (Mutex::default(), Semaphore::new(PAGES_MAX));
+    let relay = Relay { node, feed, cleared, pages, log_throttle: LogThrottle::default() };
+    let (mut known, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        for slots in shards_of(node.catalog(false).await?.directory()) {
+            if known.insert(slots.first) {
+                tasks.push(relay.follow(slots.first));
+            }
+        }
+        if let Ok(end) = timeout(LOOK_EVERY, tasks.next()).await {
+            return Err(end.unwrap_or(Interruption::Ended));
+        }
+    }
+}
+
+/// Gives all shards the feeds of a directory.
+pub(crate) async fn configure(
+    node: &NodeClient,
+    directory: &Directory,
+) -> Result<(), Interruption> {
+    let (feeds, version) = (wanted(directory), directory.feeds_version());
+    let mut shards = Vec::new();
+    for slots in shards_of(directory) {
+        shards.push(configure_slots(node, slots, version, &feeds));
+    }
+    join_all(shards).await.into_iter().collect()
+}
+
+/// The state of a feed in each shard.
+pub(crate) async fn inspect(node: &NodeClient, feed: u64) -> Result<Vec<Page>, Interruption> {
+    let mut shards = Vec::new();
+    for slots in shards_of(node.catalog(false).await?.directory()) {
+        shards.push(inspect_slots(node, slots, feed));
+    }
+    let pages: Result<Vec<_>, _> = join_all(shards).await.into_iter().collect();
+    Ok(pages?.concat())
+}
+
+impl Relay<'_> {
+    /// Delivers the changes of one shard. Other shards go on while it fails.
+    async fn follow(&self, shard: Slot) -> Interruption {
+        let (mut writer, mut pause) = (Writer::new(self.feed, shard.number().into()), PAUSE_MIN);
+        loop {
+            pause = match self.round(shard, &mut writer).await {
+                Ok(Round::Behind) => continue,
+                Ok(Round::CaughtUp) => PAUSE_MIN,
+                Ok(Round::Idle) => PAUSE_MAX.min(2 * pause),
+                Err(Interruption::Retry(why)) => {
+                    log_retry(&self.log_throttle, self.feed.id, &why);
+                    RETRY_AFTER
+                }
+                Err(end) => return end,
+            };
+            sleep(pause).await;
+        }
+    }
+
+    async fn round(&self, shard: Slot, writer: &mut Writer) -> Result<Round, Interruption> {
+        let (feed, _permit) = (self.feed.id, self.pages.acquire().await);
+        let Page { slots, outbox, changes, .. } = read(self.node, shard, feed, PAGE_BYTES).await?;
+        let SlotRange { first, last } = slots;
+        let lost = || {
+            Interruption::Stop(format!("the shard with slots {first}-{last} has lost its changes"))
+        };
+        let outbox = outbox.ok_or_else(lost)?;
+        if first != shard || (outbox.has_predecessor && !self.is_cleared(shard)) {
+            return Ok(Round::Idle);
+        }
+        let (number, delivered) = (outbox.first, outbox.first + changes.len() as u64);
+        if !changes.is_empty() {
+            let records = off_loop(move || render(feed, number, changes)).await?;
+            writer.write(&Target::of(self.node, feed).await?, &records).await?;
+        }
+        if outbox.has_overflowed && delivered == outbox.next {
+            let bound = self.feed.backlog_max;
+            return Err(Interruption::Stop(format!(
+                "the backlog of slots {first}-{last} has passed its bound of {bound} bytes"
+            )));
+        }
+        if delivered >= outbox.split_at {
+            self.cleared.lock().unwrap_or_else(PoisonError::into_inner).extend(last.next());
+        }
+        if delivered == number && !outbox.owes_contents() {
+            return Ok(Round::Idle);
+        }
+        self.node.command_slot(shard, Capture::Advance { shard, feed, delivered }.into()).await?;
+        Ok(if delivered < outbox.next || outbox.owes_contents() {
+            Round::Behind
+        } else {
+            Round::CaughtUp
+        })
+    }
+
+    fn is_cleared(&self, shard: Slot) -> bool {
+        self.cleared.lock().unwrap_or_else(PoisonError::into_inner).contains(&shard)
+    }
+}
+
+async fn read(
+    node: &NodeClient,
+    shard: Slot,
+    feed: u64,
+    bytes_max: u64,
+) -> Result<Page, Interruption> {
+    let failed = |why: &str| Interruption::Retry(format!("the shard of slot {shard}: {why}"));
+    let reply = node.command_slot(shard, Capture::Read { shard, feed, bytes_max }.into()).await;
+    Page::from_reply(&reply.map_err(|it| failed(&it.to_string()))?)
+        .ok_or_else(|| failed("it is being split"))
+}
+
+/// The records for the changes from a number on.
+fn render(feed: u64, first: u64, changes: Vec<Bytes>) -> Result<Vec<Record>, Interruption> {
+    let record = |(number, change): (u64, Bytes)| {
+        let unknown =
+            || Interruption::Retry("this version does not know a change; upgrade this node".into());
+        let change = Change::read(change).ok_or_else(unknown)?;
+        let key = match &change.effect {
+            Effect::Write(Write { key, .. }) | Effect::Delete { key, .. } => Some(key.clone()),
+            Effect::Flush { .. } | Effect::Swap { .. } => None,
+        };
+        let position = Bytes::copy_from_slice(&number.to_be_bytes());
+        Ok(Record { position, key, value: json::redis_change(feed, &change), time_ms: change.at.0 })
+    };
+    (first..).zip(changes).map(record).collect()
+}
+
+fn wanted(directory: &Directory) -> Vec<Wanted> {
+    let feeds = directory.feeds().map(|(_, feed)| feed).filter(|it| it.is_redis && it.is_live());
+    let wanted = |feed: &Feed| Wanted {
+        id: feed.id,
+        prefix: feed.prefix.clone(),
+        bytes_max: feed.backlog_max,
+        has_contents: feed.has_contents,
+        may_begin: feed.start.is_none(),
+    };
+    feeds.map(wanted).collect()
+}
+
+/// Each shard says where it ends, because it may have been split.
+async fn configure_slots(
+    node: &NodeClient,
+    slots: SlotRange,
+    version: u64,
+    feeds: &[Wanted],
+) -> Result<(), Interruption> {
+    let mut shard = slots.first;
+    for _ in 0..TRIES_MAX {
+        for _ in 0..TICKS_MAX {
+            if feeds.is_empty() || !read(node, shard, 0, 0).await?.has_expired_keys {
+                break;
+            }
+            node.command_slot(shard, Command::Tick).await?;
+        }
+        let command = Capture::Configure { shard, version, feeds: feeds.to_vec() };
+        let Reply::Integer(last) = node.command_slot(shard, command.into()).await? else {
+            sleep(PAUSE_MIN).await;
+            continue;
+        };
+        match u16::try_from(last).ok().and_then(Slot::new).and_then(Slot::next) {
+            Some(next) if next <= slots.last => shard = next,
+            _ => return Ok(()),
+        }
+    }
+    Err(Interruption::Retry(format!("the shard of slot {shard} is busy with transactions")))
+}
+
+async fn inspect_slots(
+    node: &NodeClient,
+    slots: SlotRange,
+    feed: u64,
+) -> Result<Vec<Page>, Interruption> {
+    let (mut pages, mut next) = (Vec::new(), Some(slots.first));
+    while let Some(shard) = next.filter(|it| *it <= slots.last) {
+        let page = read(node, shard, feed, 0).await?;
+        next = page.slots.last.next();
+        pages.push(page);
+    }
+    Ok(pages)
+}
+
+fn shards_of(directory: &Directory) -> Vec<SlotRange> {
+    let slots = directory.shards().iter().map(|shard| shard.slots());
+    slots.filter_map(|it| SlotRange::new(Slot::new(*it.start())?, Slot::new(*it.end())?)).collect()
+}

@@ -1,0 +1,32 @@
+//! What each node knows of all feeds, for its metrics. It asks the shards, so the lag shows while a relay is stuck.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use quorate_frontend::node_client::NodeClient;
+use tokio::time::sleep;
+
+use crate::commands::{self, Status};
+
+const SURVEY_EVERY: Duration = Duration::from_secs(1);
+
+/// The feeds as this node last found them.
+#[derive(Clone, Debug, Default)]
+pub struct Survey(Arc<Mutex<Vec<Status>>>);
+
+impl Survey {
+    /// See the type.
+    pub fn feeds(&self) -> Vec<Status> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Runs until the node stops. The supervisor keeps the catalog fresh.
+    pub(crate) async fn run(self, node: NodeClient) {
+        loop {
+            let catalog = node.cached_catalog();
+            let feeds = commands::inspect(&node, catalog.directory().feeds().collect()).await;
+            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = feeds;
+            sleep(SURVEY_EVERY).await;
+        }
+    }
+}
