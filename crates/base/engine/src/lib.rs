@@ -41,7 +41,7 @@ pub const KEY_BYTES_MAX: usize = 65_535;
 pub struct BatchNumber(pub u64);
 
 /// Why an engine could not do what it was asked.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[derive(Clone, Debug, Error, PartialEq, Eq, Hash)]
 pub enum EngineError {
     /// What was read is not what was written. The data must be had from another replica.
     #[error("{what} is damaged: {why}")]

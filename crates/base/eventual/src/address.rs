@@ -36,14 +36,14 @@ pub struct Address(Bytes);
 
 /// One of the 256 parts of a prefix, by the first byte of the position. Its elements have the same homes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Partition {
+pub(super) struct Partition {
     pub(super) prefix: PrefixId,
     pub(super) number: u8,
 }
 
 /// Consecutive addresses.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Span {
+pub(super) struct Span {
     pub(super) start: Bytes,
     /// The first address behind the span. None if `start` is its only address.
     pub(super) end: Option<Bytes>,

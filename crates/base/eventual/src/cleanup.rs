@@ -1,4 +1,4 @@
-//! Background work that deletes: tombstones that all have passed, dropped prefixes, the totals of former actors, the content of an
+//! Background work that deletes: tombstones that all have passed, the totals of former actors, the content of an
 //! old disk, and a damaged engine. Each step handles one page.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,14 +19,13 @@ use super::{Eventual, Io};
 const RESET_INTERVALS: u64 = 12;
 
 /// What is left to delete.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Cleanup {
     /// A part of the index of tombstones.
     tombstones: Option<Range<Bytes>>,
     /// The totals of other actors.
     totals: Vec<Range<Bytes>>,
-    /// The rest of a partition of a dropped prefix.
-    dropped: Option<Span>,
+
     /// The partitions of an old disk that are still to check, and the rest of one whose old writes are being deleted.
     rolled_back: BTreeSet<Partition>,
     stripped: Option<Span>,
@@ -58,12 +57,7 @@ impl<E: Engine> Eventual<E> {
     /// Does one step of each kind of work, and returns whether more is waiting.
     pub(super) fn clean_up(&mut self, out: &mut Io<'_, E>) -> bool {
         // After an error, which the disk has noted, the work is tried again with the next epoch or tick.
-        let steps = [
-            self.drop_tombstones(out),
-            self.drop_totals(),
-            self.drop_prefixes(),
-            self.drop_rolled_back(out),
-        ];
+        let steps = [self.drop_tombstones(out), self.drop_totals(), self.drop_rolled_back(out)];
         steps.contains(&Ok(true))
     }
 
@@ -109,16 +103,6 @@ impl<E: Engine> Eventual<E> {
         let is_left = next.is_some();
         self.cleanup.totals.extend(next.map(|next| next..range.end));
         Ok(is_left)
-    }
-
-    fn drop_prefixes(&mut self) -> Result<bool> {
-        let first = self.topology.dropped.iter().find_map(|prefix| {
-            let [first, last] = [0, u8::MAX].map(|number| Partition { prefix: *prefix, number });
-            self.disk.index.roots.range(first..=last).next().map(|(partition, _)| partition.span())
-        });
-        let Some(span) = self.cleanup.dropped.take().or(first) else { return Ok(false) };
-        self.cleanup.dropped = self.change_page(span, |element| element.writes.clear())?;
-        Ok(true)
     }
 
     /// Deletes the writes of an old disk, in each partition that a complete home will send again. If no home is complete, the old

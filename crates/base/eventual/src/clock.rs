@@ -12,11 +12,11 @@ const COUNTER_BITS: u32 = 16;
 
 /// Milliseconds since 1970, and below them a counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Stamp(u64);
+pub(super) struct Stamp(u64);
 
 fields!(Stamp: 0);
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Clock {
     /// The last reading, plus the ticks since. None before the first.
     pub(super) wall: Option<UnixMillis>,

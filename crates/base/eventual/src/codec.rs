@@ -179,5 +179,5 @@ fields!(super::PrefixId: 0);
 fields!(super::Quorums: n, r, w);
 fields!(super::Prefix: id, bytes, quorums);
 fields!(super::Member: node, is_on_ring);
-fields!(super::Topology: version, members, prefixes, dropped);
+fields!(super::Topology: version, members, prefixes);
 public!(super::Topology);

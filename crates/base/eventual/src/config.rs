@@ -8,7 +8,7 @@ use quorate_core::NodeId;
 use super::Mutants;
 
 /// What a node knows before it starts. Durations are rounded up to ticks.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
     /// This node.
     pub me: NodeId,
@@ -120,8 +120,6 @@ pub struct Topology {
     pub members: Vec<Member>,
     /// The eventual prefixes.
     pub prefixes: Vec<Prefix>,
-    /// Former prefixes, whose data is to be deleted.
-    pub dropped: Vec<PrefixId>,
 }
 
 impl Topology {

@@ -15,7 +15,7 @@ use super::{Error, Eventual, Io, Reply, Response};
 const FURTHER_ROUNDS_MAX: usize = 8;
 
 /// The requests in flight.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Requests {
     open: BTreeMap<RequestId, Open>,
     pub(super) rounds: BTreeMap<Exchange, Round>,
@@ -27,7 +27,7 @@ pub(super) struct Requests {
     pub(super) held_bytes: usize,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Open {
     task: Task,
     /// The size of the task, as it is counted in `held_bytes`.

@@ -20,8 +20,10 @@ pub(super) const TOPOLOGY: &[u8] = b"mt";
 /// One durable write.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Record {
-    /// Rises by one with each record. The log's own numbers may be given twice, if a crash leaves the engine ahead of the log.
+    /// Rises with each record. The log's own numbers may be given twice, if a crash leaves the engine ahead of the log.
     sequence: u64,
+    /// The record that the engine had before. The changes fit no other state.
+    follows: u64,
     changes: Vec<(Bytes, Option<Bytes>)>,
 }
 
@@ -30,7 +32,7 @@ pub struct Record {
 pub struct Log(Vec<(u64, Record)>);
 
 /// What a node starts from.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Durable<E> {
     /// Its engine, opened.
     pub engine: E,
@@ -39,13 +41,15 @@ pub struct Durable<E> {
 }
 
 /// The engine, and what it needs of the log.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Disk<E> {
     pub(super) engine: E,
     pub(super) index: Index,
     /// The records that wait for their replay, as long as the engine cannot be read.
     unopened: Option<Log>,
+    /// The highest sequence number so far, and that of the engine's last record.
     sequence: u64,
+    applied: u64,
     /// The log number of the first record that no flush has begun to make durable, and the batch of the last.
     fresh: Option<(u64, BatchNumber)>,
     /// The same for each flush that has not ended.
@@ -87,6 +91,7 @@ impl<E: Engine> Disk<E> {
             engine,
             index: Index::default(),
             sequence: log.0.iter().map(|(_, record)| record.sequence).max().unwrap_or(0),
+            applied: 0,
             unopened: Some(log),
             fresh: None,
             flushing: VecDeque::new(),
@@ -107,21 +112,18 @@ impl<E: Engine> Disk<E> {
     }
 
     fn replay(&mut self) -> Result<(Topology, Standing)> {
-        let applied = |disk: &Self| {
-            let reader = Reader { engine: &disk.engine, index: &disk.index };
+        let applied = |disk: &mut Self| {
+            let mut reader = Reader { engine: &disk.engine, index: &mut disk.index };
             reader.get::<(u64, Stamp)>(APPLIED).map(Option::unwrap_or_default)
         };
-        let (mut sequence, _) = applied(self)?;
-        let records = self.unopened.iter().flat_map(|log| &log.0);
-        let missing: Vec<_> = records.filter(|(_, it)| it.sequence > sequence).cloned().collect();
-        for (number, record) in &missing {
-            if record.sequence != sequence + 1 {
-                // The engine was wiped, and the log has only the changes since its last flush.
-                let topology = missing.iter().rev().find_map(|(_, it)| topology_in(it));
-                self.reset(&topology.unwrap_or_default())?;
-                break;
+        (self.applied, _) = applied(self)?;
+        let log = self.unopened.take().unwrap_or_default();
+        for (number, record) in &log.0 {
+            // Either the engine has this record, or it has lost earlier ones. Then it counts as a new disk, or as an old copy.
+            if record.follows != self.applied {
+                continue;
             }
-            sequence = record.sequence;
+            self.applied = record.sequence;
             let mut batch = Batch::default();
             for (key, value) in record.changes.iter().cloned() {
                 match value {
@@ -132,30 +134,34 @@ impl<E: Engine> Disk<E> {
             let batch = self.engine.write(&mut batch);
             self.logged(*number, batch);
         }
-        let (sequence, newest) = applied(self)?;
-        let index = Index { newest, ..Index::load(&self.engine)? };
-        let reader = Reader { engine: &self.engine, index: &index };
+        (self.sequence, self.unopened) = (self.sequence.max(self.applied), Some(log));
+        let (_, newest) = applied(self)?;
+        let mut index = Index { newest, ..Index::load(&self.engine)? };
+        let mut reader = Reader { engine: &self.engine, index: &mut index };
         let found = (reader.get(TOPOLOGY)?, reader.get(STANDING)?);
-        (self.sequence, self.index, self.unopened) = (sequence, index, None);
+        (self.index, self.unopened) = (index, None);
         Ok((found.0.unwrap_or_default(), found.1.unwrap_or_default()))
     }
 
     /// Replaces the engine's content by nothing but a topology. The records so far are void then.
     pub(super) fn reset(&mut self, topology: &Topology) -> Result<()> {
+        // A number that no record has, or follows.
+        self.sequence += 1;
         let mut import = self.engine.import()?;
         import.add(APPLIED.into(), (self.sequence, Stamp::default()).to_bytes())?;
         import.add(TOPOLOGY.into(), topology.to_bytes())?;
         self.engine.adopt(import)?;
-        self.index = Index { records_read: self.index.records_read.clone(), ..Index::default() };
+        self.index = Index { records_read: self.index.records_read, ..Index::default() };
+        self.applied = self.sequence;
         (self.unopened, self.fresh, self.failure) = (None, None, None);
         self.flushing.clear();
         self.resets += 1;
         Ok(())
     }
 
-    pub(super) fn reader(&self) -> Result<Reader<'_, E>> {
+    pub(super) fn reader(&mut self) -> Result<Reader<'_, E>> {
         self.check_open()?;
-        Ok(Reader { engine: &self.engine, index: &self.index })
+        Ok(Reader { engine: &self.engine, index: &mut self.index })
     }
 
     pub(super) fn editor(&mut self) -> Result<Editor<'_, E>> {
@@ -180,7 +186,8 @@ impl<E: Engine> Disk<E> {
         let changes = std::mem::take(&mut self.index.unlogged).into_iter();
         let changes = changes.chain(batch.changes().iter().cloned()).collect();
         let batch = self.engine.write(&mut batch);
-        self.logged(persist(Record { sequence: self.sequence, changes }), batch);
+        let follows = std::mem::replace(&mut self.applied, self.sequence);
+        self.logged(persist(Record { sequence: self.sequence, follows, changes }), batch);
     }
 
     fn logged(&mut self, number: u64, batch: BatchNumber) {
@@ -211,21 +218,18 @@ impl<E: Engine> Disk<E> {
     }
 }
 
-fn topology_in(record: &Record) -> Option<Topology> {
-    let (_, value) = record.changes.iter().find(|(key, _)| key == TOPOLOGY)?;
-    Topology::from_bytes(value.clone()?).ok()
-}
-
 public!(Record);
 
 impl Codec for Record {
     fn put(&self, to: &mut Vec<u8>) {
         self.sequence.put(to);
+        self.follows.put(to);
         self.changes.put(to);
     }
 
     fn take(from: &mut Bytes) -> Result<Self, Malformed> {
-        let record = Record { sequence: Codec::take(from)?, changes: Codec::take(from)? };
+        let (sequence, follows) = Codec::take(from)?;
+        let record = Record { sequence, follows, changes: Codec::take(from)? };
         let lengths = 1..=quorate_engine::KEY_BYTES_MAX;
         let is_sound = record.changes.iter().all(|(key, _)| lengths.contains(&key.len()));
         match is_sound && record.sequence < u64::MAX / 2 {

@@ -14,11 +14,11 @@ use super::codec::{Codec, Malformed, fields, public};
 
 /// The name under which a node writes. Each start draws a new one, so a disk that was wiped or restored repeats none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Actor(pub(super) u64);
+pub(super) struct Actor(pub(super) u64);
 
 /// A period of the cluster. It ends when every member has sent all that it has to the homes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Epoch(pub(super) u64);
+pub(super) struct Epoch(pub(super) u64);
 
 /// A string, a counter, a member of a set, or a field of a hash, with all that a merge needs.
 #[derive(Clone, PartialEq, Eq, Hash)]

@@ -21,14 +21,14 @@ use quorate_engine::Engine;
 use super::clock::Stamp;
 use super::codec::{Codec, Malformed, fields};
 use super::disk::STANDING;
-use super::element::{Actor, Element, Epoch};
+use super::element::{Actor, Element, Epoch, Write};
 use super::{Eventual, Io};
 
 /// How many epochs a tombstone is kept: the five above, and one because nodes learn of an epoch at different times.
 const EPOCHS_KEPT: u64 = 6;
 
 /// The durable part of a node's epochs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Standing {
     pub(super) epoch: Epoch,
     /// The epoch from which this node has all that it is a home of.
@@ -37,7 +37,7 @@ pub(super) struct Standing {
 }
 
 /// The node runs on an old copy of its disk. The copy may have writes whose tombstones are gone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Rollback {
     /// The epoch of the copy.
     pub(super) epoch: Epoch,
@@ -163,9 +163,12 @@ impl<E: Engine> Eventual<E> {
 }
 
 impl Rollback {
+    /// Whether a write may come from the copy. Its tombstones do no harm.
+    pub(super) fn has(self, write: &Write, own: Actor) -> bool {
+        write.stamp <= self.newest && write.writer.actor != own && write.is_live()
+    }
+
     pub(super) fn strip(self, element: &mut Element, own: Actor) {
-        element
-            .writes
-            .retain(|it| it.stamp > self.newest || it.writer.actor == own || !it.is_live());
+        element.writes.retain(|write| !self.has(write, own));
     }
 }

@@ -14,7 +14,7 @@ const JOBS_MAX: usize = 16;
 /// While a home is away, the other homes get new hints after so many repair intervals. They have got most writes directly.
 const OFFER_INTERVALS: u64 = 12;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Handoffs {
     jobs: BTreeMap<Exchange, Job>,
     /// The last attempt for each partition that still has hints.
@@ -22,7 +22,7 @@ pub(super) struct Handoffs {
 }
 
 /// One page of a partition on its way.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Job {
     partition: Partition,
     /// The homes that are there.
@@ -33,7 +33,7 @@ struct Job {
     sent_at: u64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Attempt {
     targets: Vec<NodeId>,
     /// The partition's digest at the beginning.
@@ -117,7 +117,7 @@ impl<E: Engine> Eventual<E> {
     ) {
         let spans = std::slice::from_ref(&span);
         // The disk has noted an error, and the next attempt begins again.
-        let page = self.disk.reader().and_then(|it| it.page(spans, self.config.page_elements));
+        let page = self.disk.reader().and_then(|mut it| it.page(spans, self.config.page_elements));
         let Ok(page) = page else { return };
         let job = Job {
             partition,

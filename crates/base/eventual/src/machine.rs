@@ -19,8 +19,8 @@ use super::peers::Peer;
 use super::quorum::Answer;
 use super::task::{KeyTask, ScanTask, Task};
 use super::{
-    Body, Config, Counters, Durable, Error, Io, Message, PrefixId, Purpose, Record, Reply, Request,
-    Response, Ring, Stats, Topology,
+    Body, Config, Counters, Durable, Error, Io, Message, Purpose, Record, Reply, Request, Response,
+    Ring, Stats, Topology,
 };
 
 /// The pause between two steps of long work.
@@ -38,7 +38,7 @@ pub enum Timer {
 }
 
 /// The eventual keys of one node. It does nothing until it has a topology with a prefix.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Eventual<E = MemoryEngine> {
     pub(super) config: Config,
     pub(super) disk: Disk<E>,
@@ -78,8 +78,8 @@ pub struct Eventual<E = MemoryEngine> {
 impl<E: Engine> Eventual<E> {
     /// Adopts a topology, unless this node has one with the same or a higher version.
     pub fn configure(&mut self, topology: Topology, out: &mut Out<'_, Self>) {
-        let is_idle = topology.prefixes.is_empty() && topology.dropped.is_empty();
-        if topology.version > self.topology.version && !(is_idle && self.run == Run::default()) {
+        let is_idle = topology.prefixes.is_empty() && self.run == Run::default();
+        if topology.version > self.topology.version && !is_idle {
             self.adopt(topology, out);
             self.save_topology(out);
         }
@@ -135,17 +135,11 @@ impl<E: Engine> Eventual<E> {
         self.disk.failure.as_ref()
     }
 
-    /// How many elements of a prefix are stored here, with hints and removed ones.
-    pub fn elements_of(&self, prefix: PrefixId) -> u64 {
-        let roots = self.disk.index.roots.iter().filter(|(it, _)| it.prefix == prefix);
-        roots.map(|(_, root)| root.elements).sum()
-    }
-
     /// The state for metrics. It reads nothing from the engine.
     pub fn stats(&self) -> Stats {
         let oldest = self.peers.values().map(|peer| self.ticks - peer.repaired_at).max();
         let oldest = u32::try_from(oldest.unwrap_or(0)).unwrap_or(u32::MAX);
-        let records_read = self.disk.index.records_read.get();
+        let records_read = self.disk.index.records_read;
         let mut stats = Stats {
             repair_age: self.config.tick_interval.saturating_mul(oldest),
             suspected_peers: self.peers.keys().filter(|it| self.is_suspected(**it)).count() as u64,

@@ -9,7 +9,7 @@ use super::repair::Session;
 use super::{Config, Eventual, Io};
 
 /// What a node knows of another member.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Peer {
     /// Its run in its last message. Until that is known, it gets only heartbeats.
     pub(super) run: Option<Run>,

@@ -12,7 +12,7 @@ use super::message::{Body, Delivery, Exchange, Intent, Page, Purpose, Read, Refu
 use super::{Error, Eventual, Io, Quorums};
 
 /// One read or one write of a request.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Round {
     /// None once the quorum is reached, while a read waits for further answers to repair.
     pub(super) request: Option<RequestId>,
@@ -25,14 +25,14 @@ pub(super) struct Round {
     pub(super) answers: BTreeMap<NodeId, Answer>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Question {
     /// With the first address that the read leaves out.
     Read(Read, Option<Bytes>),
     Store(Vec<Element>),
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Answer {
     /// The node was asked at this tick.
     Awaited(u64),

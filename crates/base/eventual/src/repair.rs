@@ -14,7 +14,7 @@ use super::tree::{Branch, Summary};
 use super::{Eventual, Io};
 
 /// A comparison in progress. It has one question in flight.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Session {
     began_in: Epoch,
     /// The branches that are still to compare. The deepest are last, which keeps the list short.
@@ -107,7 +107,7 @@ impl<E: Engine> Eventual<E> {
         }
     }
 
-    fn descend(&self, session: &mut Session, differing: &[(Branch, bool)]) -> Result<()> {
+    fn descend(&mut self, session: &mut Session, differing: &[(Branch, bool)]) -> Result<()> {
         for (branch, own) in std::mem::take(&mut session.compared) {
             let Some((_, is_empty)) = differing.iter().find(|(it, _)| *it == branch) else {
                 continue;

@@ -75,6 +75,14 @@ impl<E: Engine> Eventual<E> {
             if !(self.is_home(partition) || (is_write && self.is_foreign(partition))) {
                 return Err(Refusal::OutOfStep);
             }
+            // What looks like the content of an old disk would be deleted with it.
+            if self
+                .standing
+                .rollback
+                .is_some_and(|it| element.writes.iter().any(|write| it.has(write, self.actor)))
+            {
+                return Err(Refusal::OutOfStep);
+            }
             self.check_room(partition, element.is_live())?;
         }
         let horizon = self.horizon();
@@ -93,14 +101,14 @@ impl<E: Engine> Eventual<E> {
     }
 
     pub(super) fn serve_compare(
-        &self,
+        &mut self,
         version: u64,
         digests: &[(Branch, u64)],
     ) -> Result<Vec<(Branch, bool)>, Refusal> {
         if version != self.topology.version || digests.len() > DIGESTS_MAX {
             return Err(Refusal::OutOfStep);
         }
-        let (reader, mut differing) = (self.disk.reader()?, Vec::new());
+        let (mut reader, mut differing) = (self.disk.reader()?, Vec::new());
         for (branch, digest) in digests {
             let own = reader.summary(*branch)?;
             if own.digest != *digest {

@@ -178,7 +178,7 @@ pub enum Error {
 }
 
 /// The state of one node, for metrics.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Stats {
     /// The strings, counters, members and fields that are stored here, with hints and removed ones.
     pub elements: u64,
@@ -205,7 +205,7 @@ pub struct Stats {
 }
 
 /// What a node has done since its start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Counters {
     /// Elements that it sent to homes which a read found stale.
     pub read_repairs: u64,
@@ -221,6 +221,6 @@ pub struct Counters {
     pub tombstones_dropped: u64,
     /// Records that it read from its engine.
     pub records_read: u64,
-    /// How often it gave up a damaged or incomplete engine.
+    /// How often it emptied a damaged engine.
     pub resets: u64,
 }

@@ -10,7 +10,7 @@ use super::{PrefixId, Topology};
 const POINTS: u32 = 128;
 
 /// The members of a topology on the ring.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ring {
     orders: Vec<Vec<NodeId>>,
 }

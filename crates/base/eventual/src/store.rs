@@ -10,7 +10,6 @@
 //!
 //! Each change of an element is one batch with its index entries and branches, so they agree after any crash.
 
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -29,7 +28,7 @@ const TOMBSTONES: u8 = b'g';
 const PAGE_BYTES: usize = 256 << 10;
 
 /// What is known of an engine without reading it.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Index {
     /// The roots of the partitions that have elements.
     pub(super) roots: BTreeMap<Partition, Summary>,
@@ -37,15 +36,15 @@ pub(super) struct Index {
     pub(super) newest: Stamp,
     /// The changes that no record has yet.
     pub(super) unlogged: BTreeMap<Bytes, Option<Bytes>>,
-    pub(super) records_read: Cell<u64>,
+    pub(super) records_read: u64,
     /// The last error of a read.
-    pub(super) failure: RefCell<Option<EngineError>>,
+    pub(super) failure: Option<EngineError>,
 }
 
 /// An engine that is being read.
 pub(super) struct Reader<'a, E> {
     pub(super) engine: &'a E,
-    pub(super) index: &'a Index,
+    pub(super) index: &'a mut Index,
 }
 
 /// An engine that is being changed.
@@ -94,25 +93,25 @@ impl Index {
 }
 
 impl<E: Engine> Reader<'_, E> {
-    pub(super) fn get<T: Codec>(&self, key: &[u8]) -> Result<Option<T>> {
+    pub(super) fn get<T: Codec>(&mut self, key: &[u8]) -> Result<Option<T>> {
         let decode = |value| T::from_bytes(value).map_err(damage);
         self.count(self.engine.get(key).and_then(|value| value.map(decode).transpose()))
     }
 
     /// The element at an address. It has no writes if nothing is stored there.
-    pub(super) fn element(&self, address: &Address) -> Result<Element> {
+    pub(super) fn element(&mut self, address: &Address) -> Result<Element> {
         let writes = self.get(address.bytes())?.unwrap_or_default();
         Element::of_parts(address.clone(), writes).map_err(damage)
     }
 
     /// The first elements of some spans. Deleted keys that the engine passes count towards `limit`.
-    pub(super) fn page(&self, spans: &[Span], limit: usize) -> Result<Page> {
-        let (mut page, mut passed, mut bytes) = (Page::default(), 0, 0);
+    pub(super) fn page(&mut self, spans: &[Span], limit: usize) -> Result<Page> {
+        let (engine, mut page, mut passed, mut bytes) = (self.engine, Page::default(), 0, 0);
         for span in spans {
-            let point = span.end.is_none().then(|| &span.start);
-            let point = point.map(|key| Ok((key.clone(), self.engine.get(key)?)));
+            let point = span.end.is_none().then_some(&span.start);
+            let point = point.map(|key| Ok((key.clone(), engine.get(key)?)));
             let range = span.end.iter().map(|end| span.start.clone()..end.clone());
-            for pair in point.into_iter().chain(range.flat_map(|range| self.engine.pass(range))) {
+            for pair in point.into_iter().chain(range.flat_map(|range| engine.pass(range))) {
                 let (key, value) = self.count(pair)?;
                 if passed >= limit.max(1) || bytes >= PAGE_BYTES {
                     page.next = Some(key);
@@ -130,7 +129,7 @@ impl<E: Engine> Reader<'_, E> {
 
     /// The first keys of a range, and the key to go on with.
     pub(super) fn keys(
-        &self,
+        &mut self,
         range: Range<Bytes>,
         limit: usize,
     ) -> Result<(Vec<Bytes>, Option<Bytes>)> {
@@ -146,7 +145,7 @@ impl<E: Engine> Reader<'_, E> {
     }
 
     /// What is below any branch.
-    pub(super) fn summary(&self, branch: Branch) -> Result<Summary> {
+    pub(super) fn summary(&mut self, branch: Branch) -> Result<Summary> {
         if let Some(stored) = self.stored(branch)? {
             return Ok(stored);
         }
@@ -159,7 +158,7 @@ impl<E: Engine> Reader<'_, E> {
     }
 
     /// The children of a branch that have elements.
-    pub(super) fn children(&self, branch: Branch) -> Result<BTreeMap<Branch, Summary>> {
+    pub(super) fn children(&mut self, branch: Branch) -> Result<BTreeMap<Branch, Summary>> {
         let mut children = BTreeMap::<Branch, Summary>::new();
         if self.stored(branch)?.is_some_and(|stored| stored.is_split) {
             for child in branch.children() {
@@ -175,14 +174,14 @@ impl<E: Engine> Reader<'_, E> {
         Ok(children)
     }
 
-    fn stored(&self, branch: Branch) -> Result<Option<Summary>> {
+    fn stored(&mut self, branch: Branch) -> Result<Option<Summary>> {
         match branch.is_root() {
             true => Ok(self.index.roots.get(&branch.partition()).copied()),
             false => self.get(&branch.key()),
         }
     }
 
-    fn each_below(&self, branch: Branch, mut take: impl FnMut(u64, Summary)) -> Result<()> {
+    fn each_below(&mut self, branch: Branch, mut take: impl FnMut(u64, Summary)) -> Result<()> {
         let Span { start, end } = branch.span();
         for pair in self.engine.scan(start..end.unwrap_or_default()) {
             let (key, value) = self.count(pair)?;
@@ -192,13 +191,13 @@ impl<E: Engine> Reader<'_, E> {
         Ok(())
     }
 
-    fn count<T>(&self, read: Result<T>) -> Result<T> {
-        self.index.records_read.set(self.index.records_read.get() + 1);
+    fn count<T>(&mut self, read: Result<T>) -> Result<T> {
+        self.index.records_read += 1;
         self.note(read)
     }
 
-    fn note<T>(&self, read: Result<T>) -> Result<T> {
-        read.inspect_err(|error| drop(self.index.failure.replace(Some(error.clone()))))
+    fn note<T>(&mut self, read: Result<T>) -> Result<T> {
+        read.inspect_err(|error| self.index.failure = Some(error.clone()))
     }
 }
 
@@ -290,7 +289,7 @@ impl<E: Engine> Editor<'_, E> {
         self.engine.write(&mut batch);
     }
 
-    fn reader(&self) -> Reader<'_, E> {
+    fn reader(&mut self) -> Reader<'_, E> {
         Reader { engine: self.engine, index: self.index }
     }
 }

@@ -19,14 +19,14 @@ const SCAN_KEYS_MAX: usize = 10_000;
 const SCAN_BYTES_MAX: usize = 1 << 20;
 
 /// A request in flight.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Task {
     Key(KeyTask),
     Scan(ScanTask),
 }
 
 /// A command on one key.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct KeyTask {
     prefix: PrefixId,
     key: Bytes,
@@ -46,7 +46,7 @@ pub(super) struct KeyTask {
 }
 
 /// A part of a scan.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ScanTask {
     prefix: PrefixId,
     count: usize,

@@ -29,7 +29,7 @@ pub struct Branch {
 }
 
 /// What is below a branch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Summary {
     pub(super) digest: u64,
     pub(super) elements: u64,

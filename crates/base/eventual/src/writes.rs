@@ -68,7 +68,7 @@ impl<E: Engine> Eventual<E> {
         epoch: Epoch,
     ) -> Result<(i64, Element), Error> {
         let key = self.total_key(&element.address);
-        let own = self.disk.reader().and_then(|it| it.get::<(Write, Epoch)>(&key));
+        let own = self.disk.reader().and_then(|mut it| it.get::<(Write, Epoch)>(&key));
         // A total that no read of this epoch has met may be deleted, with its tombstone gone. To go on would bring it back.
         let goes_on = |(write, met_in): &(Write, Epoch)| {
             element.write_of(write.writer).is_some()
@@ -105,7 +105,7 @@ impl<E: Engine> Eventual<E> {
         let mut batch = Batch::default();
         for (address, writer) in totals {
             let key = self.total_key(address);
-            let own = self.disk.reader().and_then(|it| it.get::<(Write, Epoch)>(&key));
+            let own = self.disk.reader().and_then(|mut it| it.get::<(Write, Epoch)>(&key));
             if own.is_ok_and(|own| own.is_some_and(|(write, _)| write.writer == *writer)) {
                 batch.delete(key);
             }

@@ -1,0 +1,97 @@
+//! The stored and the sent bytes stay as they are, and no other bytes make a decoder panic.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use bytes::Bytes;
+use quorate_core::{Mutants, NodeId};
+use quorate_eventual::{Command, Element, Message, Record, Topology};
+
+use crate::cluster::{Cluster, all, bytes};
+
+const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/eventual/formats.txt");
+
+/// Encodes again what it has decoded.
+fn read_back(kind: &str, bytes: Bytes) -> Option<Vec<u8>> {
+    let mut again = Vec::new();
+    match kind {
+        "topology" => Topology::decode(bytes).ok()?.encode(&mut again),
+        "element" => Element::decode(bytes).ok()?.encode(&mut again),
+        "record" => Record::decode(bytes).ok()?.encode(&mut again),
+        _ => Message::decode(bytes).ok()?.encode(&mut again),
+    }
+    Some(again)
+}
+
+/// One of each kind, from a short run.
+fn samples() -> BTreeMap<String, Vec<u8>> {
+    let mut cluster = Cluster::new(Mutants::NONE);
+    let [home, other, ..] = cluster.order("q:k");
+    let mut samples = BTreeMap::new();
+    cluster.topology.encode(samples.entry("topology".to_owned()).or_default());
+    cluster.messages = Some(Vec::new());
+    cluster.execute(home, "q:k", Command::HashSet(vec![(bytes("f"), bytes("5"))]));
+    cluster.execute(other, "q:k", Command::HashIncrement(bytes("f"), -3));
+    cluster.elements(home)[0].encode(samples.entry("element".to_owned()).or_default());
+    cluster.execute(home, "q:k", Command::HashRemove(all(["f"])));
+    let (_, record) = cluster.node(home).disk.log.back().expect("it has written");
+    samples.insert("record".to_owned(), record.to_vec());
+    cluster.converge();
+    for message in cluster.messages.take().unwrap_or_default() {
+        let text = format!("{message:?}");
+        let kind = text.split('(').next().unwrap_or_default().to_owned();
+        let mut bytes = Vec::new();
+        message.encode(&mut bytes);
+        let longest: &mut Vec<u8> = samples.entry(kind).or_default();
+        if bytes.len() > longest.len() {
+            *longest = bytes;
+        }
+    }
+    samples
+}
+
+#[test]
+fn the_formats_and_the_ring_are_as_recorded() {
+    let mut text = String::new();
+    for (kind, bytes) in samples() {
+        let digits: String = bytes
+            .iter()
+            .flat_map(|byte| [byte >> 4, byte & 15])
+            .filter_map(|it| char::from_digit(it.into(), 16))
+            .collect();
+        writeln!(text, "{kind} {digits}").expect("a string takes all");
+    }
+    let cluster = Cluster::new(Mutants::NONE);
+    let homes =
+        ["q:a", "q:b", "q:c", "q:d"].map(|key| cluster.machine(NodeId(1)).homes(key.as_bytes()));
+    writeln!(text, "homes {:?}", homes.map(|homes| Vec::from_iter(homes.iter().map(|it| it.0))))
+        .expect("a string takes all");
+    if std::env::var_os("QUORATE_RECORD").is_some() {
+        #[allow(clippy::disallowed_methods, reason = "the test records its own result")]
+        std::fs::write(RECORDED, &text).expect("it can be written");
+    }
+    assert_eq!(
+        text,
+        std::fs::read_to_string(RECORDED).unwrap_or_default(),
+        "record it with QUORATE_RECORD=1"
+    );
+}
+
+#[test]
+fn damaged_bytes_are_refused_or_read_without_a_panic() {
+    for (kind, bytes) in samples() {
+        assert_eq!(read_back(&kind, bytes.clone().into()), Some(bytes.clone()));
+        for at in 0..bytes.len() {
+            assert_eq!(
+                read_back(&kind, Bytes::copy_from_slice(&bytes[..at])),
+                None,
+                "{kind} is cut at {at}"
+            );
+            for byte in [0, 1, 0x7f, 0x80, 0xff] {
+                let mut damaged = bytes.clone();
+                damaged[at] = byte;
+                read_back(&kind, damaged.into());
+            }
+        }
+    }
+}

@@ -1,0 +1,315 @@
+//! A scenario for each guarantee, and the mutants that it catches.
+
+use std::panic::catch_unwind;
+
+use quorate_core::{Mutants, NodeId};
+use quorate_eventual::{Body, Command, Error, MUTANTS, Purpose, Reply};
+
+use crate::cluster::{Cluster, Disk, all, bytes};
+use crate::costs;
+
+const LOST: &str = "an acknowledged write is lost";
+const RETURNS: &str = "a deleted value returns";
+const MISCOUNTED: &str = "an increment is lost or doubled";
+const DAY_MS: u64 = 86_400_000;
+
+/// Makes a test of each scenario, which also demands that each of its mutants fails with these words.
+macro_rules! scenarios {
+    ($($name:ident: $($mutant:literal by $words:expr),+;)+) => {
+        const CAUGHT: &[&str] = &[$($($mutant),+),+];
+
+        mod scenario {
+            use super::*;
+
+            $(
+                #[test]
+                fn $name() {
+                    super::$name(Mutants::NONE);
+                    $(catch(super::$name, $mutant, $words);)+
+                }
+            )+
+        }
+    };
+}
+
+scenarios! {
+    a_write_is_acknowledged_only_from_disks: "confirms_before_sync" by LOST;
+    a_write_survives_fewer_than_w_lost_disks: "one_disk_is_enough" by LOST;
+    a_hint_stays_until_all_homes_have_it: "drops_hints_early" by LOST;
+    a_read_of_homes_meets_a_write_to_homes: "one_answer_is_enough" by "stale";
+    both_sides_of_a_partition_take_writes: "has_no_stand_ins" by "unavailable", "keeps_hints" by "hints are delivered";
+    a_read_repairs_a_home: "skips_read_repair" by "stale";
+    a_comparison_repairs_a_home: "skips_anti_entropy" by "the homes are equal";
+    a_repair_costs_as_much_as_the_difference: "sends_whole_partitions" by "costs";
+    hints_are_bounded: "takes_all_hints" by "hints";
+    a_restored_node_repeats_no_increment: "reuses_actor" by MISCOUNTED;
+    concurrent_increments_all_count: "counts_on_from_read" by MISCOUNTED;
+    a_deleted_counter_begins_at_zero: "continues_deleted_total" by RETURNS;
+    an_addition_wins_against_a_concurrent_removal: "removes_unseen_writes" by LOST;
+    a_write_replaces_a_value_from_the_future: "overwrites_by_the_clock" by LOST;
+    a_wrong_clock_is_ignored: "trusts_own_clock" by LOST;
+    a_tombstone_waits_for_a_home_that_missed_it: "drops_tombstones_early" by RETURNS;
+    a_tombstone_waits_for_a_silent_member: "ignores_silent_members" by RETURNS;
+    a_tombstone_waits_for_a_hint: "ignores_hints" by RETURNS;
+    a_late_message_brings_nothing_back: "takes_late_elements" by RETURNS;
+    an_old_disk_brings_nothing_back: "trusts_old_disk" by RETURNS;
+}
+
+#[test]
+fn every_mutant_has_a_scenario() {
+    for name in MUTANTS {
+        assert!(CAUGHT.contains(name), "{name} has none");
+    }
+}
+
+fn catch(scenario: fn(Mutants), mutant: &'static str, words: &str) {
+    assert!(MUTANTS.contains(&mutant), "{mutant} is no mutant");
+    let Err(panic) = catch_unwind(|| scenario(Mutants::only(mutant))) else {
+        panic!("{mutant} is not caught");
+    };
+    let message = panic.downcast_ref::<String>().map_or("", String::as_str);
+    assert!(message.contains(words), "{mutant} is caught for another reason: {message}");
+}
+
+fn is_store(body: &Body, purpose: Purpose) -> bool {
+    matches!(body, Body::Store(_, delivery) if delivery.purpose == purpose)
+}
+
+/// A cluster in which a home has missed the write of `q:k`, and nothing but a read repairs that.
+fn with_stale_home(mutants: Mutants) -> (Cluster, [NodeId; 5]) {
+    let mut cluster = Cluster::new(mutants);
+    let order @ [first, _, stale, ..] = cluster.order("q:k");
+    cluster.hold(move |_, to, body| {
+        to == stale && (is_store(body, Purpose::Write) || is_store(body, Purpose::Repair))
+    });
+    cluster.set(first, "q:k", "v");
+    assert!(cluster.elements(stale).is_empty());
+    (cluster, order)
+}
+
+fn a_write_is_acknowledged_only_from_disks(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    cluster.nodes.values_mut().for_each(|node| node.is_stalled = true);
+    let response = cluster.ask(NodeId(1), "q:k", Command::Set(bytes("v")));
+    cluster.nodes.values_mut().for_each(|node| node.is_stalled = false);
+    cluster.ids().into_iter().for_each(|node| cluster.boot(node));
+    cluster.ends_with("q:k", response.is_ok().then_some("v"), LOST);
+    assert_eq!(response, Err(Error::Unknown { needed: 2, stored: 0 }));
+}
+
+fn a_write_survives_fewer_than_w_lost_disks(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [first, second, third, ..] = cluster.order("q:k");
+    cluster.hold(move |_, to, body| {
+        is_store(body, Purpose::Repair)
+            || (matches!(body, Body::Store(..)) && [second, third].contains(&to))
+    });
+    cluster.set(first, "q:k", "v");
+    cluster.replace_disk(first, Disk::default());
+    cluster.ends_with("q:k", Some("v"), LOST);
+}
+
+fn a_hint_stays_until_all_homes_have_it(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [first, second, third, a, b] = cluster.order("q:k");
+    cluster.split(&[a, b]);
+    cluster.set(a, "q:k", "v");
+    cluster.split(&[second, third]);
+    assert_eq!(cluster.elements(first).len(), 1, "a home gets hints while the others are away");
+    cluster.replace_disk(first, Disk::default());
+    cluster.ends_with("q:k", Some("v"), LOST);
+}
+
+fn a_read_of_homes_meets_a_write_to_homes(mutants: Mutants) {
+    let (mut cluster, [_, _, stale, ..]) = with_stale_home(mutants);
+    assert_eq!(cluster.get(stale, "q:k").as_deref(), Some("v"), "the read is stale");
+}
+
+fn both_sides_of_a_partition_take_writes(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [home, _, _, a, b] = cluster.order("q:n");
+    cluster.execute(home, "q:n", Command::Increment(1));
+    cluster.split(&[a, b]);
+    for (node, by) in [(home, 10), (a, 100), (b, -1000), (a, 10_000)] {
+        cluster.execute(node, "q:n", Command::Increment(by));
+    }
+    assert_eq!(cluster.get(a, "q:n").as_deref(), Some("9100"), "a side reads its own writes");
+    cluster.ends_with("q:n", Some("9111"), MISCOUNTED);
+}
+
+fn a_read_repairs_a_home(mutants: Mutants) {
+    let (mut cluster, [first, _, stale, ..]) = with_stale_home(mutants);
+    cluster.get(first, "q:k");
+    assert_eq!(cluster.elements(stale), cluster.elements(first), "the home stays stale");
+}
+
+fn a_comparison_repairs_a_home(mutants: Mutants) {
+    with_stale_home(mutants).0.converge();
+}
+
+fn a_repair_costs_as_much_as_the_difference(mutants: Mutants) {
+    let cost = costs::repair(mutants, 2_000);
+    assert_eq!(cost.elements, costs::DIFFERING, "the repair costs {cost:?}");
+}
+
+fn hints_are_bounded(mutants: Mutants) {
+    let mut cluster = Cluster::with(5, |it| (it.hint_bytes_max, it.mutants) = (1000, mutants));
+    let [.., lone] = cluster.order("o:set");
+    cluster.split(&[lone]);
+    cluster.tick(20);
+    let add = |number: usize| Command::SetAdd(vec![number.to_string().into()]);
+    let replies = Vec::from_iter((0..100).map(|number| cluster.ask(lone, "o:set", add(number))));
+    assert_eq!(replies[99], Err(Error::HintsFull), "hints have no bound");
+    assert!(cluster.machine(lone).stats().hint_bytes < 1100);
+    cluster.converge();
+    let taken = replies.iter().flatten().count() as i64;
+    assert_eq!(cluster.execute(lone, "o:set", Command::SetLength), Reply::Integer(taken));
+}
+
+fn a_restored_node_repeats_no_increment(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [home, ..] = cluster.order("o:n");
+    cluster.execute(home, "o:n", Command::Increment(1));
+    let old = cluster.node(home).disk.copy();
+    cluster.execute(home, "o:n", Command::Increment(10));
+    for (disk, by) in [(old, 100), (Disk::default(), 1000)] {
+        cluster.split(&[home]);
+        cluster.replace_disk(home, disk);
+        cluster.execute(home, "o:n", Command::Increment(by));
+        cluster.converge();
+    }
+    cluster.ends_with("o:n", Some("1111"), MISCOUNTED);
+}
+
+fn concurrent_increments_all_count(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [.., node] = cluster.order("q:n");
+    cluster.execute(node, "q:n", Command::Increment(1));
+    let requests = [10, 100].map(|by| cluster.begin(node, "q:n", Command::Increment(by)));
+    let replies = requests.map(|id| cluster.wait(id));
+    cluster.ends_with("q:n", Some("111"), MISCOUNTED);
+    assert_eq!(replies, [11, 111].map(|sum| Ok(Reply::Integer(sum))));
+}
+
+fn a_deleted_counter_begins_at_zero(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [home, .., node] = cluster.order("q:n");
+    cluster.execute(node, "q:n", Command::Increment(10));
+    cluster.execute(home, "q:n", Command::Delete);
+    cluster.hold(|_, _, body| matches!(body, Body::Forget(_)));
+    cluster.until("the tombstones go", |it| it.stats().all(|stats| stats.elements == 0));
+    cluster.execute(node, "q:n", Command::Increment(1));
+    cluster.ends_with("q:n", Some("1"), RETURNS);
+}
+
+fn an_addition_wins_against_a_concurrent_removal(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [a, b, ..] = cluster.order("o:cart");
+    cluster.execute(a, "o:cart", Command::SetAdd(all(["milk", "tea"])));
+    cluster.split(&[a]);
+    cluster.execute(a, "o:cart", Command::SetAdd(all(["milk"])));
+    cluster.tick(1);
+    cluster.execute(b, "o:cart", Command::SetRemove(all(["milk", "tea"])));
+    cluster.converge();
+    let members = cluster.execute(b, "o:cart", Command::SetMembers);
+    assert_eq!(members, Reply::Members(all(["milk"])), "{LOST}");
+}
+
+fn a_write_replaces_a_value_from_the_future(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [wrong, right, ..] = cluster.order("o:k");
+    cluster.split(&[wrong]);
+    cluster.boot(wrong);
+    cluster.node(wrong).clock_ahead_ms = DAY_MS;
+    cluster.set(wrong, "o:k", "first");
+    cluster.converge();
+    cluster.set(right, "o:k", "second");
+    cluster.ends_with("o:k", Some("second"), LOST);
+    // The node's own stamps must not stay in the future either.
+    cluster.node(wrong).clock_ahead_ms = 0;
+    cluster.split(&[wrong]);
+    cluster.set(wrong, "o:k", "third");
+    cluster.tick(1);
+    cluster.set(right, "o:k", "fourth");
+    cluster.ends_with("o:k", Some("fourth"), LOST);
+}
+
+fn a_wrong_clock_is_ignored(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [wrong, right, ..] = cluster.order("o:k");
+    cluster.node(wrong).clock_ahead_ms = DAY_MS;
+    cluster.ends_with("o:k", None, "");
+    cluster.tick(2);
+    cluster.split(&[wrong]);
+    cluster.set(wrong, "o:k", "first");
+    cluster.tick(5);
+    cluster.set(right, "o:k", "second");
+    cluster.ends_with("o:k", Some("second"), LOST);
+    assert!(cluster.machine(wrong).stats().is_clock_ignored);
+}
+
+/// Deletes `q:k`, and waits for longer than a tombstone lives in a sound cluster.
+fn delete_and_wait(cluster: &mut Cluster, node: NodeId) {
+    assert_eq!(cluster.execute(node, "q:k", Command::Delete), Reply::Integer(1));
+    cluster.tick(60);
+}
+
+fn a_tombstone_waits_for_a_home_that_missed_it(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [first, _, stale, ..] = cluster.order("q:k");
+    cluster.set(first, "q:k", "v");
+    cluster.tick(5);
+    cluster.hold(move |_, to, body| to == stale && matches!(body, Body::Store(..)));
+    delete_and_wait(&mut cluster, first);
+    cluster.ends_with("q:k", None, RETURNS);
+}
+
+fn a_tombstone_waits_for_a_silent_member(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [first, _, silent, ..] = cluster.order("q:k");
+    cluster.set(first, "q:k", "v");
+    cluster.split(&[silent]);
+    delete_and_wait(&mut cluster, first);
+    cluster.ends_with("q:k", None, RETURNS);
+}
+
+fn a_tombstone_waits_for_a_hint(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [first, _, away, ..] = cluster.order("q:k");
+    cluster.split(&[away]);
+    cluster.set(first, "q:k", "v");
+    cluster.hold(|_, _, body| is_store(body, Purpose::Handoff));
+    cluster.tick(3);
+    delete_and_wait(&mut cluster, first);
+    cluster.ends_with("q:k", None, RETURNS);
+}
+
+fn a_late_message_brings_nothing_back(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [first, _, late, ..] = cluster.order("q:k");
+    cluster.hold(move |_, to, body| {
+        to == late
+            && is_store(body, Purpose::Write)
+            && matches!(body, Body::Store(_, it) if it.elements[0].is_live())
+    });
+    cluster.set(first, "q:k", "v");
+    delete_and_wait(&mut cluster, first);
+    assert!(cluster.stats().all(|stats| stats.elements == 0), "the tombstones are gone");
+    cluster.release();
+    cluster.ends_with("q:k", None, RETURNS);
+}
+
+fn an_old_disk_brings_nothing_back(mutants: Mutants) {
+    let mut cluster = Cluster::new(mutants);
+    let [first, _, restored, ..] = cluster.order("q:k");
+    cluster.set(first, "q:k", "v");
+    cluster.set(first, "o:kept", "old");
+    let old = cluster.node(restored).disk.copy();
+    delete_and_wait(&mut cluster, first);
+    cluster.split(&[restored]);
+    cluster.replace_disk(restored, old);
+    cluster.set(restored, "o:alone", "new");
+    cluster.ends_with("q:k", None, RETURNS);
+    cluster.ends_with("o:kept", Some("old"), LOST);
+    cluster.ends_with("o:alone", Some("new"), LOST);
+}
