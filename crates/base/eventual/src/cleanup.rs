@@ -65,9 +65,14 @@ impl<E: Engine> Eventual<E> {
         let (Some(range), Some(horizon)) = (self.cleanup.tombstones.take(), self.horizon()) else {
             return Ok(false);
         };
-        let (keys, next) = self.disk.reader()?.keys(range.clone(), self.config.page_elements)?;
+        let (keys, mut next) =
+            self.disk.reader()?.keys(range.clone(), self.config.page_elements)?;
         let mut totals = BTreeMap::<Actor, Vec<(Address, Writer)>>::new();
         for key in keys {
+            if self.disk.is_record_due() {
+                next = Some(key);
+                break;
+            }
             let address = tombstone_address(&key)?;
             self.disk.editor()?.update(&address, |element| {
                 let expired = |it: &mut Write| it.removed_in().is_some_and(|it| it <= horizon);

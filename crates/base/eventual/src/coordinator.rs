@@ -6,7 +6,7 @@ use quorate_core::{NodeId, RequestId};
 use quorate_engine::Engine;
 
 use super::element::{Element, Epoch};
-use super::message::Exchange;
+use super::message::{Exchange, Refusal};
 use super::quorum::{Answer, Question, Round};
 use super::task::Task;
 use super::{Error, Eventual, Io, Reply, Response};
@@ -120,6 +120,8 @@ impl<E: Engine> Eventual<E> {
                 page.next.as_ref().is_none_or(|next| Some(next) > start)
                     && requests.held_bytes < 2 * self.config.held_bytes_max
             }
+            // The node may learn of the prefix in a moment, and is asked again.
+            (_, Answer::Refused(Refusal::OutOfStep)) => false,
             (Question::Store(_), Answer::Stored) | (_, Answer::Refused(_)) => true,
             _ => false,
         };

@@ -17,6 +17,9 @@ const APPLIED: &[u8] = b"ma";
 pub(super) const STANDING: &[u8] = b"me";
 pub(super) const TOPOLOGY: &[u8] = b"mt";
 
+/// More than any command changes without concurrent writes, so that a command is one record.
+const RECORD_BYTES: usize = 16 << 20;
+
 /// One durable write.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Record {
@@ -174,12 +177,17 @@ impl<E: Engine> Disk<E> {
         if self.is_open() { Ok(()) } else { Err(self.failure.clone().unwrap_or_else(unread)) }
     }
 
+    /// Whether the changes should become a record before more are made. A small change of a large element logs all of it.
+    pub(super) fn is_record_due(&self) -> bool {
+        self.index.unlogged_bytes >= RECORD_BYTES
+    }
+
     /// Makes a record of the changes since the last, if there are any. `persist` returns its number in the log.
     pub(super) fn commit(&mut self, persist: impl FnOnce(Record) -> u64) {
         if self.index.unlogged.is_empty() {
             return;
         }
-        self.sequence += 1;
+        (self.sequence, self.index.unlogged_bytes) = (self.sequence + 1, 0);
         let applied = (self.sequence, self.index.newest).to_bytes();
         let mut batch = Batch::default();
         batch.put(APPLIED, applied);

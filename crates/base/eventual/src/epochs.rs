@@ -1,8 +1,8 @@
 //! Epochs: how a node learns that all members and hints have passed a tombstone. No timer decides that.
 //!
 //! A node is *done* with an epoch when, within it, it has compared its trees with every member and has had no hints left in each
-//! partition. The next epoch begins when all members are done, with the same topology. Elements that were read before the previous
-//! epoch are refused. So for a tombstone of epoch t:
+//! partition. The next epoch begins when all members are done, with the same topology. Elements that were read before the
+//! previous epoch are refused. So for a tombstone of epoch t:
 //!
 //! | once this epoch has begun | it is certain that |
 //! |---|---|
@@ -81,7 +81,9 @@ impl<E: Engine> Eventual<E> {
 
     pub(super) fn is_done(&self) -> bool {
         let epoch = Some(self.standing.epoch);
-        let is_handed_off = self.undelivered.is_empty() || self.config.mutants.has("ignores_hints");
+        let ignores_hints = self.config.mutants.has("ignores_hints")
+            || self.peers.keys().any(|it| self.is_ignored(*it));
+        let is_handed_off = self.undelivered.is_empty() || ignores_hints;
         let mut peers = self.peers.iter().filter(|(node, _)| !self.is_ignored(**node));
         peers.all(|(_, peer)| peer.repaired_in == epoch)
             && is_handed_off
@@ -105,7 +107,8 @@ impl<E: Engine> Eventual<E> {
         });
         let is_wanted = reports.any(|report| report.is_some_and(|it| it.wants_epochs));
         let is_due = self.ticks - self.entered_at >= self.config.ticks(self.config.repair_interval);
-        if are_done && is_due && self.is_done() && (is_wanted || self.wants_epochs()) {
+        if version > 0 && are_done && is_due && self.is_done() && (is_wanted || self.wants_epochs())
+        {
             self.follow_epoch(epoch.plus(1), out);
         }
     }

@@ -156,6 +156,9 @@ impl<E: Engine> Eventual<E> {
         // With fewer homes than all, a write could end up on fewer than W disks.
         if job.targets.len() == self.homes_of(job.partition).len() || is_hasty {
             for sent in &job.delivery.elements {
+                if self.disk.is_record_due() {
+                    self.commit(out);
+                }
                 let dropped = self.disk.editor().and_then(|mut editor| {
                     // What has changed since it was sent goes with the next attempt.
                     editor.update(&sent.address, |it| {

@@ -3,8 +3,8 @@
 //! Source: DeCandia and others, "Dynamo: Amazon's highly available key-value store", 2007; Shapiro, Preguiça, Baquero and
 //! Zawirski, "Conflict-free replicated data types", 2011.
 //! Model: crash and recovery, asynchronous; messages are lost, repeated and reordered; disks are lost; members come and go.
-//! Safety: an acknowledged write is on W disks. No increment is lost or doubled. A removal removes only what it has seen, and what
-//! it has removed never returns.
+//! Safety: an acknowledged write is on W disks. No increment is lost or doubled. A removal removes only what it has seen, and
+//! what it has removed never returns.
 //! Liveness: a write succeeds if its node reaches any W members of the ring, and a read with any R. In the end all homes of a key
 //! are equal, and hints and tombstones are gone. Needs: members that come back or are removed, messages that arrive.
 //! Departures: values merge by themselves, so clients see no siblings and pass no context: a write reads first. Any node
@@ -14,9 +14,9 @@
 //! Boundary: R + W > N is not linearizable, because a sloppy quorum need not meet another one. A write that failed may have
 //! happened. A counter keeps a total for each start of a node that incremented it, until it is set or deleted.
 //! Read next: `element.rs`, `coordinator.rs`, `epochs.rs`.
-//!
-//! What must never live here: I/O, a clock, or a client protocol. The lab compiles this source a second time as a module, so paths
-//! begin with `super`.
+
+// What must never live here: I/O, a clock, or a client protocol. The lab compiles this source a second time as a module, so paths
+// begin with `super`.
 
 mod address;
 mod backup;

@@ -25,8 +25,6 @@ use super::{
 
 /// The pause between two steps of long work.
 const WORK_PAUSE: Duration = Duration::from_millis(1);
-/// How many records of the log may wait for the disk until background work pauses.
-const UNSYNCED_MAX: u64 = 1024;
 
 /// The timers of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -52,6 +50,8 @@ pub struct Eventual<E = MemoryEngine> {
     pub(super) ticks: u64,
     last_exchange: u64,
     is_work_armed: bool,
+    /// The last record before the latest step of cleanup ended, and whether more is to do.
+    cleaned: (u64, bool),
     /// The log numbers of this machine's last record, and of the last durable one.
     pub(super) persisted: u64,
     pub(super) synced: u64,
@@ -343,6 +343,7 @@ impl<E: Engine> Protocol for Eventual<E> {
             ticks: 0,
             last_exchange: 0,
             is_work_armed: false,
+            cleaned: (0, false),
             persisted: 0,
             released: 0,
             clean_at: 0,
@@ -380,8 +381,12 @@ impl<E: Engine> Protocol for Eventual<E> {
             }
         }
         // Background work waits for the disk, or a full disk would fill the memory with its records.
-        let may_clean = is_timer && self.persisted.saturating_sub(self.synced) < UNSYNCED_MAX;
-        let has_more = may_clean && self.clean_up(out);
+        if is_timer && self.synced >= self.cleaned.0 {
+            let has_more = self.clean_up(out);
+            self.commit(out);
+            self.cleaned = (self.persisted, has_more);
+        }
+        let has_more = self.cleaned.1 && self.synced >= self.cleaned.0;
         self.run_rounds(out);
         self.commit(out);
         if is_tick && self.ticks.is_multiple_of(self.config.ticks(self.config.heartbeat_interval)) {

@@ -64,6 +64,14 @@ impl<E: Engine> Eventual<E> {
         report.filter(|report| report.version == self.topology.version)
     }
 
+    /// Whether a node has been sent all that it is a home of.
+    pub(super) fn is_complete(&self, node: NodeId) -> bool {
+        match self.peers.get(&node) {
+            Some(peer) => peer.report.is_some_and(|(report, _)| report.is_complete),
+            None => self.standing.is_complete(),
+        }
+    }
+
     pub(super) fn report(&self) -> Report {
         Report {
             version: self.topology.version,

@@ -187,8 +187,8 @@ impl<E: Engine> Eventual<E> {
         };
         let homes = self.homes_of(round.partition);
         let is_good = |node: &&NodeId| round.answers.get(*node).is_some_and(Answer::is_good);
-        let from_homes = homes.iter().filter(is_good).count();
-        // A stand-in has little or nothing, so its answer must not beat that of a home.
+        let from_homes = homes.iter().filter(is_good).filter(|it| self.is_complete(**it)).count();
+        // A stand-in or a new home has little or nothing, so its answer must not beat that of another home.
         let has_read = from_homes >= r.into()
             || (round.good() >= r && !homes.iter().any(|home| self.is_expected(round, *home)))
             || (round.good() >= 1 && self.config.mutants.has("one_answer_is_enough"));

@@ -1,7 +1,7 @@
 //! Anti-entropy: a node walks down its Merkle trees with one peer, and sends the elements that differ.
 //!
-//! A comparison only sends. The peer's own comparison covers the other direction. When one has ended, the peer durably has all that
-//! this node had at its beginning, of the partitions that both are homes of.
+//! A comparison only sends. The peer's own comparison covers the other direction. When one has ended, the peer durably has
+//! all that this node had at its beginning, of the partitions that both are homes of.
 
 use quorate_core::NodeId;
 use quorate_engine::{Engine, Result};
@@ -12,6 +12,9 @@ use super::message::{Body, Exchange, Purpose};
 use super::replica::DIGESTS_MAX;
 use super::tree::{Branch, Summary};
 use super::{Eventual, Io};
+
+/// Digests below a leaf are computed from its elements. One question is about so many bytes of them, to keep each step short.
+const COMPARED_BYTES: u64 = 4 << 20;
 
 /// A comparison in progress. It has one question in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -136,8 +139,14 @@ impl<E: Engine> Eventual<E> {
     }
 
     fn comparison(&mut self, session: &mut Session) -> (Exchange, Body) {
-        let rest = session.branches.len().saturating_sub(DIGESTS_MAX);
-        session.compared = session.branches.split_off(rest);
+        let mut bytes = 0;
+        while session.compared.len() < DIGESTS_MAX
+            && bytes < COMPARED_BYTES
+            && let Some((branch, own)) = session.branches.pop()
+        {
+            bytes += if own.is_split { 0 } else { own.bytes };
+            session.compared.push((branch, own));
+        }
         self.counters.digests_sent += session.compared.len() as u64;
         let digests = session.compared.iter().map(|(branch, own)| (*branch, own.digest)).collect();
         let id = self.next_exchange();

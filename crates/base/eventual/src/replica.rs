@@ -87,6 +87,9 @@ impl<E: Engine> Eventual<E> {
         }
         let horizon = self.horizon();
         let merged = delivery.elements.iter().try_for_each(|element| {
+            if self.disk.is_record_due() {
+                self.commit(out);
+            }
             if !self.is_home(element.address.partition()) {
                 self.hint_bytes += element.size() as u64;
             }

@@ -36,6 +36,7 @@ pub(super) struct Index {
     pub(super) newest: Stamp,
     /// The changes that no record has yet.
     pub(super) unlogged: BTreeMap<Bytes, Option<Bytes>>,
+    pub(super) unlogged_bytes: usize,
     pub(super) records_read: u64,
     /// The last error of a read.
     pub(super) failure: Option<EngineError>,
@@ -285,6 +286,10 @@ impl<E: Engine> Editor<'_, E> {
     }
 
     fn write(&mut self, mut batch: Batch) {
+        let size = |(key, value): &(Bytes, Option<Bytes>)| {
+            key.len() + value.as_ref().map_or(0, Bytes::len)
+        };
+        self.index.unlogged_bytes += batch.changes().iter().map(size).sum::<usize>();
         self.index.unlogged.extend(batch.changes().iter().cloned());
         self.engine.write(&mut batch);
     }

@@ -37,7 +37,7 @@ pub(super) struct KeyTask {
     pub(super) found: BTreeMap<Address, Element>,
     /// What is still to read, with the first span last.
     spans: Vec<Span>,
-    /// Whether all elements are read. Otherwise only the named ones are, and those of other types, of which there are mostly none.
+    /// Whether all elements are read. Otherwise only the named ones are, and those of other types, which are rare.
     is_whole: bool,
     /// The type of the first live element. The addresses of a key are sorted by type, so that one wins.
     winner: Option<Type>,

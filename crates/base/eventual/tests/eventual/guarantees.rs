@@ -1,6 +1,7 @@
 //! A scenario for each guarantee, and the mutants that it catches.
 
 use std::panic::catch_unwind;
+use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId};
 use quorate_eventual::{Body, Command, Error, MUTANTS, Purpose, Reply};
@@ -88,7 +89,8 @@ fn with_stale_home(mutants: Mutants) -> (Cluster, [NodeId; 5]) {
 }
 
 fn a_write_is_acknowledged_only_from_disks(mutants: Mutants) {
-    let mut cluster = Cluster::new(mutants);
+    let mut cluster =
+        Cluster::with(5, |it| (it.flush_interval, it.mutants) = (Duration::from_secs(60), mutants));
     cluster.nodes.values_mut().for_each(|node| node.is_stalled = true);
     let response = cluster.ask(NodeId(1), "q:k", Command::Set(bytes("v")));
     cluster.nodes.values_mut().for_each(|node| node.is_stalled = false);
