@@ -19,6 +19,13 @@ pub enum Activity {
         /// Whether it has just begun.
         is_first: bool,
     },
+    /// What the task `batch` does is also for the task `part`.
+    Joins {
+        /// The number of the task that sends a batch.
+        batch: u64,
+        /// The number of one that has a part in it.
+        part: u64,
+    },
     /// The task's call was made.
     Called,
     /// The router makes an attempt.

@@ -50,6 +50,11 @@ impl CallId {
     pub fn activity(self) -> Activity {
         Activity::Calls { task: self.task, is_first: self.call == 1 }
     }
+
+    /// What it is told if another task executes the call, together with others.
+    pub fn joins(self, batch: u64) -> Activity {
+        Activity::Joins { batch, part: self.task }
+    }
 }
 
 impl<C, A> Mailbox<C, A> {

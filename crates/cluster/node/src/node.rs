@@ -220,6 +220,9 @@ impl<E: Engine> Models<E> {
                 self.tick_kafka(cx);
                 self.ranges.tick(self.roots.0.get(&ROOT), cx);
             }
+            Timer::Flush => {
+                self.roots.0.get(&ROOT).into_iter().for_each(|root| self.ranges.flush(root, cx))
+            }
             Timer::Collect => {
                 self.ranges.collect_garbage(cx);
                 self.roots.0.values_mut().for_each(|root| root.collect_garbage(cx));

@@ -252,6 +252,7 @@ fn response_op(response: store::Response) -> wire::ResponseOp {
         | store::Response::Leases(_)
         | store::Response::Ticked
         | store::Response::Committed(_)
+        | store::Response::Judged(_)
         | store::Response::Auth(_) => {
             unreachable!("a transaction holds reads, writes and deletions")
         }

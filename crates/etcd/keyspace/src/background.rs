@@ -1,5 +1,5 @@
 //! What nodes do for the shards by themselves, and for an operator. Root's leader shortens the ledger, drops shards whose
-//! children run, splits those that are too large or too busy, and ends leases.
+//! children run, splits those that are too large or too busy, ends leases, and surveys old ones.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -9,22 +9,26 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_engine::Engine;
-use quorate_kv::ledger::{Forget, LedgerCommand, Position};
+use quorate_kv::ledger::{BATCHES, Forget, LedgerCommand, Position};
 use quorate_kv::request::{Command, KeyRange, LeaseId, Revision};
-use quorate_kv::store::Ledger;
+use quorate_kv::store::{Ledger, Store};
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
 use quorate_root::{ENDED_PER_TICK, PlacementConfig, Root};
 
-use crate::leases::{self, Ender};
+use crate::endings::{self, Ender, Silence};
 use crate::messages::{Kind, ReplicaState};
 use crate::requests::RangeStatus;
 use crate::splits;
-use crate::tasks::{Output, Task};
+use crate::tasks::{Call, Output, Task};
 use crate::{KeyMap, Ranges};
 
 /// Root's leader looks at all shards so many times within [`PlacementConfig::commit_within`].
 const ROUNDS: u32 = 4;
+
+/// How many leases a round looks at for a footprint that is not known, and how many of those it surveys.
+const LEASES_PER_ROUND: usize = 4096;
+const SURVEYS_PER_ROUND: usize = 128;
 
 /// A task of the node itself. One of each runs at a time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +36,7 @@ pub(crate) enum Job {
     Round,
     Hold(GroupId, Revision),
     Split(GroupId),
+    Survey,
     Expiry(LeaseId),
 }
 
@@ -44,6 +49,9 @@ pub(crate) struct Background {
     /// Since when shards have had too many writes.
     busy_since: BTreeMap<GroupId, Duration>,
     declined: Declined,
+    silence: Rc<Silence>,
+    /// The lease at which the search for unknown footprints goes on, unless it begins again.
+    surveyed: Option<LeaseId>,
 }
 
 /// The large shards that were not worth a split, each with its size then.
@@ -63,6 +71,16 @@ impl Background {
             self.revisions.pop_front();
         }
         self.revisions.front().filter(|it| is_old(Some(it))).map_or(Revision(0), |it| it.1)
+    }
+
+    /// The next leases whose footprints are not known.
+    fn unsurveyed<E: Engine>(&mut self, root: &Store<E>) -> Vec<LeaseId> {
+        let mut leases = root.leases_from(self.surveyed.unwrap_or(LeaseId(i64::MIN)));
+        let unknown =
+            leases.by_ref().take(LEASES_PER_ROUND).filter(|id| root.footprint(*id).is_none());
+        let unknown = unknown.take(SURVEYS_PER_ROUND).collect();
+        self.surveyed = leases.next();
+        unknown
     }
 
     /// The key in the middle of the writes to a shard that has had too many for a while.
@@ -103,20 +121,35 @@ impl<E: Engine> Ranges<E> {
         // What ends with a lease is not to change in a cluster whose members differ.
         let is_still = root.is_corrupt();
         let expired =
-            store.expired(store.lease_clock_ms()).take(if is_still { 0 } else { ENDED_PER_TICK });
-        let expired: Vec<LeaseId> = expired.collect();
+            self.background.silence.expired(store, if is_still { 0 } else { ENDED_PER_TICK });
         if self.is_due(placement.commit_within / ROUNDS) {
             let state = (directory, ledger);
             let busiest = self.background.busiest_key(&placement, state, (floor, now));
             let floor = (floor > ledger.floor() || !ledger.is_empty()).then_some(floor);
             let declined = self.background.declined.clone();
+            let silence = self.background.silence.clone();
             self.start_job(root, Job::Round, async move |task| {
-                round(&task, placement, floor, busiest, declined).await
+                let states = hear(&task, &silence).await?;
+                round(&task, placement, states, floor, busiest, declined).await
             });
+            self.start_survey(root);
         }
         for id in expired {
+            let silence = self.background.silence.clone();
             self.start_job(root, Job::Expiry(id), async move |task| {
-                leases::end(&task, Ender::Clock, id).await.map(drop)
+                endings::end(&task, Ender::Clock(&silence), id).await.map(drop)
+            });
+        }
+    }
+
+    fn start_survey(&mut self, root: &Root<E>) {
+        if root.store().level() < BATCHES || self.background.running.contains(&Job::Survey) {
+            return;
+        }
+        let leases = self.background.unsurveyed(root.store());
+        if !leases.is_empty() {
+            self.start_job(root, Job::Survey, async move |task| {
+                endings::survey(&task, leases).await
             });
         }
     }
@@ -147,7 +180,8 @@ async fn states(
 ) -> BTreeMap<GroupId, ReplicaState> {
     let groups =
         directory.ranges().iter().map(|shard| shard.group()).filter(|it| !skipped.contains(it));
-    let asked: Vec<_> = groups.map(|group| (group, task.ask(group, Kind::Status(())))).collect();
+    let ask = |group| (group, task.ask_by(Call::Probe(group, Kind::Status(()))));
+    let asked: Vec<_> = groups.map(ask).collect();
     let mut states = BTreeMap::new();
     for (group, reply) in asked {
         if let Ok(Some(reply)) = reply.await {
@@ -157,15 +191,23 @@ async fn states(
     states
 }
 
+/// The states of all shards. Those that can answer again are no longer taken for silent.
+async fn hear(task: &Task, silence: &Silence) -> Result<BTreeMap<GroupId, ReplicaState>, Error> {
+    let last = if silence.is_empty() { None } else { Some(task.last_commits().await?) };
+    let states = states(task, &task.directory(), &BTreeSet::new()).await;
+    last.iter().for_each(|last| silence.hear(last, &states));
+    Ok(states)
+}
+
 /// One look of root's leader at all shards. There is no floor if there is nothing to forget.
 async fn round(
     task: &Task,
     config: PlacementConfig,
+    states: BTreeMap<GroupId, ReplicaState>,
     floor: Option<Revision>,
     busiest: Option<Bytes>,
     declined: Declined,
 ) -> Result<(), Error> {
-    let states = states(task, &task.directory(), &BTreeSet::new()).await;
     if let Some(floor) = floor {
         let applied =
             states.iter().map(|(group, it)| Position { shard: group.0, revision: it.settled });

@@ -10,7 +10,7 @@ use quorate_core::{GroupId, RequestId};
 use quorate_engine::Engine;
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{LeaseId, Query, Response, Revision};
-use quorate_kv::store::Store;
+use quorate_kv::store::{Ledger, Store};
 use quorate_multiraft::activity::Activity;
 use quorate_multiraft::directory::{self, Directory};
 use quorate_multiraft::tasks::{CallId, Polled};
@@ -80,6 +80,7 @@ impl<E: Engine> Ranges<E> {
                 return Progress::Reply(id, reply);
             }
             Some(Polled::Done(Output::Background(job))) => self.background.end(job),
+            Some(Polled::Done(Output::Batch(sent))) => self.on_sent(sent),
             Some(Polled::Calls(calls)) => {
                 for (id, call) in calls {
                     cx.host.tell(id.activity());
@@ -115,7 +116,17 @@ impl<E: Engine> Ranges<E> {
                 let last = groups.filter_map(|it| Some((it, root.store().ledger()?.last(it.0)?)));
                 return self.tasks.answer(id, Ok(Answer::LastCommits(last.collect())));
             }
-            Call::Shard(group, kind) => return self.call_shard(id, group, kind, root.store(), cx),
+            Call::Shard(group, kind) => {
+                let timeout = self.config.raft.request_timeout;
+                return self.call_shard(id, (group, kind), timeout, root.store(), cx);
+            }
+            Call::Probe(group, kind) => {
+                // Long enough to ask two replicas.
+                let timeout = self.config.raft.election_timeout * 3 / 2;
+                return self.call_shard(id, (group, kind), timeout, root.store(), cx);
+            }
+            Call::Batch(part) => return self.add_to_batch(id, part, root, cx),
+            Call::Wait(wait) => return self.wait(id, wait, self.now(), root),
             Call::Pause => {
                 cx.arm_once(TIMER, PAUSE);
                 return self.calls.paused.push_back(id);
@@ -130,8 +141,8 @@ impl<E: Engine> Ranges<E> {
     fn call_shard(
         &mut self,
         id: CallId,
-        group: GroupId,
-        kind: Kind,
+        (group, kind): (GroupId, Kind),
+        timeout: Duration,
         root: &Store<E>,
         cx: &mut Context<'_>,
     ) {
@@ -154,12 +165,11 @@ impl<E: Engine> Ranges<E> {
                         Kind::Keys(wanted) => last.min(wanted.at),
                         Kind::Changes(wanted) => last.min(wanted.upto),
                         Kind::Bindings(_) => last,
-                        Kind::Stage(_) | Kind::Status(()) | Kind::Confirm(()) | Kind::Hold(_) => 0,
-                    };
-                    let timeout = match kind {
-                        // Long enough to ask two replicas.
-                        Kind::Status(()) => self.config.raft.election_timeout * 3 / 2,
-                        _ => self.config.raft.request_timeout,
+                        Kind::Stage(_)
+                        | Kind::Stages(_)
+                        | Kind::Status(())
+                        | Kind::Confirm(())
+                        | Kind::Hold(_) => 0,
                     };
                     let call = ShardCall { id, group, is_paged: matches!(kind, Kind::Changes(_)) };
                     return self.send_question(
@@ -183,14 +193,17 @@ fn view_of<E: Engine>(
     root.why_unusable().map_or(Ok(()), Err)?;
     let store = root.store();
     let status = |id: &LeaseId| Ok((*id, store.lease_status(*id, false)?));
+    let footprint = |id: &LeaseId| Some((*id, store.footprint(*id)?));
     Ok(View {
         revision: store.revision(),
         compacted: store.compact_revision(),
+        floor: store.ledger().map(Ledger::floor).unwrap_or_default(),
         level: store.level(),
         auth: store.auth().clone(),
         directory: directory.clone(),
         members: root.raft().committed_membership().clone(),
         leases: leases.iter().flatten().map(status).collect::<Result<_, Error>>()?,
+        footprints: leases.iter().flatten().filter_map(footprint).collect(),
         all_leases: if leases.is_none() { store.all_leases().leases } else { Vec::new() },
     })
 }

@@ -11,6 +11,9 @@
 //! 4. *Advance.* Each shard's leader finds the commit in its own node's replica of root, and has the shard apply it
 //!    (`advance.rs`). A client waits for that only if its answer needs a read.
 //!
+//! The writes of one turn share the entries of steps 2 and 3 (`batches.rs`). A write that has begun again twice reserves its keys
+//! in root, so that it ends (`reservations.rs`). The end of a lease is a commit too (`endings.rs`).
+//!
 //! A replica is *settled* to a revision when it has applied all commits up to it. The ledger names each shard's last commit, so
 //! a read at R knows what to wait for, any replica can answer it, and an idle shard is never waited for (`serving.rs`).
 //!
@@ -24,7 +27,7 @@
 //!
 //! The naive version hands out revisions before it knows that a write will happen. That saves step 3, but leaves gaps, and each
 //! read must have every shard's leader prove that no smaller revision is still on its way. The catalogue's `sequencer` is that
-//! design. The price here is a short entry in root's log for each write.
+//! design. The price here is a few bytes in root's log for each write.
 //!
 //! What must never live here: how replicas are hosted (`quorate-multiraft`), or what a key is (`quorate-kv`).
 //!
@@ -33,9 +36,12 @@
 mod advance;
 mod answer;
 mod background;
+mod batches;
 mod calls;
 mod changes;
 mod commits;
+mod conditions;
+mod endings;
 mod halves;
 mod key_map;
 mod leases;
@@ -48,6 +54,7 @@ mod recovery;
 pub mod remote;
 mod replicas;
 mod requests;
+mod reservations;
 pub mod salvage;
 mod serving;
 mod splits;
@@ -69,6 +76,7 @@ use quorate_root::error::Error;
 use quorate_root::{Config, Root};
 
 use background::Background;
+use batches::Batches;
 use calls::Calls;
 pub use changes::Written;
 use commits::Commits;
@@ -80,6 +88,7 @@ use loops::Loops;
 pub use loops::Parcel;
 pub use machine::{RangeShard, RangeState};
 pub use requests::{RangeStatus, RangesReply, RangesRequest};
+use reservations::Queue;
 use serving::Waiting;
 use tasks::{Answer, Call, Output, Surroundings};
 
@@ -111,6 +120,8 @@ pub struct Ranges<E: Engine> {
     tasks: Tasks<Call, Result<Answer, Error>, Output>,
     surroundings: Rc<Surroundings>,
     calls: Calls,
+    batches: Batches,
+    queue: Queue,
     waiting: Waiting,
     background: Background,
     holds: Holds,
@@ -147,6 +158,8 @@ impl<E: Engine> Ranges<E> {
             tasks: Tasks::default(),
             surroundings: Rc::default(),
             calls: Calls::default(),
+            batches: Batches::default(),
+            queue: Queue::default(),
             waiting: Waiting::default(),
             background: Background::default(),
             holds: Holds::default(),
@@ -182,7 +195,9 @@ impl<E: Engine> Ranges<E> {
                 Event::Tick(_) => {}
             }
         }
-        root.map_or(Progress::Idle, |root| self.poll_task(root, cx))
+        let Some(root) = root else { return Progress::Idle };
+        self.follow_queue(root, cx);
+        self.poll_task(root, cx)
     }
 
     /// Does the regular work.
@@ -199,6 +214,7 @@ impl<E: Engine> Ranges<E> {
         if let Some(root) = root.filter(|root| root.store().ledger().is_some()) {
             self.renew_holds(root);
             self.complete_splits(root, cx.host.directory());
+            self.tend_queue(root, cx);
             self.start_background(root, cx.host.directory());
         }
     }

@@ -22,7 +22,7 @@ use quorate_root::Config;
 use quorate_root::storage::{self, StoreExport, StoreImport};
 
 use crate::loops::Caller;
-use crate::messages::{Question, Reply};
+use crate::messages::{Question, Reply, Stages};
 
 /// One replica of a shard of etcd's keyspace.
 pub type RangeShard<E = MemoryEngine> = Replica<RangeState<E>>;
@@ -46,7 +46,7 @@ pub struct RangeState<E: Engine> {
 
 #[derive(Clone, PartialEq, Message)]
 struct Payload {
-    #[prost(oneof = "Entry", tags = "1, 2")]
+    #[prost(oneof = "Entry", tags = "1, 2, 3")]
     entry: Option<Entry>,
 }
 
@@ -57,6 +57,9 @@ pub(crate) enum Entry {
     Stage(Stage),
     #[prost(message, tag = "2")]
     Advance(Advance),
+    /// Since level 12.
+    #[prost(message, tag = "3")]
+    Stages(Stages),
 }
 
 impl Entry {
@@ -82,6 +85,8 @@ impl<E: Engine> StateMachine for RangeState<E> {
     fn apply(&mut self, entry: Committed<'_>) -> Result<Reply, Stop> {
         match Entry::read(entry.payload).map_err(|error| Stop::Unknown(error.to_string()))? {
             Entry::Stage(stage) => self.store.stage(&stage)?,
+            // After an error it is applied again, and a write that is staged twice is there once.
+            Entry::Stages(all) => all.stages.iter().try_for_each(|it| self.store.stage(it))?,
             Entry::Advance(advance) => self.store.advance(&advance)?,
         }
         Ok(Reply::default())

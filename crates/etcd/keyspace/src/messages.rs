@@ -8,7 +8,7 @@ use quorate_kv::request::{KeyValue, LeaseId, Revision};
 /// A question for one shard.
 #[derive(Clone, PartialEq, Message)]
 pub struct Question {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 7, 18")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 7, 8, 18")]
     pub(crate) kind: Option<Kind>,
     /// The replica answers once it is settled to this revision.
     #[prost(int64, tag = "6")]
@@ -36,6 +36,27 @@ pub(crate) enum Kind {
     /// Keep this revision readable for some seconds. Since level 12.
     #[prost(int64, tag = "18")]
     Hold(i64),
+    /// Keep all of these aside, durably. Since level 12.
+    #[prost(message, tag = "8")]
+    Stages(Stages),
+}
+
+impl Kind {
+    /// Whether it takes room in the shard.
+    pub(crate) fn stages_a_put(&self) -> bool {
+        match self {
+            Kind::Stage(stage) => stage.has_put(),
+            Kind::Stages(all) => all.stages.iter().any(Stage::has_put),
+            _ => false,
+        }
+    }
+}
+
+/// The parts of several writes for one shard.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Stages {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) stages: Vec<Stage>,
 }
 
 /// A page of keys: see [`PageRequest`](quorate_kv::store::PageRequest).

@@ -4,10 +4,9 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::ledger::{Commit, Span};
+use quorate_kv::ledger::Span;
 use quorate_kv::request::{
-    Compare, CompareTarget, KeyRange, KeyValue, RangeEnd, RangeRequest, RangeResponse, Relation,
-    Revision, SortOrder, SortTarget,
+    KeyRange, KeyValue, RangeEnd, RangeRequest, RangeResponse, Revision, SortOrder, SortTarget,
 };
 use quorate_kv::store::Allowance;
 use quorate_multiraft::ROOT;
@@ -109,43 +108,6 @@ pub(crate) async fn keys(
         }
     }
     Ok(kvs)
-}
-
-/// Whether a condition holds at a revision. What that depends on is added to `commit`.
-pub(crate) async fn holds(
-    task: &Task,
-    compare: &Compare,
-    at: Revision,
-    commit: &mut Commit,
-) -> Result<bool, Error> {
-    let (holds, is_empty) = judge(task, compare, at).await?;
-    let outlasts_puts = match compare.target {
-        CompareTarget::CreateRevision(_) => true,
-        CompareTarget::Version(version) => {
-            version <= 0 || (holds && compare.relation == Relation::Greater)
-        }
-        _ => false,
-    };
-    if outlasts_puts && !is_empty && compare.range.end == RangeEnd::Single {
-        // So the holder of a lock is not held up by its own writes to the lock's key.
-        commit.present.push(compare.range.start.clone());
-    } else {
-        commit.unchanged.push(Span::of(&compare.range));
-    }
-    Ok(holds)
-}
-
-/// Whether a condition holds, and whether its range has no key.
-async fn judge(task: &Task, compare: &Compare, at: Revision) -> Result<(bool, bool), Error> {
-    let keys_only = !matches!(compare.target, CompareTarget::Value(_));
-    let (mut scan, mut is_empty) = (Scan::new(&compare.range, at), true);
-    while let Some((kvs, _)) = scan.next(task, usize::MAX, keys_only).await? {
-        is_empty &= kvs.is_empty();
-        if !kvs.iter().all(|kv| compare.holds_for(Some(kv))) {
-            return Ok((false, false));
-        }
-    }
-    Ok((!is_empty || compare.holds_for(None), is_empty))
 }
 
 /// Executes a read at a revision, whichever it names. `room` is what the request's answers have left of

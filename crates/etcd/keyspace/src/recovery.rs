@@ -8,7 +8,8 @@
 //! 2. It deletes the keys of leases that root no longer has, or has granted again. The ledger may have forgotten their end.
 //! 3. It deletes the keys outside its range, which it has if the survivor has missed a split.
 //!
-//! Steps 2 and 3 use revisions within the margin. No lease ends meanwhile, because that needs an answer of each shard.
+//! Steps 2 and 3 use revisions within the margin. No lease that may have keys here ends meanwhile, because that needs an
+//! answer of this shard (`endings.rs`).
 
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};

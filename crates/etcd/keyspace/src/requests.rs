@@ -17,12 +17,12 @@ use quorate_root::levels::RANGES;
 use quorate_root::{KeyOperation, KeyRequest, Root};
 
 use crate::changes::Written;
-use crate::leases::{self, Ender};
+use crate::endings::{self, Ender};
 use crate::long_range::LongRange;
 use crate::read::{self, Scan};
 use crate::tasks::{Output, Task, View};
 use crate::write::{self, Plan};
-use crate::{Ranges, answer, background, changes, splits};
+use crate::{Ranges, answer, background, changes, leases, splits};
 
 /// A request about the shards of etcd's keyspace. It is taken from anyone: the API checks the permission.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -208,7 +208,7 @@ async fn run(task: &Task, request: KeyRequest) -> Result<Outcome, Error> {
     let user = request.user.as_ref();
     match request.operation {
         KeyOperation::Command(Command::LeaseRevoke(id)) => {
-            leases::end(task, Ender::User(user), id).await.map(Outcome::Whole)
+            endings::end(task, Ender::User(user), id).await.map(Outcome::Whole)
         }
         KeyOperation::Command(command) => {
             write::write(task, user, &command).await.map(Outcome::Whole)

@@ -82,7 +82,9 @@ pub(crate) fn read<E: Engine>(store: &Store<E>, kind: &Kind) -> Result<Reply, St
                 |(at, place): (Revision, _)| Cursor { revision: at.0, place, ..Cursor::default() };
             Reply { items: changes.collect(), next: page.next.map(next), ..Reply::default() }
         }
-        Kind::Stage(_) | Kind::Status(()) | Kind::Confirm(()) | Kind::Hold(_) => Reply::default(),
+        Kind::Stage(_) | Kind::Stages(_) | Kind::Status(()) | Kind::Confirm(()) | Kind::Hold(_) => {
+            Reply::default()
+        }
     })
 }
 
@@ -111,17 +113,14 @@ impl<E: Engine> Ranges<E> {
         let id = self.shards.accept(group, origin);
         let failure = match self.shards.get(group).zip(question.kind) {
             None => Failure::Unavailable,
-            Some((replica, Kind::Stage(stage))) if replica.is_full() && stage.has_put() => {
-                Failure::NoSpace
-            }
+            Some((replica, kind)) if replica.is_full() && kind.stages_a_put() => Failure::NoSpace,
             Some((_, Kind::Stage(stage))) => {
-                return self.shards.propose(
-                    group,
-                    id,
-                    Entry::Stage(stage).into_bytes(),
-                    Replies::Applied,
-                    cx,
-                );
+                let entry = Entry::Stage(stage).into_bytes();
+                return self.shards.propose(group, id, entry, Replies::Applied, cx);
+            }
+            Some((_, Kind::Stages(stages))) => {
+                let entry = Entry::Stages(stages).into_bytes();
+                return self.shards.propose(group, id, entry, Replies::Applied, cx);
             }
             Some((_, Kind::Confirm(()))) => return self.shards.read(group, id, (), cx),
             Some((_, kind @ Kind::Hold(at))) => {

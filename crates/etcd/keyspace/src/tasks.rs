@@ -11,6 +11,7 @@ use quorate_core::{GroupId, Mutants, RequestId};
 use quorate_engine::Engine;
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
+use quorate_kv::ledger::{BATCHES, Cover, Holder, Verdict};
 use quorate_kv::request::{Command, LeaseId, LeaseStatus, Level, Response, Revision};
 use quorate_kv::store::{Allowance, AuthTable};
 use quorate_kv::wire;
@@ -21,11 +22,13 @@ use quorate_root::error::Error;
 use quorate_root::{Config, Root};
 
 use crate::background::Job;
+use crate::batches::{Part, Sent};
 use crate::messages::{Kind, Reply};
+use crate::reservations::{Holders, Wait};
 use crate::{Ranges, RangesReply};
 
 /// How often a request begins again at most, if its time does not run out before.
-const ATTEMPTS_MAX: u32 = 1000;
+pub(crate) const ATTEMPTS_MAX: u32 = 1000;
 /// How much the answers may take that are being gathered at one time. Short ones are never refused.
 const HELD_BYTES_MAX: usize = 2 * Allowance::TXN.bytes;
 /// So many bytes of a page take as long as to pass over one key.
@@ -45,6 +48,12 @@ pub(crate) enum Call {
     ChangeDirectory(Box<Directory>),
     /// Ask any replica of a shard.
     Shard(GroupId, Kind),
+    /// The same, and give up soon if none answers.
+    Probe(GroupId, Kind),
+    /// Send this with the next batch.
+    Batch(Part),
+    /// Wait for reservations. It fails if that takes long.
+    Wait(Wait),
     /// Let others go first.
     Pause,
 }
@@ -57,18 +66,23 @@ pub(crate) enum Answer {
     Shard(Reply),
     /// The shard was split, and takes no more questions.
     Retired,
+    Verdict(Verdict),
+    Done,
 }
 
 /// Root at one revision.
 pub(crate) struct View {
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
+    pub(crate) floor: Revision,
     pub(crate) level: Level,
     pub(crate) auth: Arc<AuthTable>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) members: Arc<Membership>,
     /// The leases that were asked for.
     pub(crate) leases: BTreeMap<LeaseId, LeaseStatus>,
+    /// The footprints of those, as far as they are known.
+    pub(crate) footprints: BTreeMap<LeaseId, Cover>,
     /// All leases, if they were asked for.
     pub(crate) all_leases: Vec<LeaseId>,
 }
@@ -88,6 +102,7 @@ pub(crate) struct Surroundings {
     pub(crate) now: Cell<Duration>,
     /// How many bytes of answers they have gathered.
     held: Cell<usize>,
+    pub(crate) holders: Holders,
 }
 
 /// The result of a task.
@@ -95,6 +110,7 @@ pub(crate) enum Output {
     Keys(RequestId, Result<Response, Error>),
     Ranges(RequestId, Result<RangesReply, Error>),
     Background(Job),
+    Batch(Sent),
 }
 
 /// The means by which a task acts.
@@ -109,12 +125,37 @@ pub(crate) struct Task {
     pub(crate) name: [u64; 3],
     pub(crate) mutants: Mutants,
     config: Arc<Config>,
+    began: Duration,
+    /// Whether the cluster had batches, reservations and footprints when it began.
+    pub(crate) has_batches: bool,
+    /// Whether the node has just applied an entry of root that this task has proposed. Then the next view is fresh.
+    pub(crate) is_caught_up: Cell<bool>,
 }
 
 impl Task {
     /// The node's settings.
     pub(crate) fn config(&self) -> &Config {
         &self.config
+    }
+
+    /// Its name in root's queue of reservations.
+    pub(crate) fn holder(&self) -> Holder {
+        let [node, run, task] = self.name;
+        Holder { node, run, task }
+    }
+
+    pub(crate) fn holders(&self) -> &Holders {
+        &self.surroundings.holders
+    }
+
+    /// For how long it has run.
+    pub(crate) fn age(&self) -> Duration {
+        self.surroundings.now.get() - self.began
+    }
+
+    /// Makes a call now. The answer may be awaited later.
+    pub(crate) fn call(&self, call: Call) -> impl Future<Output = Result<Answer, Error>> + use<> {
+        self.mailbox.call(call)
     }
 
     /// The newest directory that the node has.
@@ -129,7 +170,7 @@ impl Task {
         is_fresh: bool,
         leases: Option<Vec<LeaseId>>,
     ) -> Result<View, Error> {
-        if is_fresh && !self.mutants.has("reads_at_an_old_revision") {
+        if is_fresh && !self.is_caught_up.take() && !self.mutants.has("reads_at_an_old_revision") {
             self.mailbox.call(Call::CatchUp).await.map_err(not_done)?;
         }
         match self.mailbox.call(Call::View(leases)).await? {
@@ -174,7 +215,15 @@ impl Task {
         group: GroupId,
         kind: Kind,
     ) -> impl Future<Output = Result<Option<Reply>, Error>> + use<'_> {
-        let answer = self.mailbox.call(Call::Shard(group, kind));
+        self.ask_by(Call::Shard(group, kind))
+    }
+
+    /// The same for any call that a shard answers.
+    pub(crate) fn ask_by(
+        &self,
+        call: Call,
+    ) -> impl Future<Output = Result<Option<Reply>, Error>> + use<'_> {
+        let answer = self.mailbox.call(call);
         async move {
             let Answer::Shard(reply) = answer.await? else { return Ok(None) };
             if reply.is_compacted {
@@ -220,8 +269,8 @@ impl Task {
     }
 }
 
-/// A read of root that has timed out has changed nothing.
-fn not_done(error: Error) -> Error {
+/// For a call of root that changes no key, also if it has timed out.
+pub(crate) fn not_done(error: Error) -> Error {
     if error == Error::TimedOut { Error::NoLeader } else { error }
 }
 
@@ -236,6 +285,9 @@ impl<E: Engine> Ranges<E> {
                 surroundings: self.surroundings.clone(),
                 mutants: config.mutants,
                 config: self.config.clone(),
+                began: self.surroundings.now.get(),
+                has_batches: root.store().level() >= BATCHES,
+                is_caught_up: Cell::new(false),
                 work: Cell::new(0),
                 held: Cell::new(0),
             })
@@ -246,5 +298,6 @@ impl<E: Engine> Ranges<E> {
 impl Drop for Task {
     fn drop(&mut self) {
         self.surroundings.held.update(|all| all - self.held.get());
+        self.holders().end(self.holder());
     }
 }

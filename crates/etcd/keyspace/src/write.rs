@@ -1,5 +1,6 @@
 //! A transaction over many shards: it is evaluated, staged and committed. A put or a deletion is one of a single operation.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
@@ -7,7 +8,9 @@ use prost::Message;
 use quorate_core::GroupId;
 use quorate_kv::auth::{Access, Principal};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::ledger::{Commit, LedgerCommand, Needs, Span, Stage, Write};
+use quorate_kv::ledger::{
+    Attempt, Commit, LedgerCommand, Needs, Reservation, Span, Stage, Verdict, Write,
+};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyRange, LeaseId, Operation, PutRequest, Response, Revision,
     TxnRequest, TxnResponse,
@@ -17,12 +20,31 @@ use quorate_root::error::Error;
 use quorate_root::levels::NEEDS;
 
 use crate::KeyMap;
+use crate::batches::Part;
 use crate::messages::Kind;
-use crate::tasks::{Task, View};
-use crate::{answer, leases, read};
+use crate::reservations::{self, Wait};
+use crate::tasks::{Answer, Call, Task, View};
+use crate::{answer, conditions, leases, read};
 
 /// The most that needs add to an entry of root's log. A commit with more goes without them.
 const NEEDS_BYTES_MAX: usize = 1 << 20;
+
+/// A write as its shards keep it.
+struct Staged {
+    /// The revision in its name.
+    at: Revision,
+    id: Bytes,
+    parts: Vec<ShardPart>,
+}
+
+/// The operations of a write in one shard.
+#[derive(PartialEq)]
+struct ShardPart {
+    group: GroupId,
+    has_put: bool,
+    operations: Bytes,
+    ranks: Vec<u32>,
+}
 
 /// The blocks that a transaction's conditions have chosen.
 pub(crate) struct Plan<'a> {
@@ -41,10 +63,7 @@ impl<'a> Plan<'a> {
         txn: &'a TxnRequest,
         commit: &mut Commit,
     ) -> Result<Plan<'a>, Error> {
-        let mut succeeded = true;
-        for compare in &txn.compare {
-            succeeded = succeeded && read::holds(task, compare, view.revision, commit).await?;
-        }
+        let succeeded = conditions::all_hold(task, &txn.compare, view.revision, commit).await?;
         let operations = if succeeded { &txn.success } else { &txn.failure };
         let mut nested = Vec::new();
         for operation in operations {
@@ -118,15 +137,20 @@ pub(crate) async fn write(
     };
     // A plain put reads nothing, and root checks all that it assumes. So an old view does, unless it leads to a refusal.
     let is_blind = matches!(command, Command::Put(put) if !put.ignore_value && !put.ignore_lease);
+    let staged = RefCell::new(None::<Staged>);
+    let claim = || {
+        let floor = staged.borrow().as_ref().map(|staged| staged.at.0);
+        Reservation { floor, ..reservations::claim_of(txn) }
+    };
     let mut response = task
-        .attempts(async |before| {
+        .contend(claim, async |before| {
             let is_fresh = before > 0 || !is_blind;
             let view = task.view(is_fresh, Some(leases::named_in(txn))).await?;
             let (plan, commit) = match evaluate(task, &view, user, command, txn, before).await {
                 Err(Error::Store(_)) if !is_fresh => return Err(StoreError::Conflict.into()),
                 outcome => outcome?,
             };
-            carry_out(task, &view, user, &plan, commit).await
+            carry_out(task, &view, user, &plan, commit, &staged).await
         })
         .await?;
     Ok(match command {
@@ -221,13 +245,14 @@ pub(crate) fn write_of(operation: &Operation) -> Option<Write> {
     }
 }
 
-/// Steps 2 and 3, and the answer.
+/// Steps 2 and 3, and the answer. `staged` is what an earlier attempt has left in the shards.
 async fn carry_out(
     task: &Task,
     view: &View,
     user: Option<&Principal>,
     plan: &Plan<'_>,
     mut commit: Commit,
+    staged: &RefCell<Option<Staged>>,
 ) -> Result<TxnResponse, Error> {
     if commit.writes.is_empty() {
         return answer::at(task, plan, view.revision).await;
@@ -237,14 +262,18 @@ async fn carry_out(
         Err(error) if error != Error::Store(StoreError::AnswerTooLarge) => return Err(error),
         past => past,
     };
-    let stages = stages(task, view, plan);
-    commit.shards = stages.keys().map(|group| group.0).collect();
-    commit.id = stages.values().next().map(|stage| stage.id.clone()).unwrap_or_default();
-    let staged: Vec<_> =
-        stages.into_iter().map(|(group, it)| task.ask(group, Kind::Stage(it))).collect();
-    for reply in staged.into_iter().filter(|_| !task.mutants.has("commits_before_it_is_staged")) {
-        reply.await?.ok_or(StoreError::Conflict)?;
-    }
+    let parts = parts_of(view, plan);
+    let is_usable = |it: &Staged| {
+        let is_kept =
+            it.at >= view.floor || task.mutants.has("commits_what_was_staged_below_the_floor");
+        task.has_batches && is_kept && it.parts == parts
+    };
+    let now = match staged.take().filter(is_usable) {
+        Some(earlier) => earlier,
+        None => stage(task, view.revision, parts).await?,
+    };
+    (commit.id, commit.shards) = (now.id.clone(), now.parts.iter().map(|it| it.group.0).collect());
+    staged.replace(Some(now));
     let made = commit_at_root(task, user, commit).await?;
     let mut answer = answer::of(task, plan, past?, Revision(made.0 - 1), Some(made)).await;
     if task.mutants.has("reads_the_past_after_its_commit") {
@@ -264,14 +293,55 @@ pub(crate) async fn commit_at_root(
     commit: Commit,
 ) -> Result<Revision, Error> {
     let user = user.filter(|_| commit.needs.is_some() || !commit.judged_leases.is_empty());
-    match task.command(user, &Command::Ledger(LedgerCommand::Commit(Box::new(commit)))).await? {
-        Response::Committed(revision) => Ok(revision),
-        other => unreachable!("root has answered a commit with {other:?}"),
+    if !task.has_batches {
+        let command = Command::Ledger(LedgerCommand::Commit(Box::new(commit)));
+        return match task.command(user, &command).await? {
+            Response::Committed(revision) => Ok(revision),
+            other => unreachable!("root has answered a commit with {other:?}"),
+        };
     }
+    let attempt = Attempt::new(commit, task.holders().find(task.holder()), user);
+    let Answer::Verdict(verdict) = task.call(Call::Batch(Part::Attempt(Box::new(attempt)))).await?
+    else {
+        unreachable!("an attempt had no verdict");
+    };
+    task.is_caught_up.set(true);
+    match verdict {
+        Verdict::Committed(revision) => {
+            task.holders().committed(task.holder());
+            return Ok(revision);
+        }
+        Verdict::Blocked(holder) => task.wait(Wait::End(holder)).await?,
+        Verdict::Conflict => {}
+    }
+    Err(StoreError::Conflict.into())
+}
+
+/// Step 2.
+async fn stage(task: &Task, at: Revision, parts: Vec<ShardPart>) -> Result<Staged, Error> {
+    // A node that has lost durable state may use a run again before it knows. So the name depends on the content too.
+    let checksum = parts.iter().fold(0, |sum, part| crc32c::crc32c_append(sum, &part.operations));
+    let mut id = at.0.to_be_bytes().to_vec();
+    task.name.into_iter().for_each(|number| prost::encoding::encode_varint(number, &mut id));
+    id.put_u32(checksum);
+    let id = Bytes::from(id);
+    let ask = |part: &ShardPart| {
+        let (operations, ranks) = (part.operations.clone(), part.ranks.clone());
+        let stage = Stage { id: id.clone(), operations, ranks };
+        task.ask_by(match task.has_batches {
+            true => Call::Batch(Part::Stage(part.group, part.has_put, stage)),
+            false => Call::Shard(part.group, Kind::Stage(stage)),
+        })
+    };
+    let asked: Vec<_> = parts.iter().map(ask).collect();
+    for reply in asked.into_iter().filter(|_| !task.mutants.has("commits_before_it_is_staged")) {
+        reply.await?.ok_or(StoreError::Conflict)?;
+    }
+    Ok(Staged { at, id, parts })
 }
 
 /// The operations of each shard.
-fn stages(task: &Task, view: &View, plan: &Plan<'_>) -> BTreeMap<GroupId, Stage> {
+fn parts_of(view: &View, plan: &Plan<'_>) -> Vec<ShardPart> {
     let mut parts: BTreeMap<GroupId, (Vec<Operation>, Vec<u32>)> = BTreeMap::new();
     for (operation, rank) in plan.operations().into_iter().zip(0..) {
         let Some(write) = write_of(operation) else { continue };
@@ -284,17 +354,10 @@ fn stages(task: &Task, view: &View, plan: &Plan<'_>) -> BTreeMap<GroupId, Stage>
             ranks.push(rank);
         }
     }
-    let encode =
-        |success| wire::encode(&Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
-    let parts: Vec<_> =
-        parts.into_iter().map(|(group, (all, ranks))| (group, encode(all), ranks)).collect();
-    // A node that has lost durable state may use a run again before it knows. So the name depends on the content too.
-    let checksum =
-        parts.iter().fold(0, |sum, (_, operations, _)| crc32c::crc32c_append(sum, operations));
-    let mut id = view.revision.0.to_be_bytes().to_vec();
-    task.name.into_iter().for_each(|number| prost::encoding::encode_varint(number, &mut id));
-    id.put_u32(checksum);
-    let id = Bytes::from(id);
-    let stage = |(group, operations, ranks)| (group, Stage { id: id.clone(), operations, ranks });
-    parts.into_iter().map(stage).collect()
+    let encoded = parts.into_iter().map(|(group, (success, ranks))| {
+        let has_put = success.iter().any(|operation| matches!(operation, Operation::Put(_)));
+        let txn = Command::Txn(TxnRequest { success, ..TxnRequest::default() });
+        ShardPart { group, has_put, operations: wire::encode(&txn), ranks }
+    });
+    encoded.collect()
 }

@@ -2,11 +2,19 @@
 //!
 //! The types are their own messages. They are in logs and stores from feature level 5 on, and a field never changes its number.
 
+mod batch;
+mod cover;
+
+use std::ops::Bound;
+
 use bytes::Bytes;
 use prost::{Message, Oneof};
 
-use crate::request::{Command, DirectoryRecord, KeyRange, Operation, RangeEnd};
+use crate::request::{Command, DirectoryRecord, KeyRange, Operation, RangeEnd, after};
 use crate::wire;
+pub use batch::{Attempt, BATCHES, Batch, Holder, RESERVATIONS_MAX, Reservation, Survey, Verdict};
+pub use cover::Cover;
+pub(crate) use cover::merged;
 
 /// By how much the recovery of a shard raises the revision. No client sees the revisions between, so the shard repairs its keys
 /// at them.
@@ -18,12 +26,15 @@ pub enum LedgerCommand {
     /// The directory is replaced by one that has shards of this keyspace.
     #[prost(message, tag = "1")]
     Route(Route),
-    /// A write takes effect, unless it conflicts with an earlier one.
+    /// A write takes effect, unless it conflicts with an earlier one. It heeds no reservation.
     #[prost(message, boxed, tag = "2")]
     Commit(Box<Commit>),
     /// Commits that the shards have applied are dropped.
     #[prost(message, tag = "3")]
     Forget(Forget),
+    /// Several writes, each with a revision of its own, and changes of reservations. Since level 12.
+    #[prost(message, boxed, tag = "4")]
+    Batch(Box<Batch>),
 }
 
 /// A new directory, and what the ledger must know of it.
@@ -113,7 +124,7 @@ pub struct Write {
     pub lease: Option<i64>,
 }
 
-/// The end of a lease. Its commit has one write that covers all bound keys, or none if there are none.
+/// The end of a lease. The writes of its commit cover all bound keys, and it has none if there are none.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct LeaseEnd {
     /// The lease.
@@ -166,6 +177,25 @@ impl Span {
         let first = (&self.start).max(&other.start);
         self.holds(first) && other.holds(first)
     }
+
+    pub(crate) fn is_single(&self) -> bool {
+        self.is_single && self.end.is_none()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.holds(&self.start)
+    }
+
+    /// The first key behind it, if there is one.
+    pub(crate) fn first_behind(&self) -> Option<Bytes> {
+        if self.is_single() { Some(after(&self.start)) } else { self.end.clone() }
+    }
+
+    /// An ordered map refuses the bounds of an empty span.
+    pub(crate) fn bounds(&self) -> (Bound<&Bytes>, Bound<&Bytes>) {
+        let open = if self.is_single { Bound::Included(&self.start) } else { Bound::Unbounded };
+        (Bound::Included(&self.start), self.end.as_ref().map_or(open, Bound::Excluded))
+    }
 }
 
 /// How far the shards have come.
@@ -193,7 +223,7 @@ pub struct Position {
 /// The part of a write that one shard keeps until it is committed, or can't be any more. No read sees it.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Stage {
-    /// Its name, which begins with [`Commit::seen`] in 8 big-endian bytes.
+    /// Its name, which begins with the revision of its first evaluation in 8 big-endian bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub id: Bytes,
     /// An encoded transaction without conditions, of puts and deletions.

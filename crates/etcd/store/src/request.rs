@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::auth::{AuthCommand, AuthQuery, AuthResponse};
-use crate::ledger::LedgerCommand;
+use crate::ledger::{LedgerCommand, Verdict};
 
 /// The longest key, in bytes. Each zero byte counts twice, since the store escapes it. The engine's limit is 65,535, and the
 /// store adds 15 bytes.
@@ -606,6 +606,8 @@ pub enum Response {
     Ticked,
     /// To a commit in the ledger: the revision that it made, or the one that stood if it changed no key.
     Committed(Revision),
+    /// To a batch in the ledger: what became of each of its writes.
+    Judged(Vec<Verdict>),
     /// To what is about users and roles.
     Auth(AuthResponse),
 }

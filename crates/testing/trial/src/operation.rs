@@ -189,6 +189,7 @@ fn reply(response: &kv::Response) -> (kv::Revision, Reply) {
         | kv::Response::Leases(_)
         | kv::Response::Ticked
         | kv::Response::Committed(_)
+        | kv::Response::Judged(_)
         | kv::Response::Auth(_) => {
             unreachable!("the workload nests no transactions, and does not judge compactions")
         }

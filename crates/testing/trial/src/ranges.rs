@@ -4,7 +4,9 @@
 //! Clients send transactions of every kind, move money between accounts, take leases and compact. Two watchers read all changes.
 //! Everything that they were told must be what one store without shards would have said (`judge.rs`).
 
+pub mod contention;
 pub mod costs;
+pub mod dead_shard;
 pub mod detours;
 mod judge;
 pub mod late_compaction;
@@ -42,6 +44,9 @@ const WATCHERS: [u64; 2] = [CLIENTS, CLIENTS + 1];
 const OPERATOR: u64 = CLIENTS + 2;
 const USERS: u64 = CLIENTS + 3;
 
+/// In a contended run all clients begin their bursts of requests at the multiples of this.
+const BEAT: Duration = Duration::from_millis(600);
+
 /// The frame of a seed's plan.
 pub fn bounds(seed: u64, command: &str) -> Bounds {
     Bounds {
@@ -59,6 +64,7 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     let seed = plan.replay.seed;
     let testbed = Testbed::new(plan, 1, Level(0));
     let trial = RangeTrial::new(plan, [0, 3, 2, 1][(seed / 31 % 4) as usize]);
+    let trial = RangeTrial { is_contended: seed % 5 == 4, ..trial };
     let parts = Ensemble::of(trial).with_if(outages::are_drawn(seed), testbed.outages());
     testbed.run(parts, &|config| configure(seed, mutants, config))
 }
@@ -132,6 +138,9 @@ pub(crate) struct RangeTrial {
     final_reads: BTreeSet<NodeId>,
     properties: BTreeMap<GroupId, Properties>,
     machines: Machines,
+    /// Whether the clients ask at the same moments, and whether one of them has needed a reservation.
+    is_contended: bool,
+    has_reserved: bool,
     is_over: bool,
 }
 
@@ -162,6 +171,8 @@ impl RangeTrial {
             final_reads: BTreeSet::new(),
             properties: BTreeMap::new(),
             machines: Machines { count: plan.bounds.nodes, loops: 1 },
+            is_contended: false,
+            has_reserved: false,
             is_over: false,
         }
     }
@@ -190,6 +201,15 @@ impl RangeTrial {
         let range = Duration::from_micros(100)..Duration::from_millis(500);
         let after = clients.rng().duration_by_magnitude(&range);
         clients.wake_after(after, token);
+    }
+
+    fn pause(&self, client: u64, clients: &mut Clients<'_, Node>) {
+        if !self.is_contended {
+            return RangeTrial::think(client, clients);
+        }
+        let into_beat = Duration::from_nanos(clients.now().0 % BEAT.as_nanos() as u64);
+        let after = if clients.rng().below(4) == 0 { BEAT - into_beat } else { Duration::ZERO };
+        clients.wake_after(after, client);
     }
 
     fn act(&mut self, client: u64, clients: &mut Clients<'_, Node>) {
@@ -269,7 +289,10 @@ impl Part for RangeTrial {
                 ("requests after a change of the password", users.outdated),
             ]
         });
-        self.judge.tally().into_iter().chain(self.operator.tally()).chain(users).collect()
+        let reserved =
+            self.is_contended.then_some(("runs with reservations", self.has_reserved.into()));
+        let own = self.judge.tally().into_iter().chain(self.operator.tally());
+        own.chain(reserved).chain(users).collect()
     }
 
     fn is_etcd_client(&self, node: NodeId, id: RequestId) -> bool {
@@ -327,7 +350,7 @@ impl Workload<Node> for RangeTrial {
                 }
                 self.requests.learn(client, outcome.as_ref().ok());
                 self.judge.complete(number, outcome);
-                RangeTrial::think(client, clients);
+                self.pause(client, clients);
             }
             Some(Purpose::Watch(watcher)) => {
                 if let NodeResponse::Ranges(Ok(RangesReply::Changes(changes))) = response {
@@ -357,6 +380,8 @@ impl Workload<Node> for RangeTrial {
 
     fn stepped(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
         self.violation = self.users.as_mut().and_then(|users| users.stepped(node, clients));
+        self.has_reserved |=
+            clients.cluster().state(node).and_then(contention::holder_in).is_some();
     }
 
     fn healed(&mut self, _: &mut Clients<'_, Node>) {

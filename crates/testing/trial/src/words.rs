@@ -270,6 +270,7 @@ fn done(response: &Response) -> String {
         },
         Response::Leases(all) => format!("{} leases", all.leases.len()),
         Response::Ticked => "ticked".to_owned(),
+        Response::Judged(verdicts) => format!("{} writes judged", verdicts.len()),
         Response::Committed(revision) => format!("committed at {}", revision.0),
         Response::Auth(auth) => format!("{:?}", auth.answer),
     }

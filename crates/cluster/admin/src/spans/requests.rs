@@ -34,6 +34,8 @@ struct Work {
     span: Option<OpenSpan>,
     owner: Key,
     owned: Vec<Key>,
+    /// The tasks of other sampled requests that share its entry.
+    joined: Vec<Key>,
     steps: usize,
     since: Instant,
 }
@@ -81,6 +83,19 @@ impl Requests {
         self.task = Some(key);
     }
 
+    /// A batch belongs to its first sampled request. The others get the spans of the entries that are proposed here.
+    pub(super) fn join(&mut self, batch: u64, part: u64) {
+        let (key, part) = (Key::Task(batch), Key::Task(part));
+        if !self.open.contains_key(&part) {
+            return;
+        }
+        if let Some(work) = self.open.get_mut(&key) {
+            work.joined.push(part);
+        } else if let Some((owner, parent)) = self.step_of(Some(part)) {
+            self.insert(key, owner, parent, None);
+        }
+    }
+
     pub(super) fn leave_task(&mut self) {
         self.task = None;
     }
@@ -93,7 +108,8 @@ impl Requests {
         to: Option<NodeId>,
     ) {
         let earlier = earlier.map(|id| Key::Routed(self.me, id));
-        let step = self.step_of(earlier.or(self.task).or(self.request));
+        let cause = earlier.or(self.task).or(self.request);
+        let (step, joined) = (self.step_of(cause), self.joined(cause));
         earlier.into_iter().for_each(|key| self.end(key, Some(NO_ANSWER)));
         let Some((owner, parent)) = step else { return };
         let span = to.filter(|to| *to != self.me).map(|to| {
@@ -101,6 +117,7 @@ impl Requests {
             span.with(SHARD, Attribute::Number(group.0.into())).with(PEER, Attribute::Node(to))
         });
         self.insert(Key::Routed(self.me, id), owner, parent, span);
+        self.open.entry(Key::Routed(self.me, id)).and_modify(|work| work.joined = joined);
     }
 
     pub(super) fn serve(&mut self, node: NodeId, id: u64) {
@@ -209,13 +226,18 @@ impl Requests {
 
     /// The owner and the parent for each sampled request that the next proposal or read is for.
     fn causes(&mut self) -> Vec<(Key, SpanContext)> {
-        if self.served.is_empty() {
-            return Vec::from_iter(self.step_of(self.task.or(self.request)));
+        let mut keys = std::mem::take(&mut self.served);
+        if keys.is_empty() {
+            keys.extend(self.task.or(self.request));
         }
-        let mut served = std::mem::take(&mut self.served);
-        let causes = served.drain(..).filter_map(|key| self.step_of(Some(key))).collect();
-        self.served = served;
+        keys.extend(keys.iter().flat_map(|key| self.joined(Some(*key))).collect::<Vec<_>>());
+        let causes = keys.drain(..).filter_map(|key| self.step_of(Some(key))).collect();
+        self.served = keys;
         causes
+    }
+
+    fn joined(&self, key: Option<Key>) -> Vec<Key> {
+        key.and_then(|key| self.open.get(&key)).map(|work| work.joined.clone()).unwrap_or_default()
     }
 
     /// Counts a step of some work. Returns its owner and the parent, if it is sampled and has steps left.
@@ -230,7 +252,8 @@ impl Requests {
         if let Some(owner) = self.open.get_mut(&owner) {
             owner.owned.push(key);
         }
-        let work = Work { parent, span, owner, owned: Vec::new(), steps: 0, since: Instant::now() };
+        let (owned, joined) = Default::default();
+        let work = Work { parent, span, owner, owned, joined, steps: 0, since: Instant::now() };
         self.open.insert(key, work);
     }
 

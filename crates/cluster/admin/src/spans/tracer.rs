@@ -67,6 +67,7 @@ impl Followed {
         let Followed { requests, entries, .. } = self;
         match activity {
             Activity::Calls { task, is_first } => requests.enter_task(task, is_first),
+            Activity::Joins { batch, part } => requests.join(batch, part),
             Activity::Called => requests.leave_task(),
             Activity::Routes { id, earlier, group, to } => requests.route(id, earlier, group, to),
             Activity::Serves { node, id } => requests.serve(node, id),

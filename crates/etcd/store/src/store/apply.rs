@@ -18,7 +18,8 @@ impl<E: Engine> Store<E> {
         self.apply_at(command, self.meta.revision.next())
     }
 
-    /// Carries out a command at the revision `next`, which stays unused if the command changes nothing.
+    /// Carries out a command at the revision `next`, which stays unused if the command changes nothing. A batch of the ledger
+    /// counts its revisions itself.
     ///
     /// The command is expected to have passed [`crate::validate::validate`]. One that has not is still carried out
     /// in the same way on every replica.
@@ -57,6 +58,9 @@ impl<E: Engine> Store<E> {
         }
         if self.meta.revision == Revision::LAST && may_write(command) {
             return Err(Error::NoRevisionLeft);
+        }
+        if let Command::Ledger(LedgerCommand::Batch(batch)) = command {
+            return self.apply_batch(batch).map(Applied::whole);
         }
         self.step(next, reads, |store, step| store.carry_out(command, step))
     }

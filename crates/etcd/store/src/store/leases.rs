@@ -150,6 +150,11 @@ impl<E: Engine> Store<E> {
         self.leases.by_id.len()
     }
 
+    /// The leases from an id on, in the order of their ids.
+    pub fn leases_from(&self, first: LeaseId) -> impl Iterator<Item = LeaseId> {
+        self.leases.by_id.range(first..).map(|(id, _)| *id)
+    }
+
     /// The lease clock, in milliseconds.
     pub fn lease_clock_ms(&self) -> u64 {
         self.leases.clock_ms
@@ -211,6 +216,7 @@ impl<E: Engine> Store<E> {
     pub(super) fn drop_lease(&mut self, id: LeaseId) {
         self.pending.set(lease_key(id), None);
         self.leases.remove(id);
+        self.drop_footprint(id);
     }
 
     pub(super) fn grant_lease(
@@ -219,7 +225,9 @@ impl<E: Engine> Store<E> {
     ) -> Result<LeaseGrantResponse, Error> {
         // The survivor of a lost shard may have keys of an earlier lease with this id.
         let is_noted = self.ledger.is_some() && self.level() >= NOTES_GRANTS;
-        self.add_lease(request, is_noted.then_some(self.meta.revision))
+        let granted = self.add_lease(request, is_noted.then_some(self.meta.revision))?;
+        self.begin_footprint(request.id);
+        Ok(granted)
     }
 
     pub(super) fn add_lease(

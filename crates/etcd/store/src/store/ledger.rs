@@ -7,11 +7,19 @@
 //! |---|---|---|
 //! | `n` | [`Head`] | there from the first shards on |
 //! | `o` revision | [`Commit`], without what it assumes | a commit that is recent, or that a shard has yet to apply |
+//! | `nf` lease | a footprint | where the keys of a lease may be: see `footprints.rs`. Since level 12 |
+//! | `nq` place | [`Reservation`](crate::ledger::Reservation) | see `reservations.rs`. Since level 12 |
 //!
 //! # Invariants
 //! - Every commit above the floor is here. One below it is here as long as one of its shards may lack it.
 //! - A commit names only shards that were live at its revision.
 //! - Root's own keys do not change from the first shards on. They are removed in steps once these have their copies.
+
+mod batch;
+mod conflicts;
+mod footprints;
+mod recent;
+mod reservations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -25,8 +33,14 @@ use super::layout::{damaged, is_live};
 use super::map::Map;
 use super::write::Step;
 use crate::error::Error;
-use crate::ledger::{Commit, Due, Forget, LedgerCommand, Position, RECOVERY_MARGIN, Route, Write};
+use crate::ledger::{
+    BATCHES, Commit, Due, Forget, LedgerCommand, Position, RECOVERY_MARGIN, Route,
+};
 use crate::request::{LeaseId, Response, Revision};
+pub use footprints::FOOTPRINT_SPANS;
+use footprints::Footprints;
+use recent::Recent;
+use reservations::Reservations;
 
 const HEAD_KEY: &[u8] = b"n";
 const COMMIT: u8 = b'o';
@@ -48,6 +62,9 @@ struct Head {
     live: Vec<u32>,
     #[prost(bool, tag = "5")]
     keeps_keys: bool,
+    /// The revision of the last recovery since level 12.
+    #[prost(int64, tag = "6")]
+    recovered_at: i64,
 }
 
 /// The ledger, as the engine has it too.
@@ -60,6 +77,10 @@ pub struct Ledger {
     keeps_keys: bool,
     commits: BTreeMap<Revision, Commit>,
     by_shard: BTreeSet<(u32, Revision)>,
+    recent: Recent,
+    examined: u64,
+    reservations: Reservations,
+    footprints: Footprints,
     /// Where the removal of root's own keys goes on; none when it is over. It begins again at each start.
     purged_below: Option<Bytes>,
 }
@@ -122,12 +143,6 @@ impl Ledger {
         self.commits.is_empty()
     }
 
-    /// The writes of the commits after a revision, each with its commit.
-    pub(super) fn writes_after(&self, seen: i64) -> impl Iterator<Item = (&Commit, &Write)> {
-        let later = self.commits.range(Revision(seen).next()..).map(|(_, commit)| commit);
-        later.flat_map(|commit| commit.writes.iter().map(move |write| (commit, write)))
-    }
-
     /// Whether root has keys of its own that may go.
     pub(super) fn is_purging(&self) -> bool {
         !self.keeps_keys && self.purged_below.is_some()
@@ -135,12 +150,11 @@ impl Ledger {
 
     /// Whether a key of the map is the ledger's.
     pub(super) fn hold(raw: &[u8]) -> bool {
-        raw == HEAD_KEY || raw.first() == Some(&COMMIT)
+        raw.starts_with(HEAD_KEY) || raw.first() == Some(&COMMIT)
     }
 
     /// That in a map; none if the keyspace is not sharded.
     pub(super) fn read(map: Map<'_, impl View>) -> Result<Option<Self>, EngineError> {
-        let malformed = |error: prost::DecodeError| damaged("the ledger", error.to_string());
         let Some(head) = map.get(HEAD_KEY)? else { return Ok(None) };
         let head = Head::decode(head).map_err(malformed)?;
         let mut ledger = Ledger {
@@ -150,6 +164,8 @@ impl Ledger {
             live: head.live.into_iter().collect(),
             keeps_keys: head.keeps_keys,
             purged_below: Some(Bytes::new()),
+            reservations: Reservations::read(map)?,
+            footprints: Footprints::read(map, Revision(head.recovered_at))?,
             ..Ledger::default()
         };
         let family = |byte: u8| Bytes::copy_from_slice(&[byte]);
@@ -168,6 +184,7 @@ impl Ledger {
             self.by_shard.insert((*shard, revision));
             self.last.entry(*shard).and_modify(|last| *last = revision.max(*last));
         }
+        self.recent.add(revision, &commit);
         self.commits.insert(revision, commit);
     }
 
@@ -180,30 +197,39 @@ impl Ledger {
             last: last.collect(),
             live: self.live.iter().copied().collect(),
             keeps_keys: self.keeps_keys,
+            recovered_at: self.footprints.recovered_at.0,
         };
         head.encode_to_vec().into()
     }
 }
 
-/// Whether a write of an earlier commit changes what a commit assumes.
-fn conflicts(commit: &Commit, earlier: &Commit, write: &Write) -> bool {
-    let deletes = |key: &Bytes| write.is_deletion && write.span.holds(key);
-    commit.unchanged.iter().any(|span| span.meets(&write.span))
-        || commit.present.iter().any(deletes)
-        || commit.ending.as_ref().is_some_and(|ending| {
-            let is_witness = ending.witness.as_ref().is_some_and(|key| write.span.holds(key));
-            match write.lease {
-                // The end of another lease deletes no key of this one.
-                _ if write.is_deletion => {
-                    is_witness && earlier.ending.as_ref().is_none_or(|it| it.lease == ending.lease)
-                }
-                Some(lease) if lease == ending.lease => {
-                    !commit.writes.iter().any(|covered| covered.span.holds(&write.span.start))
-                }
-                Some(_) => is_witness,
-                None => false,
-            }
-        })
+fn malformed(error: prost::DecodeError) -> EngineError {
+    damaged("the ledger", error.to_string())
+}
+
+/// A copy that does not keep the entry of a message in memory, and its record.
+fn stored<M: Message + Default>(message: &M) -> (M, Bytes) {
+    let record = Bytes::from(message.encode_to_vec());
+    (M::decode(record.clone()).expect("it was encoded just now"), record)
+}
+
+/// The key of a record in one of the tables that follow the head.
+fn table_key(table: u8, id: [u8; 8]) -> Bytes {
+    [HEAD_KEY, &[table], &id].concat().into()
+}
+
+/// The records of such a table, each with its id.
+fn table_records<M: Message + Default>(
+    map: Map<'_, impl View>,
+    table: u8,
+) -> Result<Vec<([u8; 8], M)>, EngineError> {
+    let (first, last) = (table_key(table, [0; 8]), table_key(table, [u8::MAX; 8]));
+    let records = map.scan((Bound::Included(first), Bound::Included(last))).map(|pair| {
+        let (raw, record) = pair?;
+        let id = raw.last_chunk().ok_or_else(|| damaged("the ledger", "a key is cut short"))?;
+        Ok((*id, M::decode(&record[..]).map_err(malformed)?))
+    });
+    records.collect()
 }
 
 fn commit_key(revision: Revision) -> Bytes {
@@ -231,6 +257,7 @@ impl<E: Engine> Store<E> {
             LedgerCommand::Route(route) => self.route(route, step)?,
             LedgerCommand::Commit(commit) => return self.commit_write(commit, step),
             LedgerCommand::Forget(forget) => self.forget(forget),
+            LedgerCommand::Batch(_) => unreachable!("a batch is not applied as one step"),
         }
         Ok(Response::Ticked)
     }
@@ -254,6 +281,9 @@ impl<E: Engine> Store<E> {
         if route.is_recovery {
             // What a watch was told, or a write has evaluated, may be among the lost commits.
             (ledger.floor, self.meta.compacted) = (now, now);
+            if self.meta.level >= BATCHES && !self.mutants.has("keeps_footprints_in_a_recovery") {
+                ledger.footprints.recovered_at = now;
+            }
         }
         self.pending.set(Bytes::from_static(HEAD_KEY), Some(ledger.head()));
         Ok(())
@@ -263,24 +293,30 @@ impl<E: Engine> Store<E> {
         if !self.still_holds(commit) {
             return Err(Error::Conflict);
         }
+        let made = if commit.writes.is_empty() { step.now() } else { step.take_place().revision };
+        self.record(commit, made);
+        Ok(Response::Committed(made))
+    }
+
+    /// Enters a commit that holds. If it writes, it has this revision.
+    fn record(&mut self, commit: &Commit, revision: Revision) {
         if let Some(ending) = &commit.ending {
             self.drop_lease(LeaseId(ending.lease));
         }
-        if !commit.writes.is_empty() {
-            let revision = step.take_place().revision;
-            let (unchanged, present) = (Vec::new(), Vec::new());
-            let kept = Commit { unchanged, present, needs: None, ..commit.clone() };
-            let record = Bytes::from(kept.encode_to_vec());
-            // It is kept for seconds, and must not keep the message that it came in.
-            let kept = Commit::decode(record.clone()).expect("it was encoded just now");
-            self.pending.set(commit_key(revision), Some(record));
-            self.ledger.as_mut().expect("a commit holds only in a ledger").add(revision, kept);
+        let Some(ledger) = self.ledger.as_mut().filter(|_| !commit.writes.is_empty()) else {
+            return;
+        };
+        if self.meta.level >= BATCHES && !self.mutants.has("leaves_keys_out_of_footprints") {
+            ledger.footprints.note(commit, &mut self.pending);
         }
-        Ok(Response::Committed(step.now()))
+        let (unchanged, present) = (Vec::new(), Vec::new());
+        let (kept, record) = stored(&Commit { unchanged, present, needs: None, ..commit.clone() });
+        self.pending.set(commit_key(revision), Some(record));
+        ledger.add(revision, kept);
     }
 
     /// Whether all that a commit assumes is true now.
-    fn still_holds(&self, commit: &Commit) -> bool {
+    fn still_holds(&mut self, commit: &Commit) -> bool {
         let Some(ledger) = &self.ledger else { return false };
         let is_recent =
             Revision(commit.seen) >= ledger.floor || self.mutants.has("commits_below_the_floor");
@@ -292,24 +328,23 @@ impl<E: Engine> Store<E> {
         let may_end = commit.ending.as_ref().is_none_or(|ending| {
             self.is_lease_over(LeaseId(ending.lease)).is_some_and(|over| over || !ending.is_expiry)
         });
-        let assumes_nothing =
-            commit.unchanged.is_empty() && commit.present.is_empty() && commit.ending.is_none();
-        let is_unopposed = || {
-            let mut writes = ledger.writes_after(commit.seen);
-            assumes_nothing
-                || !writes.any(|(earlier, write)| conflicts(commit, earlier, write))
-                || self.mutants.has("commits_despite_conflicts")
-        };
         // Needs were judged before, by `Store::authorize`.
         let is_permitted = commit.auth_version == self.auth.version()
             || commit.needs.is_some()
             || self.mutants.has("commits_by_revoked_permissions");
-        is_recent && is_routed && has_leases && may_end && is_permitted && is_unopposed()
+        let is_valid = is_recent && is_routed && has_leases && may_end && is_permitted;
+        is_valid
+            && (self.ledger.as_mut().is_some_and(|ledger| !ledger.has_conflict(commit))
+                || self.mutants.has("commits_despite_conflicts"))
     }
 
     fn forget(&mut self, forget: &Forget) {
         let Some(ledger) = &mut self.ledger else { return };
-        ledger.floor = ledger.floor.max(Revision(forget.floor).min(self.meta.revision));
+        let floor = Revision(forget.floor).min(self.meta.revision);
+        let is_heeded = !self.mutants.has("raises_the_floor_under_a_reservation");
+        let held = if is_heeded { ledger.reservations.floor() } else { floor };
+        ledger.floor = ledger.floor.max(floor.min(held));
+        ledger.recent.forget(ledger.floor);
         let applied: BTreeMap<u32, i64> =
             forget.applied.iter().map(|it| (it.shard, it.revision)).collect();
         let is_careless = self.mutants.has("forgets_unapplied_commits");

@@ -140,7 +140,7 @@ pub use judgement::{
 use layout::META_KEY;
 use leases::Leases;
 pub use leases::{Ending, LeaseGrants, SLACK_MS, TICK_MS_MAX};
-pub use ledger::Ledger;
+pub use ledger::{FOOTPRINT_SPANS, Ledger};
 use map::Map;
 use meta::Meta;
 pub use open::applied_in;

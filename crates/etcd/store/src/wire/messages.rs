@@ -59,7 +59,7 @@ pub(super) enum Request {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Ledger {
-    #[prost(oneof = "LedgerCommand", tags = "1, 2, 3")]
+    #[prost(oneof = "LedgerCommand", tags = "1, 2, 3, 4")]
     pub(super) command: Option<LedgerCommand>,
 }
 

@@ -8,6 +8,7 @@ mod compaction;
 mod crashes;
 mod dumps;
 mod judged;
+mod ledger;
 mod model;
 mod model_check;
 mod needs;

@@ -63,6 +63,8 @@ pub(super) fn unsettled(cluster: &Cluster<'_, Node>) -> Option<String> {
             "root has keys of its own"
         } else if root.ledger().is_none_or(|ledger| !ledger.is_empty()) {
             "the ledger is not empty"
+        } else if root.ledger().is_some_and(|ledger| ledger.holders().next().is_some()) {
+            "a reservation has not ended"
         } else if root.first_expired(root.lease_clock_ms()).is_some() {
             "a lease has not ended"
         } else {

@@ -16,6 +16,7 @@
 //!
 //! `kafka.rs` and `services.rs` have more, whose variables are named in the same way.
 
+mod contention;
 mod kafka;
 mod services;
 

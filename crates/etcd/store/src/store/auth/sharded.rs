@@ -83,7 +83,7 @@ impl Store {
 
 impl<E: Engine> Store<E> {
     /// Judges what may have changed since a write was evaluated: the user's permissions, and the keys of its leases.
-    pub(super) fn authorize_commit(
+    pub(in crate::store) fn authorize_commit(
         &self,
         principal: Option<&Principal>,
         commit: &Commit,
@@ -104,12 +104,8 @@ impl<E: Engine> Store<E> {
             needs.readable.iter().try_for_each(may_read)?;
             needs.writable.iter().try_for_each(may_write)?;
         }
-        if commit.judged_leases.is_empty() {
-            return Ok(());
-        }
-        let is_judged = |lease| commit.judged_leases.contains(&lease);
-        let writes = ledger.writes_after(commit.seen).map(|(_, write)| write);
-        let mut bound = writes.filter(|write| write.lease.is_some_and(is_judged));
+        let leases = commit.judged_leases.iter();
+        let mut bound = leases.flat_map(|lease| ledger.bindings_after(*lease, commit.seen));
         bound.try_for_each(|write| may_write(&write.span))
     }
 }
