@@ -2,33 +2,7 @@
 
 use std::fmt;
 
-/// One node of the cluster; the first is 0 here and `n1` in messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct NodeIndex(pub u16);
-
-impl NodeIndex {
-    /// All nodes of a cluster of that size.
-    pub fn all(nodes: u16) -> impl DoubleEndedIterator<Item = NodeIndex> {
-        (0..nodes).map(NodeIndex)
-    }
-}
-
-impl fmt::Display for NodeIndex {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "n{}", self.0 + 1)
-    }
-}
-
-/// One client. `c0` sets the nodes up; a client whose request was not answered goes on under a new number, because the old
-/// request may still be under way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ClientNumber(pub u64);
-
-impl fmt::Display for ClientNumber {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "c{}", self.0)
-    }
-}
+pub use quorate_check::judge::{ClientNumber, NodeIndex};
 
 /// What nodes may use besides each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

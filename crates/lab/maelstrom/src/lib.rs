@@ -29,12 +29,11 @@
 //! | `services` | `lin-kv`, `seq-kv`, `lww-kv`, `lin-tso` |
 //! | `workload/` | what clients ask, and how that is said in messages |
 //! | `run`, `run/` | one run from `init` to the verdict: how it begins, what clients do |
-//! | `history`, `judge/` | what was seen, and what is wrong with it |
 //! | `fault`, `report` | what a bad program is told; what came of a run |
 //!
 //! # What never may
 //!
-//! Judges do no I/O and read no clock. Only `process` uses real time. This crate knows no protocol of the catalogue.
+//! The judges live in [`quorate_check::judge`]. Only `process` uses real time. This crate knows no protocol of the catalogue.
 //!
 //! # Departures from Maelstrom
 //!
@@ -45,12 +44,10 @@
 //!
 //! # Three files to open first
 //!
-//! `run.rs`, then `network.rs`, then `judge/list_append.rs`.
+//! `run.rs`, then `network.rs`, then `workload/txn.rs`.
 
 pub mod address;
 pub mod fault;
-pub mod history;
-pub mod judge;
 pub mod message;
 pub mod network;
 pub mod nodes;
@@ -61,10 +58,10 @@ pub mod services;
 pub mod workload;
 
 pub use fault::{Complaint, NodeFault, StartError};
-pub use judge::dependencies::Consistency;
 pub use network::NetworkMix;
 pub use nodes::{Nodes, Said};
 pub use process::{Processes, Program};
+pub use quorate_check::judge::Consistency;
 pub use report::{Report, Verdict};
 pub use run::{Options, run};
 pub use workload::Workload;

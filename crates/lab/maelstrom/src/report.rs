@@ -8,10 +8,10 @@ use quorate_quoting::printable;
 use serde_json::{Value, json};
 
 use crate::fault::NodeFault;
-use crate::history::Finding;
 use crate::message::ErrorCode;
 use crate::network::Tally;
 use crate::workload::Workload;
+use quorate_check::judge::Finding;
 
 /// How many findings of a kind are shown.
 const SHOWN_MAX: usize = 3;

@@ -21,8 +21,6 @@ use quorate_sim::Rng;
 
 use crate::address::{Address, ClientNumber, NodeIndex, Service};
 use crate::fault::{Complaint, NodeFault};
-use crate::history::{Findings, Op};
-use crate::judge::dependencies::Consistency;
 use crate::message::Message;
 use crate::network::{Fate, Network, NetworkMix};
 use crate::nodes::{Nodes, Said};
@@ -36,6 +34,8 @@ use crate::workload::set::Set;
 use crate::workload::txn::{ListAppend, RwRegister};
 use crate::workload::unique_ids::UniqueIds;
 use crate::workload::{Numbers, Script, Workload};
+use quorate_check::judge::dependencies::Consistency;
+use quorate_check::judge::{Findings, Op};
 
 use set_up::Introduction;
 

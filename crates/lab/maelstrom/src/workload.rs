@@ -17,10 +17,10 @@ use std::str::FromStr;
 use quorate_sim::Rng;
 use serde_json::Value;
 
-use crate::history::{Findings, Op};
-use crate::judge::dependencies::Consistency;
 use crate::message::{Body, ErrorCode};
 use crate::run::Options;
+use quorate_check::judge::dependencies::Consistency;
+use quorate_check::judge::{Findings, Op};
 
 /// What is asked of the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

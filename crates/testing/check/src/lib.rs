@@ -28,12 +28,14 @@
 //! | `kv_model` | a whole key-value store with etcd's revisions, and [`kv_model::check`] for it |
 //! | `revisions` | [`revisions::audit`]: a quick necessary condition for very long histories, and the last look at the store: is every acknowledged write still there? |
 //! | `watch` | [`watch::check`]: the nine properties of what a watch was told |
+//! | `judge` | a checker for each workload: transactions, locks, queues, logs and more |
+//! | `file` | [`file::check`]: reads a history in JSON or Jepsen's EDN, and gives it to its judge |
 //!
 //! [`guide`] shows how to write and check a model of your own.
 //!
 //! # What never may
 //!
-//! Nothing here depends on another crate of the workspace, does I/O, reads a clock or draws a
+//! Nothing here depends on another crate of the workspace, opens a file, reads a clock or draws a
 //! random number. The checker of a database must not share a line with the database.
 //!
 //! # Three files to open first
@@ -61,7 +63,9 @@
 
 #[doc = include_str!("../../../../docs/lab/linearizability.md")]
 pub mod guide {}
+pub mod file;
 pub mod history;
+pub mod judge;
 pub mod kv_model;
 pub mod linear;
 pub mod model;

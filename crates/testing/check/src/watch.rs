@@ -183,8 +183,22 @@ pub fn check(
     responses: &[Response],
     upto: Option<Revision>,
 ) -> Result<(), Broken> {
-    let wanted: Vec<usize> =
-        (0..past.changes.len()).filter(|place| asked.wants(&past.changes[*place])).collect();
+    let reached = responses.iter().flat_map(|response| match response {
+        Response::Changes(told) => told.iter().map(|told| told.change.revision).max(),
+        Response::Progress(revision) => Some(*revision),
+    });
+    let reached = reached.max().max(upto);
+    // A check costs as much as the watch was told: only one change beyond that is looked at.
+    let first = past.changes.partition_point(|change| change.revision < asked.start);
+    let mut wanted = Vec::new();
+    for (place, change) in past.changes.iter().enumerate().skip(first) {
+        if asked.wants(change) {
+            wanted.push(place);
+            if Some(change.revision) > reached {
+                break;
+            }
+        }
+    }
     let mut checking =
         Checking { past, asked, wanted, next: 0, bookmark: Revision(0), newest: Revision(0) };
     for response in responses {

@@ -7,9 +7,9 @@ use serde_json::Value;
 use super::{Due, Run};
 use crate::address::{ClientNumber, NodeIndex};
 use crate::fault::{Complaint, NodeFault};
-use crate::history::{Op, Outcome};
 use crate::message::{Body, ErrorCode, Message, type_of};
 use crate::workload::Script;
+use quorate_check::judge::{Op, Outcome};
 
 impl<S: Script> Run<'_, S> {
     /// A node has written to a client.
@@ -113,7 +113,15 @@ impl<S: Script> Run<'_, S> {
         client.next_msg_id += 1;
         let (number, node) = (client.number, client.node);
         let outcome = Outcome::Unknown;
-        self.ops.push(Op { client: number, node, request, invoked, is_final, outcome });
+        self.ops.push(Op {
+            client: number,
+            node: Some(node),
+            line: None,
+            request,
+            invoked,
+            is_final,
+            outcome,
+        });
         self.later(invoked + self.options.timeout, Due::GivesUp(op));
         let message = Message { src: number.to_string(), dest: node.to_string(), body };
         self.nodes.deliver(node, &message);

@@ -12,8 +12,8 @@ use quorate_sim::Rng;
 use super::{Due, Run};
 use crate::address::NodeIndex;
 use crate::fault::{Complaint, NodeFault};
-use crate::history::Outcome;
 use crate::workload::Script;
+use quorate_check::judge::Outcome;
 
 /// How long a node is down, and how long it is until the next goes.
 const DOWN: Range<Duration> = Duration::from_millis(100)..Duration::from_millis(1_200);

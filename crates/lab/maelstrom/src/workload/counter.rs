@@ -3,11 +3,11 @@
 use quorate_sim::Rng;
 use serde_json::json;
 
-use crate::history::{Findings, Op};
-use crate::judge::counter::{self, CounterAnswer, CounterRequest};
 use crate::message::{Body, body};
 use crate::run::Options;
 use crate::workload::{Numbers, Script, field};
+use quorate_check::judge::counter::{self, CounterAnswer, CounterRequest};
+use quorate_check::judge::{Findings, Op};
 
 pub(crate) struct Counter<const SHRINKS: bool> {
     rng: Rng,

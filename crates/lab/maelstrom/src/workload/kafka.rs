@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use quorate_sim::Rng;
 use serde_json::{Value, json};
 
-use crate::history::{Findings, Op};
-use crate::judge::kafka::{self, KafkaAnswer, KafkaRequest, Offsets};
 use crate::message::{Body, body};
 use crate::run::Options;
 use crate::workload::{Numbers, Script, field};
+use quorate_check::judge::kafka::{self, KafkaAnswer, KafkaRequest, Offsets};
+use quorate_check::judge::{Findings, Op};
 
 const LOGS: u64 = 4;
 

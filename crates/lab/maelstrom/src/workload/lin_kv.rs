@@ -6,11 +6,11 @@ use quorate_check::register::{RegisterInput, RegisterOutput};
 use quorate_sim::Rng;
 use serde_json::json;
 
-use crate::history::{Findings, Op};
-use crate::judge::lin_kv::{self, KvAnswer, KvRequest};
 use crate::message::{Body, ErrorCode, body};
 use crate::run::Options;
 use crate::workload::{Numbers, Script, field};
+use quorate_check::judge::lin_kv::{self, KvAnswer, KvRequest};
+use quorate_check::judge::{Findings, Op};
 
 /// How many keys are asked about at a time.
 const KEYS: u64 = 3;

@@ -3,11 +3,11 @@
 use quorate_sim::Rng;
 use serde_json::json;
 
-use crate::history::{Findings, Op};
-use crate::judge::set::{self, SetAnswer, SetRequest};
 use crate::message::{Body, body};
 use crate::run::Options;
 use crate::workload::{Numbers, Script, field, numbers};
+use quorate_check::judge::set::{self, SetAnswer, SetRequest};
+use quorate_check::judge::{Findings, Op};
 
 /// `IS_BROADCAST`: elements are called messages, and nodes are told who their neighbours are.
 pub(crate) struct Set<const IS_BROADCAST: bool> {

@@ -4,12 +4,12 @@
 use quorate_sim::Rng;
 use serde_json::{Value, json};
 
-use crate::history::{Findings, Op};
-use crate::judge::dependencies::Consistency;
-use crate::judge::{list_append, rw_register};
 use crate::message::{Body, body};
 use crate::run::Options;
 use crate::workload::{Numbers, Script, field, numbers};
+use quorate_check::judge::dependencies::Consistency;
+use quorate_check::judge::{Findings, Op};
+use quorate_check::judge::{list_append, rw_register};
 
 const KEYS: u64 = 4;
 

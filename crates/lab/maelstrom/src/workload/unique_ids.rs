@@ -3,11 +3,11 @@
 use quorate_sim::Rng;
 use serde_json::{Value, json};
 
-use crate::history::{Findings, Op};
-use crate::judge::unique_ids;
 use crate::message::{Body, body};
 use crate::run::Options;
 use crate::workload::{Numbers, Script, field};
+use quorate_check::judge::unique_ids;
+use quorate_check::judge::{Findings, Op};
 
 pub(crate) struct UniqueIds;
 

@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 
-use crate::history::{Findings, Op};
+use crate::judge::{Findings, Op};
 
 /// The payload; the answer is what came back.
 pub type EchoOp = Op<Value, Value>;

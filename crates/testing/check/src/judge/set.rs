@@ -11,8 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Findings, Op, listed};
 use crate::judge::final_reads;
+use crate::judge::findings::listed;
+use crate::judge::{Findings, Op};
 
 /// What a set is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]

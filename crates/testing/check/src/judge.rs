@@ -1,31 +1,38 @@
-//! The judges: each checks histories of one kind, and reports what is wrong. They are pure: no I/O, no clock, no randomness.
+//! The judges: each checks the history of one workload, and names the anomalies in it.
 //!
-//! | judge | of the workloads |
-//! |---|---|
-//! | [`echo`] | `echo` |
-//! | [`unique_ids`] | `unique-ids` |
-//! | [`set`] | `broadcast`, `g-set` |
-//! | [`counter`] | `g-counter`, `pn-counter` |
-//! | [`lin_kv`] | `lin-kv` |
-//! | [`kafka`] | `kafka` |
-//! | [`list_append`] | `txn-list-append` |
-//! | [`rw_register`] | `txn-rw-register` |
+//! | judge | in `quorate check history` | in `quorate lab maelstrom` |
+//! |---|---|---|
+//! | [`lin_kv`] | `register` | `lin-kv` |
+//! | [`list_append`] | `list-append` | `txn-list-append` |
+//! | [`rw_register`] | `rw-register` | `txn-rw-register` |
+//! | [`kafka`] | `log` | `kafka` |
+//! | [`bank`], [`lock`], [`queue`], [`watches`] | `bank`, `lock`, `queue`, `watch` | |
+//! | [`echo`], [`unique_ids`] | | `echo`, `unique-ids` |
+//! | [`set`] | | `broadcast`, `g-set` |
+//! | [`counter`] | | `g-counter`, `pn-counter` |
 //!
-//! [`dependencies`] is the graph that the last two look for cycles in.
+//! [`dependencies`] is the graph in which the judges of transactions look for cycles.
 
+pub mod bank;
 pub mod counter;
 pub mod dependencies;
 pub mod echo;
+mod findings;
 pub mod kafka;
 pub mod lin_kv;
 pub mod list_append;
+pub mod lock;
+mod op;
+pub mod queue;
 pub mod rw_register;
 pub mod set;
-pub(crate) mod transaction;
+mod transaction;
 pub mod unique_ids;
+pub mod watches;
 
-use crate::address::NodeIndex;
-use crate::history::{Findings, Op};
+pub use dependencies::Consistency;
+pub use findings::{Arrow, Bar, Finding, Findings, Picture};
+pub use op::{ClientNumber, NodeIndex, Op, Outcome};
 
 /// The last final read that each node has answered; a node without one is noted as missing.
 fn final_reads<'h, Q, A>(
@@ -35,7 +42,7 @@ fn final_reads<'h, Q, A>(
 ) -> Vec<(NodeIndex, &'h Op<Q, A>)> {
     let mut reads = Vec::new();
     for node in NodeIndex::all(nodes) {
-        let mut of_node = ops.iter().filter(|op| op.node == node && op.is_final);
+        let mut of_node = ops.iter().filter(|op| op.node == Some(node) && op.is_final);
         match of_node.rfind(|op| op.answer().is_some()) {
             Some(read) => reads.push((node, read)),
             None => found.missing("no-final-read", format!("{node} has answered no final read")),
@@ -50,8 +57,8 @@ pub(crate) mod histories {
 
     use std::time::Duration;
 
-    use crate::address::{ClientNumber, NodeIndex};
-    use crate::history::{Op, Outcome};
+    use crate::judge::{ClientNumber, NodeIndex};
+    use crate::judge::{Op, Outcome};
 
     /// An operation from `from_ms` to `to_ms` of the client of that number, at the node of the same number.
     pub(crate) fn answered<Q, A>(
@@ -74,7 +81,8 @@ pub(crate) mod histories {
     pub(crate) fn unknown<Q, A>(number: u16, request: Q, from_ms: u64) -> Op<Q, A> {
         Op {
             client: ClientNumber(u64::from(number)),
-            node: NodeIndex(number - 1),
+            node: Some(NodeIndex(number - 1)),
+            line: None,
             request,
             invoked: Duration::from_millis(from_ms),
             is_final: false,

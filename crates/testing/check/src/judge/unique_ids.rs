@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::history::{Findings, Op};
+use crate::judge::{Findings, Op};
 
 /// A wish for an id; the answer is the id.
 pub type IdOp = Op<(), Value>;

@@ -9,8 +9,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::history::{Findings, Op};
 use crate::judge::final_reads;
+use crate::judge::{Findings, Op};
 
 /// Beyond so many possible sums, all between the lowest and the highest count as possible.
 const SUMS_MAX: usize = 100_000;

@@ -1,4 +1,4 @@
-//! The judge of `txn-rw-register`: transactions that write and read registers.
+//! The judge of transactions that write and read registers.
 //!
 //! A register loses its old values, so it reveals less than a list. Every value is written once, so it is known which
 //! transaction each read depends on. The order of two values is known if a transaction has read one and then written the
@@ -6,20 +6,19 @@
 //! [`dependencies`](crate::judge::dependencies) among these:
 //! - `invented`: a read shows a value that no transaction wrote to that key;
 //! - `internal`: a transaction doesn't read what it has itself written last;
+//! - `future-read`: a transaction reads what it writes only later;
+//! - `lost-update` (from snapshot isolation on): two transactions read the same value, and both write over it;
 //! - `G1a` (from read committed on): a read shows what a refused transaction wrote;
 //! - `G1b` (from read committed on): a read shows what its writer wrote over itself.
 //!
-//! A lost update shows as a cycle from snapshot isolation on: two that wrote over the same value, each of which has
-//! read what the other wrote over.
-//!
 //! Omitted: the order of writes without a read in between.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
-use crate::history::{Findings, Op};
-use crate::judge::dependencies::{Consistency, Dependencies, Why};
-use crate::judge::transaction::{Writes, described};
+use crate::judge::dependencies::{Dependencies, Why};
+use crate::judge::transaction::{Write, judge_updates, note, writes};
+use crate::judge::{Consistency, Findings, Op};
 
 /// One step of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,47 +45,50 @@ pub type RegisterOp = Op<Vec<Micro>, Vec<Micro>>;
 /// What is wrong with the history, for a database that promises `bar`.
 pub fn judge(ops: &[RegisterOp], bar: Consistency) -> Findings {
     let mut found = Findings::default();
-    let writes = Writes::of(ops, |micro| match micro {
-        Micro::Write(key, value) => Some((*key, *value)),
-        Micro::Read(..) => None,
-    });
-    let mut readers: BTreeMap<(u64, Option<u64>), Vec<usize>> = BTreeMap::new();
+    let writes = writes(ops, written);
+    let mut readers: BTreeMap<(u64, Option<u64>), BTreeSet<usize>> = BTreeMap::new();
+    // The acknowledged transactions that write each key.
+    let mut writers: HashMap<u64, BTreeSet<usize>> = HashMap::new();
     for (index, op) in ops.iter().enumerate() {
         for (key, value) in reads_of_others(op, &mut found) {
             judge_read(ops, &writes, (index, key, value), bar, &mut found);
-            readers.entry((key, value)).or_default().push(index);
+            readers.entry((key, value)).or_default().insert(index);
+        }
+        for (key, _) in op.answer().into_iter().flatten().filter_map(written) {
+            writers.entry(key).or_default().insert(index);
         }
     }
     let mut graph = Dependencies::new(ops.len());
-    for ((key, value), readers) in &readers {
-        let writer = value.and_then(|value| writes.writer.get(&(*key, value)));
-        for reader in readers {
-            if let Some(writer) = writer {
-                graph.add(*writer, *reader, Why::WriteRead, *key);
-            }
+    for ((key, value), readers) in readers {
+        let writers = writers.entry(key).or_default();
+        let readers = Vec::from_iter(readers);
+        let updaters = Vec::from_iter(readers.iter().copied().filter(|it| writers.contains(it)));
+        if bar >= Consistency::SnapshotIsolation {
+            judge_updates(ops, key, &updaters, &mut found);
         }
-        // The transactions that are known to have overwritten the value: those that read and wrote the key and, if the value
-        // was the initial one, all whose write is known to have happened.
-        let overwriters = ops.iter().enumerate().filter(|(index, op)| {
-            let writes_key = writes.last.contains_key(&(*index, *key));
-            let is_known = op.answer().is_some() && op.is_possible();
-            writes_key && is_known && (value.is_none() || readers.contains(index))
-        });
-        for (overwriter, _) in overwriters {
-            if let Some(writer) = writer {
-                graph.add(*writer, overwriter, Why::WriteWrite, *key);
-            }
-            for reader in readers {
-                graph.add(*reader, overwriter, Why::ReadWrite, *key);
-            }
+        if let Some(&Write { writer, .. }) = value.and_then(|value| writes.get(&(key, value))) {
+            readers.iter().for_each(|it| graph.add(writer, *it, Why::WriteRead, key));
+            updaters.iter().for_each(|it| graph.add(writer, *it, Why::WriteWrite, key));
         }
+        // Every write comes after the initial value. After another value come the writes of its readers.
+        let overwriters = match value {
+            None => writers.iter().copied().collect(),
+            Some(_) => updaters,
+        };
+        graph.add_overwrites(&readers, &overwriters, key);
     }
-    graph.add_real_time(ops);
-    graph.judge(bar, &mut found, |index| described(&ops[index]));
+    graph.judge(ops, bar, &mut found);
     found
 }
 
-/// What a transaction read that it had not written before. That it reads what it had is seen to.
+fn written(micro: &Micro) -> Option<(u64, u64)> {
+    match micro {
+        Micro::Write(key, value) => Some((*key, *value)),
+        Micro::Read(..) => None,
+    }
+}
+
+/// What a transaction read that it had not written before. Checks that it reads what it had written.
 fn reads_of_others(op: &RegisterOp, found: &mut Findings) -> Vec<(u64, Option<u64>)> {
     let mut own: BTreeMap<u64, u64> = BTreeMap::new();
     let mut others = Vec::new();
@@ -99,8 +101,8 @@ fn reads_of_others(op: &RegisterOp, found: &mut Findings) -> Vec<(u64, Option<u6
                 None => others.push((*key, *value)),
                 Some(written) if Some(*written) == *value => {}
                 Some(_) => {
-                    let what = format!("{} doesn't read its own write to key {key}", described(op));
-                    found.wrong("internal", what);
+                    let what = format!("doesn't read its own write to key {key}");
+                    note(found, "internal", op, &what, None);
                 }
             },
         }
@@ -110,35 +112,27 @@ fn reads_of_others(op: &RegisterOp, found: &mut Findings) -> Vec<(u64, Option<u6
 
 fn judge_read(
     ops: &[RegisterOp],
-    writes: &Writes,
+    writes: &HashMap<(u64, u64), Write>,
     (index, key, value): (usize, u64, Option<u64>),
     bar: Consistency,
     found: &mut Findings,
 ) {
     let Some(value) = value else { return };
-    let reader = || described(&ops[index]);
-    let Some(writer) = writes.writer.get(&(key, value)) else {
-        found.wrong(
-            "invented",
-            format!("{} reads {value} in key {key}, which no transaction wrote", reader()),
-        );
-        return;
+    let mut wrong = |anomaly, rest: &str, writer: Option<usize>| {
+        let what = format!("reads {value} in key {key}{rest}");
+        note(found, anomaly, &ops[index], &what, writer.map(|it| &ops[it]));
     };
-    if bar < Consistency::ReadCommitted {
-        return;
+    let Some(&Write { writer, is_last }) = writes.get(&(key, value)) else {
+        return wrong("invented", ", which no transaction wrote", None);
+    };
+    if writer == index {
+        return wrong("future-read", " before it writes it", None);
     }
-    let writer_described = || described(&ops[*writer]);
-    if !ops[*writer].is_possible() {
-        let what = format!("{} reads {value} in key {key} of {}", reader(), writer_described());
-        found.wrong("G1a", what);
+    if bar >= Consistency::ReadCommitted && !ops[writer].is_possible() {
+        wrong("G1a", " of", Some(writer));
     }
-    if writes.last.get(&(*writer, key)) != Some(&value) {
-        let what = format!(
-            "{} reads {value} in key {key}, in the middle of {}",
-            reader(),
-            writer_described()
-        );
-        found.wrong("G1b", what);
+    if bar >= Consistency::ReadCommitted && !is_last {
+        wrong("G1b", ", in the middle of", Some(writer));
     }
 }
 
@@ -205,7 +199,8 @@ mod tests {
             txn(3, 5, 9, &[Read(1, Some(10)), Write(1, 12)]),
         ];
         assert_eq!(anomalies(&ops, Consistency::ReadCommitted), [""; 0]);
-        assert_eq!(anomalies(&ops, Consistency::Serializable), ["G2-item"]);
+        assert_eq!(anomalies(&ops, Consistency::SnapshotIsolation), ["lost-update"]);
+        assert_eq!(anomalies(&ops, Consistency::Serializable), ["G2-item", "lost-update"]);
     }
 
     #[test]

@@ -1,16 +1,17 @@
 //! The judge of `lin-kv`: every key is a linearizable register with compare-and-set.
 //!
 //! Looked for: `not-linearizable`, a key for which no order of operations that respects real time explains the answers.
-//! `quorate_check` decides this. If it reaches its limit, the verdict is "undecided".
+//! [`linear`](crate::linear) decides this. If it reaches its limit, the verdict is "undecided".
 //!
 //! A compare-and-set that is answered with "there is no such key" has read the key, and found nothing.
 
 use std::time::Duration;
 
-use quorate_check::register::{PerKey, Register, RegisterInput, RegisterOutput};
-use quorate_check::{ClientId, History, Verdict, check_within};
+use crate::linear::Standing;
+use crate::register::{PerKey, Register, RegisterInput, RegisterOutput};
+use crate::{ClientId, Counterexample, History, Limits, Verdict, check_limited};
 
-use crate::history::{Findings, Op, Outcome};
+use crate::judge::{Bar, ClientNumber, Findings, Op, Outcome, Picture};
 
 /// How many steps are tried before the history counts as too hard.
 const STEPS_MAX: u64 = 10_000_000;
@@ -32,10 +33,11 @@ pub type KvOp = Op<KvRequest, KvAnswer>;
 
 /// What is wrong with the history.
 pub fn judge(ops: &[KvOp]) -> Findings {
-    judge_within(ops, STEPS_MAX)
+    judge_within(ops, &Limits { steps_max: STEPS_MAX, ..Limits::NONE })
 }
 
-fn judge_within(ops: &[KvOp], steps_max: u64) -> Findings {
+/// As [`judge`], with other limits.
+pub fn judge_within(ops: &[KvOp], limits: &Limits<'_>) -> Findings {
     let mut found = Findings::default();
     let mut history = History::new();
     for op in ops {
@@ -52,10 +54,11 @@ fn judge_within(ops: &[KvOp], steps_max: u64) -> Findings {
             _ => history.unknown(id),
         }
     }
-    match check_within(&PerKey::<u64, _>::new(Register), &history, steps_max) {
+    match check_limited(&PerKey::<u64, _>::new(Register), &history, limits) {
         Verdict::Linearizable { .. } => {}
         Verdict::Violation(counterexample) => {
-            found.wrong("not-linearizable", format!("no order explains this:\n{counterexample}"));
+            let what = format!("no order explains this:\n{counterexample}");
+            found.shown("not-linearizable", what, picture(&counterexample));
         }
         Verdict::Undecided { steps } => {
             found.undecided = Some(format!(
@@ -65,6 +68,17 @@ fn judge_within(ops: &[KvOp], steps_max: u64) -> Findings {
         }
     }
     found
+}
+
+fn picture(counterexample: &Counterexample) -> Picture {
+    let bars = counterexample.rows.iter().map(|row| Bar {
+        client: ClientNumber(row.client.0),
+        from: Duration::from_nanos(row.invoked_ns),
+        to: row.completed_ns.map(Duration::from_nanos),
+        text: row.text.clone(),
+        is_suspect: row.standing == Standing::Blocked,
+    });
+    Picture { bars: bars.collect(), arrows: Vec::new() }
 }
 
 fn nanos(time: Duration) -> u64 {
@@ -132,7 +146,7 @@ mod tests {
     #[test]
     fn what_is_too_hard_is_undecided_and_not_wrong() {
         let ops = [write(1, 1, 10, 0, 9), write(2, 1, 11, 0, 9), read(2, 1, Some(10), 10, 11)];
-        let found = judge_within(&ops, 1);
+        let found = judge_within(&ops, &Limits { steps_max: 1, ..Limits::NONE });
         assert!(found.wrong.is_empty() && found.undecided.is_some(), "{found:?}");
     }
 }

@@ -15,8 +15,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::address::ClientNumber;
-use crate::history::{Findings, Op, listed};
+use crate::judge::ClientNumber;
+use crate::judge::findings::{LISTED_MAX, listed};
+use crate::judge::{Findings, Op};
 
 /// Logs, by their names, and an offset of each.
 pub type Offsets = BTreeMap<String, u64>;
@@ -113,6 +114,27 @@ pub fn judge(ops: &[KafkaOp]) -> Findings {
     found
 }
 
+/// As [`judge`], but if a log has no final poll, its lost messages are undecided.
+pub fn judge_if_read_to_the_end(ops: &[KafkaOp]) -> Findings {
+    let mut found = judge(ops);
+    let mut read = BTreeSet::new();
+    for op in ops.iter().filter(|op| op.is_final) {
+        if let Some(KafkaAnswer::Polled(polled)) = op.answer() {
+            read.extend(polled.keys());
+        }
+    }
+    let unread = ops.iter().find_map(|op| match &op.request {
+        KafkaRequest::Send { key, .. } if !read.contains(key) => Some(key),
+        _ => None,
+    });
+    if unread.is_some() {
+        found.wrong.retain(|finding| finding.anomaly != "lost");
+        found.counts.remove("lost");
+        found.undecided = Some("a log has no final poll, so lost messages cannot be told".into());
+    }
+    found
+}
+
 fn judge_polls(ops: &[KafkaOp], logs: &Logs<'_>, found: &mut Findings) {
     let mut sent: BTreeSet<(&str, u64)> = BTreeSet::new();
     for op in ops.iter().filter(|op| op.is_possible()) {
@@ -151,17 +173,17 @@ fn judge_polls(ops: &[KafkaOp], logs: &Logs<'_>, found: &mut Findings) {
                 );
                 found.wrong("invented", what);
             }
-            let held = logs.messages.get(key.as_str()).into_iter().flatten();
-            let skipped: Vec<u64> = held
-                .map(|(offset, _)| *offset)
-                .filter(|offset| {
-                    (from..=last.max(from)).contains(offset) && !offsets.contains(offset)
-                })
-                .collect();
+            let held = logs.messages.get(key.as_str()).into_iter();
+            let held = held.flat_map(|messages| messages.range(from..=last.max(from)));
+            let got: BTreeSet<u64> = offsets.into_iter().collect();
+            let unseen = held.map(|(offset, _)| *offset).filter(|offset| !got.contains(offset));
+            // One more than are listed, so that a poll costs as much as it has brought.
+            let skipped: Vec<u64> = unseen.take(LISTED_MAX + 1).collect();
             if !skipped.is_empty() {
                 let what = format!(
-                    "{place} for log {key} from {from} on, and got offsets up to {last} without {}",
-                    listed(skipped)
+                    "{place} for log {key} from {from} on, and got offsets up to {last} without {}{}",
+                    listed(skipped.iter().take(LISTED_MAX)),
+                    if skipped.len() > LISTED_MAX { " and more" } else { "" }
                 );
                 found.wrong("skipped", what);
             }

@@ -1,0 +1,87 @@
+//! Shared by the judges of both kinds of transactions: the writer of each value, lost updates, and the text form.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+
+use crate::judge::{Bar, Findings, Op, Outcome, Picture};
+
+/// A transaction of such steps; the answer has its reads filled in.
+pub(crate) type TransactionOp<M> = Op<Vec<M>, Vec<M>>;
+
+/// A write of one value, which no other write to its key has.
+#[derive(Clone, Copy)]
+pub(crate) struct Write {
+    /// The index of its transaction.
+    pub(crate) writer: usize,
+    /// Whether it is the transaction's last to that key: all that others may see.
+    pub(crate) is_last: bool,
+}
+
+/// The writes of a history by key and value. `written` gives these for a step that writes.
+pub(crate) fn writes<M>(
+    ops: &[TransactionOp<M>],
+    written: impl Fn(&M) -> Option<(u64, u64)>,
+) -> HashMap<(u64, u64), Write> {
+    let mut writes = HashMap::new();
+    for (writer, op) in ops.iter().enumerate() {
+        let mut last = HashMap::new();
+        for (key, value) in op.request.iter().rev().filter_map(&written) {
+            let is_last = last.insert(key, value).is_none();
+            writes.insert((key, value), Write { writer, is_last });
+        }
+    }
+    writes
+}
+
+/// Notes a lost update if several transactions have read one version of `key`, and then written the key.
+pub(crate) fn judge_updates<M: Display>(
+    ops: &[TransactionOp<M>],
+    key: u64,
+    updaters: &[usize],
+    found: &mut Findings,
+) {
+    if let [one, other, ..] = *updaters {
+        let (one, other) = (&ops[one], &ops[other]);
+        let what = format!(
+            "{} and {} read the same version of key {key}, and both wrote it",
+            described(one),
+            described(other)
+        );
+        found.shown("lost-update", what, pictured(&[one, other]));
+    }
+}
+
+/// Notes a sentence that begins with one transaction, and may end with another.
+pub(crate) fn note<M: Display>(
+    found: &mut Findings,
+    anomaly: &'static str,
+    subject: &TransactionOp<M>,
+    what: &str,
+    object: Option<&TransactionOp<M>>,
+) {
+    let end = object.map_or_else(String::new, |op| format!(" {}", described(op)));
+    let ops: Vec<_> = object.into_iter().chain([subject]).collect();
+    found.shown(anomaly, format!("{} {what}{end}", described(subject)), pictured(&ops));
+}
+
+/// A transaction in words.
+pub(crate) fn described<M: Display>(op: &TransactionOp<M>) -> String {
+    let how = match op.outcome {
+        Outcome::Answered { .. } => "",
+        Outcome::Refused => ", refused",
+        Outcome::Unknown => ", in doubt",
+    };
+    format!("({}{how}: {})", op.place(), steps(op))
+}
+
+/// Transactions as a picture.
+pub(crate) fn pictured<M: Display>(ops: &[&TransactionOp<M>]) -> Picture {
+    Picture::of(ops.iter().map(|op| Bar::of(op, steps(op))))
+}
+
+fn steps<M: Display>(op: &TransactionOp<M>) -> String {
+    const STEPS_SHOWN_MAX: usize = 16;
+    let micros = op.answer().unwrap_or(&op.request);
+    let shown: Vec<String> = micros.iter().take(STEPS_SHOWN_MAX).map(ToString::to_string).collect();
+    shown.join(", ") + if micros.len() > STEPS_SHOWN_MAX { ", …" } else { "" }
+}
