@@ -6,6 +6,7 @@
 mod load;
 
 use std::io::IsTerminal;
+use std::process::ExitCode;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ use tokio::net::TcpStream;
 use crate::endpoints::{EndpointArgs, Nodes, TlsChoice};
 use crate::error::CliError;
 use crate::kv_commands::request::{Span, bounds};
-use crate::print;
+use crate::{HistoryArgs, check_history, print};
 use load::{Load, Outcome};
 
 /// How long each request may take. Removing the keys of the largest load takes a while.
@@ -34,10 +35,10 @@ const DEVIATION_MAX: f64 = 0.1;
 /// The longest page of metrics that is read.
 const METRICS_BYTES_MAX: u64 = 16 << 20;
 
-/// Check that a cluster is fast enough, or how much memory it needs
+/// Check that a cluster is fast enough, how much memory it needs, or a recorded history
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Writes keys below a prefix of its own, and removes them again. `quorate bench` measures more."
+    after_help = "`perf` and `datascale` write keys below a prefix of their own, and remove them again. `quorate bench` measures more."
 )]
 pub(crate) struct CheckArgs {
     #[command(subcommand)]
@@ -75,6 +76,7 @@ a write takes longer than 500 ms, or if the times differ too much.")]
         #[command(flatten)]
         flags: LoadArgs,
     },
+    History(HistoryArgs),
 }
 
 #[derive(Debug, Args)]
@@ -109,15 +111,17 @@ enum Size {
 }
 
 /// `quorate check`
-pub(crate) fn run(args: CheckArgs) -> Result<(), CliError> {
-    match args.command {
+pub(crate) fn run(args: CheckArgs) -> Result<ExitCode, CliError> {
+    let done = match args.command {
+        CheckCommand::History(args) => return Ok(check_history(args)?),
         CheckCommand::Perf { prefix, seconds, flags } => {
             flags.endpoints.ask(async |nodes| check_speed(nodes, &prefix, seconds, &flags).await)
         }
         CheckCommand::Datascale { prefix, flags } => {
             flags.endpoints.ask(async |nodes| check_memory(nodes, &prefix, &flags).await)
         }
-    }
+    };
+    done.map(|()| ExitCode::SUCCESS)
 }
 
 async fn check_speed(

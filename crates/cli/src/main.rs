@@ -7,7 +7,7 @@
 //! What must never live here: a rule of the database. A command asks a node, and prints the answer.
 //!
 //! Exit codes: 0 for success, 1 for a failure, 2 for a wrong command line. `lock`, `elect` and `barrier` return that of the
-//! command that they run.
+//! command that they run. `torture` and `check history` return 3 for "undecided".
 //!
 //! Open first: [`serve`], [`up`], [`kv_commands`].
 
@@ -72,15 +72,19 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_api_etcd::ETCD_VERSION;
 #[cfg(feature = "lab")]
-use quorate_lab_commands::{ExploreArgs, LabArgs, SimulateArgs, explore, lab, simulate};
+use quorate_lab_commands::{
+    ExploreArgs, HistoryArgs, LabArgs, SimulateArgs, TortureArgs, check_history, explore, lab,
+    simulate, torture,
+};
 use quorate_quoting as quoting;
 use quorate_terminal::{complain, table};
 
 use crate::error::CliError;
 #[cfg(not(feature = "lab"))]
 use crate::without_lab::{
-    AnyArgs as ExploreArgs, AnyArgs as LabArgs, AnyArgs as SimulateArgs, refuse as explore,
-    refuse as lab, refuse as simulate,
+    AnyArgs as ExploreArgs, AnyArgs as LabArgs, AnyArgs as SimulateArgs, AnyArgs as HistoryArgs,
+    AnyArgs as TortureArgs, refuse as explore, refuse as lab, refuse as check_history,
+    refuse as torture, refuse as simulate,
 };
 
 /// A request allocates dozens of small pieces, and the engine's threads free what the event loop has allocated. The C library's
@@ -144,6 +148,7 @@ enum Command {
     Simulate(SimulateArgs),
     Explore(ExploreArgs),
     Lab(LabArgs),
+    Torture(Box<TortureArgs>),
     Completion(completion::CompletionArgs),
     /// Print the versions of this program and of etcd's API
     Version,
@@ -174,6 +179,9 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Elect(args) => return elect::run(*args),
         Command::Barrier(args) => return barrier::run(*args),
         Command::Serve(args) => return serve::run(*args),
+        // These two have a code for "undecided".
+        Command::Check(args) => return check::run(*args),
+        Command::Torture(args) => return Ok(torture(*args)?),
         Command::Up(args) => up::run(args),
         Command::Get(args) => kv_commands::get(*args),
         Command::Put(args) => kv_commands::put(*args),
@@ -192,7 +200,6 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Alarm(args) => upkeep::alarm(*args),
         Command::Defrag(args) => upkeep::defrag(*args),
         Command::Endpoint(args) => endpoint::run(*args),
-        Command::Check(args) => check::run(*args),
         Command::MakeMirror(args) => mirror::run(*args),
         Command::Redis(args) => redis::run(*args),
         Command::Task(args) => task::run(*args),

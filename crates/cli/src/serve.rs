@@ -312,6 +312,10 @@ pub(crate) struct ServeArgs {
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
 
+    /// Run with this deliberate bug, for `quorate torture`; only a build with the feature `mutants` can
+    #[arg(long, hide = true, value_name = "NAME")]
+    mutant: Option<String>,
+
     /// Where the flags come from.
     #[arg(skip)]
     pub(crate) sources: flags::Sources,
@@ -328,6 +332,10 @@ impl ServeArgs {
             let blamed = self.sources.blame(&error.to_string());
             blamed.map_or_else(|| error.into(), CliError::Misuse)
         })?;
+        if let Some(name) = &self.mutant {
+            config.mutants = quorate_server::mutant(name).map_err(CliError::Misuse)?;
+            config.warnings.push(format!("this node has the deliberate bug {name}; it loses data"));
+        }
         config.warnings.extend(self.warnings.iter().chain(&self.foreign.warnings).cloned());
         Ok(config)
     }

@@ -1,4 +1,4 @@
-//! `lab`, `simulate` and `explore` in a binary without the feature `lab`. They take any arguments, and say how to get the lab.
+//! The commands of the lab in a binary without the feature `lab`. They take any arguments, and say how to get the lab.
 
 use std::ffi::OsString;
 
@@ -14,10 +14,10 @@ pub(crate) struct AnyArgs {
     _arguments: Vec<OsString>,
 }
 
-pub(crate) fn refuse(_: AnyArgs) -> Result<(), CommandError> {
+pub(crate) fn refuse<T>(_: AnyArgs) -> Result<T, CommandError> {
     Err(CommandError::Misuse(
-        "this binary was built without `lab`, `simulate` and `explore`. To get them, run `cargo build --release` \
-         in the source folder, and use target/release/quorate"
+        "this binary was built without `lab`, `simulate`, `explore`, `torture` and `check history`. To get them, run \
+         `cargo build --release` in the source folder, and use target/release/quorate"
             .into(),
     ))
 }
@@ -35,8 +35,8 @@ mod tests {
         {
             let matches =
                 AnyArgs::augment_args(Command::new("lab")).try_get_matches_from(line.split(' '));
-            let error =
-                refuse(AnyArgs::from_arg_matches(&matches.expect(line)).unwrap()).unwrap_err();
+            let error = refuse::<()>(AnyArgs::from_arg_matches(&matches.expect(line)).unwrap())
+                .unwrap_err();
             assert!(error.to_string().contains("cargo build --release"), "{line}: {error}");
         }
     }

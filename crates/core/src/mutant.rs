@@ -27,6 +27,17 @@ impl Mutants {
         Mutants { active: Some(name) }
     }
 
+    /// Switches one bug on, if this build has them.
+    pub const fn if_compiled_in(name: &'static str) -> Option<Self> {
+        #[cfg(feature = "mutants")]
+        return Some(Self::only(name));
+        #[cfg(not(feature = "mutants"))]
+        {
+            let _ = name;
+            None
+        }
+    }
+
     /// Whether the named bug is on.
     #[inline(always)]
     pub fn has(self, name: &str) -> bool {

@@ -321,6 +321,8 @@ pub struct Config {
     pub cluster_state: ClusterState,
     /// Whether it begins one without having heard from every member.
     pub founds_with_majority: bool,
+    /// A deliberate bug, which only a build for tests can have.
+    pub mutants: quorate_core::Mutants,
     /// Everything that the node keeps is under this directory. It need not exist yet.
     pub data_dir: PathBuf,
     /// The directory for a new log, if it is not to be in `data_dir`.
@@ -488,6 +490,7 @@ impl Config {
             peer_url,
             cluster_state,
             founds_with_majority: settings.found_with_majority,
+            mutants: Default::default(),
             cluster: cluster_id(&settings.initial_cluster_token, &members),
             token: settings.initial_cluster_token,
             members,

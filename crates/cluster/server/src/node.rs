@@ -564,6 +564,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     }
     raft.awaits_founders = !config.founds_with_majority;
     raft.is_thrifty = true;
+    raft.mutants = config.mutants;
     let mut node = node::Config::new(vec![DEFAULT_GROUP], raft);
     node.slot_shards_sleep_after = Some(SLEEPS_AFTER);
     node.evaluator = Some(&quorate_api_redis::LuaEvaluator);

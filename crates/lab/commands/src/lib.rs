@@ -1,4 +1,4 @@
-//! The commands `quorate lab`, `quorate simulate` and `quorate explore`. The binary has them with its feature `lab`.
+//! The commands `quorate lab`, `simulate`, `explore`, `torture` and `check history`. The binary has them with its feature `lab`.
 //!
 //! What must never live here: a protocol, a check, or code that the database needs. A command parses flags and prints results.
 //!
@@ -6,15 +6,19 @@
 
 mod drawing;
 mod explore;
+mod history;
 mod lab;
 mod simulate;
+mod torture;
 
 use quorate_terminal::CommandError;
 
 pub use explore::{ExploreArgs, run as explore};
+pub use history::{HistoryArgs, run as check_history};
 pub use lab::{LabArgs, lab};
 pub use simulate::report::grouped;
 pub use simulate::{SimulateArgs, run as simulate};
+pub use torture::{TortureArgs, run as torture};
 
 /// The limits of `lab run` and `lab serve`, for the generated page of limits.
 pub mod limits {

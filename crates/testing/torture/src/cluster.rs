@@ -7,9 +7,7 @@
 
 mod observe;
 mod partitions;
-mod ports;
 
-use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -19,12 +17,13 @@ use etcd_client::Client;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+pub use crate::NodeIndex;
 use crate::command::run_to_end;
 use crate::error::TortureError;
 use crate::http;
-use crate::process::Process;
+use crate::ports::{self, Claim};
+use crate::process::{LAST_LINES, Process, forget_settings, last_lines};
 use partitions::Relays;
-use ports::Claim;
 
 /// How long a node may take to become ready, to stop, or to find a leader. A machine that is busy building takes
 /// seconds; one that has not managed by now has a bug.
@@ -35,18 +34,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 const ASK_EVERY: Duration = Duration::from_millis(20);
 /// How often a cluster is started again because a port was taken.
 const STARTS_MAX: usize = 5;
-/// How many lines of each node's log a failed test shows.
-const LAST_LINES: usize = 25;
-
-/// A node's place in its cluster, from 0. It is shown as the node's name, counted from 1.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct NodeIndex(pub usize);
-
-impl fmt::Display for NodeIndex {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "n{}", self.0 + 1)
-    }
-}
 
 #[derive(Debug)]
 struct Node {
@@ -461,19 +448,7 @@ impl Cluster {
     }
 
     fn last_lines(&self, node: NodeIndex) -> String {
-        let log = self.log(node);
-        let lines: Vec<&str> = log.lines().collect();
-        lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
-    }
-}
-
-/// What the environment says about some node cannot hold for these.
-fn forget_settings(command: &mut Command) {
-    for (name, _) in std::env::vars_os() {
-        let text = name.to_string_lossy();
-        if ["QUORATE_", "ETCD_", "ETCDCTL_"].iter().any(|prefix| text.starts_with(prefix)) {
-            command.env_remove(name);
-        }
+        last_lines(&self.log_path(node))
     }
 }
 

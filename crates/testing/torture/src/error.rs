@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::cluster::NodeIndex;
+use crate::NodeIndex;
 
 /// Why a load test failed: it could not run, or the database made a mistake.
 #[derive(Debug, Error)]
@@ -108,6 +108,7 @@ pub enum TortureError {
         within: Duration,
     },
     /// A client could not be made.
+    #[cfg(feature = "fixtures")]
     #[error("no client for {endpoints}: {source}")]
     Client {
         /// Of which nodes.

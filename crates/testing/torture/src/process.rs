@@ -1,5 +1,6 @@
 //! A process that runs beside the test, and its log.
 
+use std::fmt;
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
@@ -12,6 +13,18 @@ use crate::error::TortureError;
 /// How often a process is looked at. The system tells a parent of a child's end by a signal only, which is the whole
 /// program's and not ours to take.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// How many lines of a log an error shows.
+pub(crate) const LAST_LINES: usize = 25;
+
+/// A node's place in its cluster, from 0. It is shown as the node's name, counted from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct NodeIndex(pub usize);
+
+impl fmt::Display for NodeIndex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "n{}", self.0 + 1)
+    }
+}
 
 /// A process that ends with this one, however this one ends: its standard input is a pipe from here.
 #[derive(Debug)]
@@ -76,6 +89,24 @@ impl Process {
         // The only error is that it has ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+}
+
+/// The end of a log. A process that never ran has none.
+pub(crate) fn last_lines(log: &Path) -> String {
+    let bytes = std::fs::read(log).unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
+}
+
+/// What the environment says about some node cannot hold for these.
+pub(crate) fn forget_settings(command: &mut Command) {
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if ["QUORATE_", "ETCD_", "ETCDCTL_"].iter().any(|prefix| text.starts_with(prefix)) {
+            command.env_remove(name);
+        }
     }
 }
 

@@ -4,14 +4,22 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::sync::{mpsc, watch};
+use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep_until};
 
 const CHUNK_BYTES: usize = 16 << 10;
+/// How many chunks of one connection may be delayed at a time.
+const CHUNKS_MAX: usize = 256;
+
+/// Gives the name of the caller that has connected from this address. It may block.
+pub type Identify = Arc<dyn Fn(SocketAddr) -> String + Send + Sync>;
 
 /// Passes connections on to one port, until it is dropped.
 #[derive(Debug)]
@@ -23,8 +31,9 @@ pub struct Relay {
 
 #[derive(Debug, Default)]
 struct Rules {
-    /// Connections are stalled if their first bytes contain this text.
-    stalled: Option<String>,
+    /// Connections are stalled if the name of their caller contains one of these.
+    stalled: Vec<String>,
+    delay: Duration,
     /// How many connections were accepted. They are numbered from 0.
     accepted: u64,
     muted_below: u64,
@@ -33,11 +42,14 @@ struct Rules {
 
 impl Relay {
     /// Listens on a port, or on any free one for 0. Must be called within a tokio runtime.
-    pub fn start(port: u16, target: SocketAddr) -> io::Result<Self> {
+    ///
+    /// The name of a caller is what `identify` says, or else the first bytes that it sends.
+    pub fn start(port: u16, target: SocketAddr, identify: Option<Identify>) -> io::Result<Self> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
         listener.set_nonblocking(true)?;
         let (address, rules) = (listener.local_addr()?, watch::Sender::default());
-        let task = tokio::spawn(accept(TcpListener::from_std(listener)?, target, rules.clone()));
+        let task =
+            tokio::spawn(accept(TcpListener::from_std(listener)?, target, identify, rules.clone()));
         Ok(Relay { address, rules, task: task.abort_handle() })
     }
 
@@ -48,17 +60,22 @@ impl Relay {
 
     /// Holds all bytes back.
     pub fn stall(&self) {
-        self.stall_callers("");
+        self.stall_callers(&[""]);
     }
 
-    /// Holds back the bytes of the connections whose caller names this text in its greeting.
-    pub fn stall_callers(&self, text: &str) {
-        self.rules.send_modify(|rules| rules.stalled = Some(text.into()));
+    /// Holds back the bytes of the callers whose name contains one of these texts.
+    pub fn stall_callers(&self, texts: &[&str]) {
+        self.rules.send_modify(|rules| rules.stalled = texts.iter().map(|&it| it.into()).collect());
     }
 
-    /// Ends a stall, and delivers what was held back.
+    /// Delays all bytes, in each direction.
+    pub fn delay(&self, by: Duration) {
+        self.rules.send_modify(|rules| rules.delay = by);
+    }
+
+    /// Ends a stall and a delay, and delivers what was held back.
     pub fn heal(&self) {
-        self.rules.send_modify(|rules| rules.stalled = None);
+        self.rules.send_modify(|rules| (rules.stalled, rules.delay) = Default::default());
     }
 
     /// The connections that are open now still deliver requests, but no more replies.
@@ -78,12 +95,17 @@ impl Drop for Relay {
     }
 }
 
-async fn accept(listener: TcpListener, target: SocketAddr, rules: watch::Sender<Rules>) {
+async fn accept(
+    listener: TcpListener,
+    target: SocketAddr,
+    identify: Option<Identify>,
+    rules: watch::Sender<Rules>,
+) {
     let mut connections = JoinSet::new();
     while let Ok((caller, _)) = listener.accept().await {
         let number = rules.borrow().accepted;
         rules.send_modify(|rules| rules.accepted += 1);
-        connections.spawn(relay(caller, target, number, rules.subscribe()));
+        connections.spawn(relay(caller, target, identify.clone(), number, rules.subscribe()));
         while connections.try_join_next().is_some() {}
     }
 }
@@ -91,16 +113,22 @@ async fn accept(listener: TcpListener, target: SocketAddr, rules: watch::Sender<
 async fn relay(
     mut caller: TcpStream,
     target: SocketAddr,
+    identify: Option<Identify>,
     number: u64,
     rules: watch::Receiver<Rules>,
 ) -> io::Result<()> {
     let mut called = TcpStream::connect(target).await?;
     caller.set_nodelay(true)?;
     called.set_nodelay(true)?;
-    let mut greeting = [0; 256];
-    let length = caller.peek(&mut greeting).await?;
-    let greeting = String::from_utf8_lossy(&greeting[..length]);
-    let is_open = |rules: &Rules| rules.stalled.as_ref().is_none_or(|it| !greeting.contains(it));
+    let name = match (identify, caller.peer_addr()?) {
+        (Some(identify), from) => spawn_blocking(move || identify(from)).await?,
+        (None, _) => {
+            let mut greeting = [0; 256];
+            let length = caller.peek(&mut greeting).await?;
+            String::from_utf8_lossy(&greeting[..length]).into_owned()
+        }
+    };
+    let is_open = |rules: &Rules| !rules.stalled.iter().any(|it| name.contains(it));
     let replies_pass = |rules: &Rules| is_open(rules) && number >= rules.muted_below;
     let ((from_caller, to_caller), (from_called, to_called)) = (caller.split(), called.split());
     let mut resets = rules.clone();
@@ -117,13 +145,33 @@ async fn carry(
     mut rules: watch::Receiver<Rules>,
     may_pass: impl Fn(&Rules) -> bool,
 ) -> io::Result<()> {
-    let mut chunk = vec![0; CHUNK_BYTES];
-    loop {
-        // The end of a connection does not cross a partition either.
-        let length = from.read(&mut chunk).await.unwrap_or(0);
-        if rules.wait_for(&may_pass).await.is_err() || length == 0 {
-            return Ok(());
+    let (sender, mut in_flight) = mpsc::channel(CHUNKS_MAX);
+    let delays = rules.clone();
+    let read = async {
+        let mut buffer = vec![0; CHUNK_BYTES];
+        loop {
+            // The end of a connection is an empty chunk: it does not cross a partition either.
+            let length = from.read(&mut buffer).await.unwrap_or(0);
+            let due = Instant::now() + delays.borrow().delay;
+            if sender.send((due, buffer[..length].to_vec())).await.is_err() || length == 0 {
+                return std::future::pending().await;
+            }
         }
-        to.write_all(&chunk[..length]).await?;
+    };
+    let write = async {
+        while let Some((due, chunk)) = in_flight.recv().await {
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
+            if rules.wait_for(&may_pass).await.is_err() || chunk.is_empty() {
+                break;
+            }
+            to.write_all(&chunk).await?;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        ended = read => ended,
+        ended = write => ended,
     }
 }

@@ -149,7 +149,7 @@ pub(crate) struct Sheet<'a> {
 }
 
 /// Text for an element or an attribute of HTML and SVG.
-pub(crate) fn escape(text: &str) -> String {
+pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for char in text.chars() {
         match char {

@@ -3,9 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use super::ports::{self, Claim};
 use super::{Cluster, Node, NodeIndex};
 use crate::error::TortureError;
+use crate::ports::{self, Claim};
 use crate::relay::Relay;
 
 /// The relays that a node advertises in place of its own ports.
@@ -45,7 +45,7 @@ impl Node {
         let [client, redis, cluster, peer, to_client, unused, to_cluster, to_peer] =
             ports::claim_row()?;
         let relay = |from: &Claim, to: &Claim| {
-            let relay = Relay::start(from.port, (Ipv4Addr::LOCALHOST, to.port).into());
+            let relay = Relay::start(from.port, (Ipv4Addr::LOCALHOST, to.port).into(), None);
             relay.map_err(|_| TortureError::NoPorts { from: from.port, to: from.port })
         };
         let relays = Some(Relays {
@@ -73,7 +73,7 @@ impl Cluster {
         // A node's first frame has the address that it advertises.
         let caller = self.relays(node).peer_address().to_string();
         for other in self.all() {
-            self.relays(other).peer.stall_callers(if other == node { "" } else { &caller });
+            self.relays(other).peer.stall_callers(&[if other == node { "" } else { &caller }]);
         }
     }
 

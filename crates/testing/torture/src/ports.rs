@@ -17,13 +17,13 @@ const COUNT: u16 = 15_000;
 
 /// A port that no other cluster of ours has, for as long as this lives.
 #[derive(Debug)]
-pub(super) struct Claim {
-    pub(super) port: u16,
+pub(crate) struct Claim {
+    pub(crate) port: u16,
     _held: UdpSocket,
 }
 
 /// Claims a port that is free.
-pub(super) fn claim() -> Result<Claim, TortureError> {
+pub(crate) fn claim() -> Result<Claim, TortureError> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     // Tests that run side by side begin in different places, and so seldom try what another has.
     let start = (std::process::id().wrapping_mul(997) % u32::from(COUNT)) as u16;
@@ -40,7 +40,7 @@ pub(super) fn claim() -> Result<Claim, TortureError> {
 }
 
 /// Claims ports in a row.
-pub(super) fn claim_row<const N: usize>() -> Result<[Claim; N], TortureError> {
+pub(crate) fn claim_row<const N: usize>() -> Result<[Claim; N], TortureError> {
     let mut row: Vec<Claim> = Vec::new();
     for _ in 0..COUNT {
         let next = claim()?;

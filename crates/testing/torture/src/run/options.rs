@@ -1,0 +1,192 @@
+//! What a run is: the system, its API, the workload and the faults.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use super::systems::clock_library;
+
+/// Declares an enum whose variants have names on the command line.
+macro_rules! named {
+    ($(#[$doc:meta])* $type:ident { $($(#[$about:meta])* $variant:ident = $name:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum $type { $($(#[$about])* $variant,)* }
+
+        impl $type {
+            /// All of them.
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+        }
+
+        impl fmt::Display for $type {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(match self { $(Self::$variant => $name,)* })
+            }
+        }
+
+        impl FromStr for $type {
+            type Err = String;
+
+            fn from_str(name: &str) -> Result<Self, String> {
+                let found = Self::ALL.iter().find(|it| it.to_string() == name);
+                found.copied().ok_or_else(|| format!("write one of {}", [$($name),*].join(", ")))
+            }
+        }
+    };
+}
+
+named! {
+    /// What is tested.
+    System {
+        /// This database.
+        Quorate = "quorate",
+        /// etcd.
+        Etcd = "etcd",
+        /// Valkey or Redis: one primary and its replicas, each with a Sentinel.
+        Valkey = "valkey",
+        /// Apache Kafka: each node is a broker and a controller.
+        Kafka = "kafka",
+    }
+}
+
+named! {
+    /// How clients speak to it.
+    Api {
+        /// etcd's gRPC.
+        Etcd = "etcd",
+        /// RESP, as a plain client.
+        Redis = "redis",
+        /// Kafka's protocol.
+        Kafka = "kafka",
+    }
+}
+
+named! {
+    /// What clients do.
+    Workload {
+        /// Read, write and compare-and-set single keys.
+        Register = "register",
+        /// Transactions that append to lists and read them.
+        ListAppend = "list-append",
+        /// Transfers between accounts, and reads of all.
+        Bank = "bank",
+        /// Writes, and watches that resume.
+        Watch = "watch",
+        /// Locks with fencing tokens.
+        Lock = "lock",
+        /// A queue; with Kafka's API, the partitions of a topic.
+        Queue = "queue",
+    }
+}
+
+named! {
+    /// What happens to the cluster.
+    Fault {
+        /// `kill -9` of a minority, or of all nodes.
+        Kill = "kill",
+        /// SIGSTOP.
+        Pause = "pause",
+        /// SIGTERM, and a new start.
+        Restart = "restart",
+        /// A minority is cut off from the other nodes. Clients still reach it.
+        Partition = "partition",
+        /// Bytes between nodes are late.
+        Delay = "delay",
+        /// The system clock of a minority is wrong.
+        Clock = "clock",
+        /// A node loses its data directory.
+        Wipe = "wipe",
+        /// A shard is split.
+        Split = "split",
+        /// A replica moves to another node.
+        Move = "move",
+        /// A node is removed from the cluster, and joins as a new member.
+        Member = "member",
+    }
+}
+
+/// One run.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// What is tested.
+    pub system: System,
+    /// Its server, as an absolute path or a name in `PATH`. For Kafka, the folder of its jars.
+    pub program: PathBuf,
+    /// How clients speak to it.
+    pub api: Api,
+    /// What clients do.
+    pub workload: Workload,
+    /// The faults, which take turns.
+    pub faults: Vec<Fault>,
+    /// The size of the cluster.
+    pub nodes: usize,
+    /// How many shards Quorate begins with. With 0, etcd's keys are in the root group.
+    pub shards: usize,
+    /// How many clients work at a time.
+    pub clients: usize,
+    /// How many requests they make in a second together, at most.
+    pub rate: u32,
+    /// How long they work.
+    pub duration: Duration,
+    /// Chooses the requests and the faults. Their timing is the machine's.
+    pub seed: u64,
+    /// A deliberate bug of Quorate.
+    pub mutant: Option<String>,
+}
+
+impl System {
+    /// The API that is used if none is named. Only Quorate has others.
+    pub fn api(self) -> Api {
+        match self {
+            System::Quorate | System::Etcd => Api::Etcd,
+            System::Valkey => Api::Redis,
+            System::Kafka => Api::Kafka,
+        }
+    }
+}
+
+impl Options {
+    /// Checks that such a run exists.
+    ///
+    /// # Errors
+    /// Says which combination does not.
+    pub fn check(&self) -> Result<(), String> {
+        let Options { system, api, workload, .. } = *self;
+        if system != System::Quorate && api != system.api() {
+            return Err(format!("{system} does not have the API {api}"));
+        }
+        if system != System::Quorate && self.mutant.is_some() {
+            return Err("only Quorate has mutants".into());
+        }
+        match (api, workload) {
+            (Api::Redis, Workload::Watch) => {
+                return Err("the workload watch needs etcd's API".into());
+            }
+            (Api::Kafka, other) if other != Workload::Queue => {
+                return Err("with Kafka's API, the only workload is queue".into());
+            }
+            _ => {}
+        }
+        let obstacle = self.faults.iter().find_map(|fault| Some((fault, self.obstacle(*fault)?)));
+        obstacle.map_or(Ok(()), |(fault, why)| Err(format!("the fault {fault} {why}")))
+    }
+
+    /// Why this run cannot have the fault, as the end of a sentence about it.
+    pub fn obstacle(&self, fault: Fault) -> Option<&'static str> {
+        use Fault::{Clock, Delay, Member, Move, Partition, Split, Wipe};
+        Some(match fault {
+            Wipe | Split | Move | Member if self.system != System::Quorate => "is only for Quorate",
+            Partition | Delay | Wipe | Member if self.nodes < 3 => "needs three nodes",
+            Partition if !cfg!(target_os = "linux") => "needs Linux, to tell whose a connection is",
+            Clock if self.system == System::Etcd => {
+                "cannot reach etcd, which reads the clock without libc"
+            }
+            Clock if clock_library().is_none() => "needs libfaketime: install that package",
+            Split if self.api == Api::Kafka => "cannot split Kafka's partitions",
+            Split | Move if self.api == Api::Etcd && self.shards == 0 => "needs shards",
+            Move if self.nodes < 4 => "needs four nodes, so that one has no replica",
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,139 @@
+//! Changes shards and members of Quorate, with the commands that an operator uses.
+
+use std::process::Command;
+
+use quorate_sim::Rng;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use crate::command::run_to_end;
+use crate::process::forget_settings;
+use crate::run::fleet::{Fleet, Port};
+use crate::run::{Api, PATIENCE, RETRY_PAUSE};
+use crate::{NodeIndex, TortureError};
+
+/// Runs a command until it succeeds.
+pub(in crate::run) async fn insist(fleet: &Fleet<'_>, words: &[&str]) -> Result<(), TortureError> {
+    until(words, async || ask(fleet, None, words).await.map(drop)).await
+}
+
+/// Whether every node is a voter, and has its votes in the shards. A node that has lost its disk gets those last.
+pub(super) async fn all_vote(fleet: &Fleet<'_>) -> Result<(), String> {
+    let members = list(fleet, None, &["member", "list"]).await?;
+    if members.iter().filter(|member| member["is_learner"] == false).count() < fleet.options.nodes {
+        return Err("a member has no vote".into());
+    }
+    let has_shards = match fleet.options.api {
+        Api::Etcd => fleet.options.shards > 0,
+        Api::Redis => true,
+        Api::Kafka => false,
+    };
+    for node in fleet.all().filter(|_| has_shards) {
+        let shards = shards(fleet, Some(node)).await?;
+        if shards.is_empty() || shards.iter().any(|shard| shard["is_catching_up"] == true) {
+            return Err(format!("the shards of {node} are catching up"));
+        }
+    }
+    Ok(())
+}
+
+/// Splits a shard in its middle, and says which.
+pub(in crate::run) async fn split(fleet: &Fleet<'_>, rng: &mut Rng) -> Result<String, String> {
+    let shard = pick(&shards(fleet, None).await?, rng)?["id"].to_string();
+    ask(fleet, None, &["shards", "split", &shard]).await?;
+    Ok(format!("shard {shard}"))
+}
+
+/// Moves a replica to a member that has none, and says which.
+pub(in crate::run) async fn move_replica(
+    fleet: &Fleet<'_>,
+    rng: &mut Rng,
+) -> Result<String, String> {
+    let shard = pick(&shards(fleet, None).await?, rng)?;
+    let has_replica =
+        |member: &Value| shard["members"].as_array().is_some_and(|it| it.contains(&member["id"]));
+    let members = list(fleet, None, &["member", "list"]).await?;
+    let (with, without): (Vec<_>, Vec<_>) = members.into_iter().partition(has_replica);
+    let (id, from, to) = (shard["id"].to_string(), pick(&with, rng)?, pick(&without, rng)?);
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let (from_id, to_id) = (text(&from["id_hex"]), text(&to["id_hex"]));
+    ask(fleet, None, &["shards", "move", &id, "--from", &from_id, "--to", &to_id]).await?;
+    Ok(format!("shard {id} from {} to {}", text(&from["name"]), text(&to["name"])))
+}
+
+/// Removes a node that is down from the cluster, and adds a new member at its address.
+pub(in crate::run) async fn replace(
+    fleet: &Fleet<'_>,
+    node: NodeIndex,
+) -> Result<(), TortureError> {
+    let (name, url) = (node.to_string(), super::peer_url(fleet, node));
+    let (remove, add) =
+        (["member", "remove", &name], ["member", "add", &name, "--peer-urls", &url]);
+    for (words, is_wanted) in [(&remove[..], false), (&add[..], true)] {
+        // A command that has failed may have happened.
+        until(words, async || {
+            let members = list(fleet, None, &["member", "list"]).await?;
+            match members.iter().any(|member| member["peer_urls"][0] == *url) == is_wanted {
+                true => Ok(()),
+                false => ask(fleet, None, words).await.map(drop),
+            }
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+async fn until(
+    words: &[&str],
+    attempt: impl AsyncFn() -> Result<(), String>,
+) -> Result<(), TortureError> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match attempt().await {
+            Ok(()) => return Ok(()),
+            Err(said) if Instant::now() > deadline => {
+                return Err(TortureError::Failed { command: words.join(" "), said });
+            }
+            Err(_) => sleep(5 * RETRY_PAUSE).await,
+        }
+    }
+}
+
+async fn shards(fleet: &Fleet<'_>, node: Option<NodeIndex>) -> Result<Vec<Value>, String> {
+    let keyspace = match fleet.options.api {
+        Api::Etcd => "etcd",
+        Api::Redis => "hash",
+        Api::Kafka => "kafka",
+    };
+    list(fleet, node, &["shards", "list", "--keyspace", keyspace]).await
+}
+
+async fn list(
+    fleet: &Fleet<'_>,
+    node: Option<NodeIndex>,
+    words: &[&str],
+) -> Result<Vec<Value>, String> {
+    let output = ask(fleet, node, &[words, &["--json"]].concat()).await?;
+    serde_json::from_str(&output).map_err(|error| format!("`{}`: {error}", words.join(" ")))
+}
+
+/// Runs a command at one node, or at any. Returns its output, or its error.
+async fn ask(fleet: &Fleet<'_>, node: Option<NodeIndex>, words: &[&str]) -> Result<String, String> {
+    let nodes = fleet.all().filter(|it| node.is_none_or(|node| node == *it));
+    let endpoints = Vec::from_iter(nodes.map(|it| fleet.address(it, Port::Etcd).to_string()));
+    let mut command = Command::new(&fleet.options.program);
+    command.args(words).args(["--endpoints", &endpoints.join(",")]);
+    forget_settings(&mut command);
+    let finished = run_to_end(command).await.map_err(|error| error.to_string())?;
+    match finished.code {
+        Some(0) => Ok(finished.stdout),
+        _ => Err(finished.stderr.trim().to_owned()),
+    }
+}
+
+fn pick(choices: &[Value], rng: &mut Rng) -> Result<Value, String> {
+    match choices {
+        [] => Err("there is nothing to choose from".into()),
+        _ => Ok(rng.pick(choices).clone()),
+    }
+}
