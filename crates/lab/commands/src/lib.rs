@@ -22,10 +22,12 @@ pub use torture::{TortureArgs, run as torture};
 
 /// The limits of `lab run` and `lab serve`, for the generated page of limits.
 pub mod limits {
+    pub use quorate_check::file::{DEPTH_MAX, EVENT_BYTES_MAX};
     pub use quorate_lab::by_hand::EVENTS_MAX;
     pub use quorate_lab::typing::EDITS_MAX;
     pub use quorate_lab::{TRACED_MAX, UNDER_WAY_MAX};
 
+    pub use crate::history::POSITIONS_MAX;
     pub use crate::lab::run::SECONDS_MAX;
     pub use crate::lab::serve::{
         NODES_MAX, PATIENCE, PLOT_PATIENCE, REQUESTS_MAX, SEEDS_MAX, STATES_MAX,

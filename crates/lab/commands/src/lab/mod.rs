@@ -11,6 +11,7 @@ mod node;
 mod plot;
 pub(crate) mod run;
 pub(crate) mod serve;
+mod tla;
 mod verdicts;
 
 use clap::{Args, Subcommand};
@@ -42,6 +43,7 @@ enum LabCommand {
     Export(serve::export::ExportArgs),
     Maelstrom(Box<maelstrom::MaelstromArgs>),
     Node(node::NodeArgs),
+    Tla(tla::TlaArgs),
 }
 
 /// `quorate lab`
@@ -57,6 +59,7 @@ pub fn lab(args: LabArgs) -> Result<(), CommandError> {
         LabCommand::Export(args) => serve::export::run(&args),
         LabCommand::Maelstrom(args) => maelstrom::run(*args),
         LabCommand::Node(args) => node::run(&args),
+        LabCommand::Tla(args) => tla::run(&args),
     }
 }
 
