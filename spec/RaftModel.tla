@@ -7,8 +7,9 @@ EXTENDS Raft
 CONSTANTS TermsMax,
           EntriesMax,
           Campaigners,  \* The nodes that may campaign,
-          SlowDisks,    \* whose disk may lag by one write and who may restart,
-          Wipeable,     \* and who may lose their disk, once.
+          Informed,     \* that learn the commit index as followers,
+          SlowDisks,    \* whose disk may lag by one write, and that may restart,
+          Wipeable,     \* and that may lose their disk, once.
           VoterSets,    \* The sets of nodes that an operator may ask for as voters.
           FirstLeader   \* Nil, or the node whose first entry is committed everywhere at the start.
 
@@ -51,7 +52,7 @@ Bounded(n) ==
     \/ n \in Wipeable /\ newest[n] = 0 /\ Wipe(n)
     \/ n \in Campaigners /\ role[n] = "leader" /\ StepDown(n)
     \/ \E i \in (commit[n] + 1)..Len(memory[n].log) :
-          Commit(n, i) \/ \E m \in Offers(n) : Learn(n, m, i)
+          Commit(n, i) \/ (n \in Informed /\ \E m \in Offers(n) : Learn(n, m, i))
     \/ /\ writes[n] = <<>>
        /\ \/ n \in Campaigners /\ memory[n].term < TermsMax /\ Campaign(n)
           \/ Lead(n)

@@ -135,6 +135,10 @@ fn lab() -> Vec<Row> {
         "dropped messages, early timers of a run", format!("{} each", limits::EVENTS_MAX), "", "it is refused";
         "letters typed or deleted on the page “Two people type”", number(limits::EDITS_MAX), "",
             "the edit is not made";
+        "one event of `check history`: its size, its nesting",
+            format!("{}, {} levels", bytes(limits::EVENT_BYTES_MAX), limits::DEPTH_MAX), "", "the file is refused, with the line";
+        "its search for a linearization: time, positions in memory",
+            format!("{} s, {}", limits::SEARCH_SECONDS, grouped(limits::POSITIONS_MAX)), "`--seconds`", "the verdict is undecided";
     }
 }
 

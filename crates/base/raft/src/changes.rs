@@ -495,6 +495,13 @@ impl Raft {
             let outgoing = &self.memberships.newest().members;
             let voters = outgoing.iter().filter(|(node, _)| before.contains(node));
             changed.outgoing = voters.map(|(node, member)| (*node, member.clone())).collect();
+            // A node counts under one incarnation. The new one would take the seat of the old one among the outgoing voters.
+            let is_replaced = |(node, old): (&NodeId, &Member)| {
+                changed.members.get(node).is_some_and(|new| new.incarnation != old.incarnation)
+            };
+            if changed.outgoing.iter().any(is_replaced) {
+                return Err(Refusal::NotCaughtUp);
+            }
         }
         Ok(changed)
     }

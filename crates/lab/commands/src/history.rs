@@ -23,7 +23,7 @@ use crate::grouped;
 /// How many positions the search for a linearization may remember. Each takes some hundred bytes.
 pub const POSITIONS_MAX: u64 = 8_000_000;
 /// How long that search may take, unless a flag says otherwise.
-pub(crate) const SEARCH_SECONDS: f64 = 120.0;
+pub const SEARCH_SECONDS: f64 = 120.0;
 
 /// Check a recorded history for linearizability, or for anomalies of transactions
 #[derive(Debug, Args)]

@@ -27,7 +27,7 @@ pub mod limits {
     pub use quorate_lab::typing::EDITS_MAX;
     pub use quorate_lab::{TRACED_MAX, UNDER_WAY_MAX};
 
-    pub use crate::history::POSITIONS_MAX;
+    pub use crate::history::{POSITIONS_MAX, SEARCH_SECONDS};
     pub use crate::lab::run::SECONDS_MAX;
     pub use crate::lab::serve::{
         NODES_MAX, PATIENCE, PLOT_PATIENCE, REQUESTS_MAX, SEEDS_MAX, STATES_MAX,

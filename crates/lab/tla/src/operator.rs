@@ -37,7 +37,11 @@ impl Workload<Observed> for Operator {
         let (node, request) = match clients.rng().below(24) {
             0..3 => return clients.inflict(Fault::Partition { side: vec![leader], lasts }),
             3..5 => {
-                return clients.inflict(Fault::Crash { node: leader, down: lasts, mid_write: true });
+                return clients.inflict(Fault::Crash {
+                    node: leader,
+                    down: lasts,
+                    mid_write: true,
+                });
             }
             5 => return clients.inflict(Fault::Crash { node: one, down: lasts, mid_write: true }),
             6 if members.voters().len() > 2 && !clients.is_healed() => {

@@ -59,7 +59,7 @@ pub(super) fn latencies(timings: &[Timing], faults: &[FaultEvent]) -> String {
     }
     for part in (0..=5).map(|fifth| f64::from(fifth) / 5.0) {
         let seconds = (first as f64 + span * part) / 1e9;
-        let label = format!("{seconds:.0$} s", if span < 2e10 { 2 } else { 0 });
+        let label = format!("{seconds:.0$} s", (11.0 - span.log10()).clamp(0.0, 9.0) as usize);
         svg += &text(LEFT + (RIGHT - LEFT) * part, BOTTOM + 20.0, "middle", &label);
     }
     for (ending, class) in

@@ -6,7 +6,7 @@ use quorate_lab::{Family, Row, catalogue};
 use super::contents::headings;
 
 /// A chapter: its file without the ending, which is the name of a family if it has one, and its text.
-pub(super) const CHAPTERS: [(&str, &str); 16] = [
+pub(super) const CHAPTERS: [(&str, &str); 17] = [
     ("clock", include_str!("../../../../../../book/src/clock.md")),
     ("broadcast", include_str!("../../../../../../book/src/broadcast.md")),
     ("coordination", include_str!("../../../../../../book/src/coordination.md")),
@@ -20,6 +20,7 @@ pub(super) const CHAPTERS: [(&str, &str); 16] = [
     ("snapshot", include_str!("../../../../../../book/src/snapshot.md")),
     ("system", include_str!("../../../../../../book/src/system.md")),
     ("database", include_str!("../../../../../../book/src/database.md")),
+    ("specification", include_str!("../../../../../../book/src/specification.md")),
     ("compare-consensus", include_str!("../../../../../../book/src/compare-consensus.md")),
     ("compare-transactions", include_str!("../../../../../../book/src/compare-transactions.md")),
     ("compare-consistency", include_str!("../../../../../../book/src/compare-consistency.md")),

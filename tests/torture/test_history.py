@@ -1,0 +1,65 @@
+"""`quorate check history` as its user sees it. The judges have their tests in crates/testing/check."""
+
+import json
+import re
+import subprocess
+from html.parser import HTMLParser
+from pathlib import Path
+
+import pytest
+
+GUIDE = Path(__file__).resolve().parents[2] / "docs" / "lab" / "histories.md"
+MARKUP = "</text><script>alert(1)</script>\x1b[2J"
+
+
+def check(binary, text, *flags):
+    return subprocess.run([binary, "check", "history", "-", *flags], input=text, capture_output=True, text=True, timeout=120)
+
+
+def serial(*operations):
+    events = [
+        {"type": kind, "process": process, "f": f, "value": value}
+        for process, (f, value) in enumerate(operations)
+        for kind in ("invoke", "ok")
+    ]
+    return "".join(json.dumps({**event, "time": 1_000_000 * number}) + "\n" for number, event in enumerate(events, 1))
+
+
+@pytest.mark.parametrize(
+    ("operations", "code", "verdict"),
+    [
+        ([("write", 1), ("read", 1)], 0, "valid"),
+        ([("write", 1), ("read", None)], 1, "invalid"),
+        ([("enqueue", 1)], 3, "undecided"),
+    ],
+)
+def test_each_verdict_has_its_exit_code(binary, operations, code, verdict):
+    done = check(binary, serial(*operations))
+    assert (done.returncode, done.stdout.splitlines()[-1].split(":")[0]) == (code, verdict)
+    assert json.loads(check(binary, serial(*operations), "--json").stdout)["verdict"] == verdict
+
+
+def test_a_malformed_file_gets_its_line(binary):
+    done = check(binary, serial(("write", 1)) + "{:type :ok, :value [1 2}\n")
+    assert (done.returncode, done.stdout) == (2, "")
+    assert "line 3: expected `]`" in done.stderr
+
+
+def test_the_example_of_the_guide_prints_what_it_says(binary):
+    history, output = re.findall(r"```(?:edn|text)\n(.*?)```", GUIDE.read_text(), re.DOTALL)[:2]
+    assert check(binary, history).stdout == output
+    assert check(binary, history, "--consistency", "snapshot-isolation").returncode == 0
+
+
+def test_the_report_shows_the_counterexample_and_keeps_text_as_text(binary, tmp_path):
+    fault = json.dumps({"type": "info", "process": "nemesis", "f": MARKUP, "value": MARKUP, "time": 1}) + "\n"
+    history = fault + serial(("txn", [["append", MARKUP, 1]]), ("txn", [["r", MARKUP, []]]))
+    done = check(binary, history, "--html", tmp_path / "report.html")
+    assert done.returncode == 1 and "G-single-realtime" in done.stdout and "\x1b" not in done.stdout
+    elements = []
+    parser = HTMLParser()
+    parser.handle_starttag = lambda tag, attributes: elements.append((tag, dict(attributes).get("class")))
+    parser.feed((tmp_path / "report.html").read_text())
+    assert "script" not in dict(elements)
+    for element, count in [(("rect", "bar suspect"), 2), (("path", "arrow"), 2), (("rect", "fault"), 1), (("path", "dots ok"), 1)]:
+        assert elements.count(element) == count, element

@@ -1,0 +1,143 @@
+"""`quorate torture` on Quorate, on its mutants, and on the real peers."""
+
+import json
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+from kafka_programs import jars
+from local_cluster import etcd_binaries
+from servers import valkey_program
+
+# Each deliberate bug, a run in which it shows, and the anomalies that it may show as.
+MUTANTS = {
+    "reads_without_waiting": ("--shards 0 --faults delay,pause", "not-linearizable"),
+    "serves_stale_reads": ("--shards 0 --faults partition,pause", "not-linearizable"),
+    "commits_despite_conflicts": ("--workload bank --faults delay", "wrong-total"),
+    "reads_at_an_old_revision": ("--workload list-append --faults partition,delay", "-realtime"),
+    "leases_end_without_being_over": ("--shards 0 --workload lock --faults none", "two-holders"),
+}
+# A bug shows by chance, so a test tries seeds until one has shown it.
+SEEDS_MAX = 20
+
+
+def torture(binary, folder, flags, *more):
+    command = [binary, "torture", "--out", folder, *flags.split(), *more]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=1800)
+    print(done.stdout, done.stderr)
+    return done
+
+
+def processes_in(folder):
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        try:
+            if str((process / "cwd").readlink()).startswith(str(folder)):
+                found.append(process.name)
+        except OSError:
+            continue
+    return found
+
+
+def assert_valid(binary, folder, flags, *more):
+    done = torture(binary, folder, flags, *more)
+    assert done.returncode == 0 and "\nvalid: " in done.stdout
+    assert sorted(file.name for file in folder.iterdir()) == ["history.jsonl", "logs", "report.html"]
+    assert not processes_in(folder)
+    return done
+
+
+def assert_caught(binary, folder, anomaly, flags, *more):
+    for seed in range(SEEDS_MAX):
+        done = torture(binary, folder / str(seed), f"--seed {seed} {flags}", *more)
+        assert done.returncode != 2
+        if any(line.startswith("invalid: ") and anomaly in line for line in done.stdout.splitlines()):
+            assert done.returncode == 1 and "bar suspect" in (folder / str(seed) / "report.html").read_text()
+            return
+    pytest.fail(f"no run has shown {anomaly}")
+
+
+def test_a_short_run_is_valid_and_its_history_can_be_checked_again(binary, tmp_path):
+    folder = tmp_path / "run"
+    done = assert_valid(binary, folder, "--workload list-append --nodes 3 --faults kill,partition --seconds 8 --seed 1")
+    assert done.stdout.splitlines()[0] in (folder / "report.html").read_text()
+    again = subprocess.run([binary, "check", "history", folder / "history.jsonl", "--json"], capture_output=True, check=True)
+    assert json.loads(again.stdout)["model"] == "list-append"
+
+
+@pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGKILL])
+def test_an_interrupted_run_leaves_no_process_and_no_data(binary, tmp_path, how):
+    folder = tmp_path / "run"
+    command = [binary, "torture", "--out", folder, "--nodes", "1", "--shards", "0", "--faults", "pause", "--seconds", "3600"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as run:
+        try:
+            assert any("s  pause n1" in line for line in run.stdout) and processes_in(folder)
+        finally:
+            run.send_signal(how)
+        assert run.wait(timeout=120) == (130 if how == signal.SIGINT else -how)
+    deadline = time.monotonic() + 120
+    while processes_in(folder) or (folder / "data").exists():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+@pytest.mark.parametrize(
+    ("flags", "error"),
+    [
+        ("--api redis --workload watch", "needs etcd's API"),
+        (f"--system etcd --program {sys.executable} --faults wipe", "the fault wipe is only for Quorate"),
+        ("--system valkey --program nowhere", "nowhere is no program"),
+        ("--faults kill,flood", "`flood` is no fault"),
+        ("--nodes 3 --faults move", "needs four nodes"),
+    ],
+)
+def test_a_run_that_does_not_exist_is_refused_before_anything_is_made(binary, tmp_path, flags, error):
+    done = torture(binary, tmp_path / "run", flags)
+    assert done.returncode == 2 and error in done.stderr and not any(tmp_path.iterdir())
+
+
+def test_a_folder_that_exists_is_left_alone(binary, tmp_path):
+    (tmp_path / "data").write_text("mine")
+    done = torture(binary, tmp_path, "--seconds 1")
+    assert done.returncode == 2 and "it exists" in done.stderr and (tmp_path / "data").read_text() == "mine"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "flags",
+    [f"--workload {workload}" for workload in ["register", "list-append", "bank", "watch", "lock", "queue"]]
+    + [f"--api redis --workload {workload}" for workload in ["register", "list-append", "bank", "lock", "queue"]]
+    + ["--api kafka"],
+)
+def test_each_workload_is_valid_under_all_faults(binary, tmp_path, flags):
+    assert_valid(binary, tmp_path / "run", flags)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("mutant", MUTANTS)
+def test_a_mutant_is_caught_in_real_processes(binary, tmp_path, mutant):
+    """The binary of `cargo test` has the mutants."""
+    flags, anomaly = MUTANTS[mutant]
+    assert_caught(binary, tmp_path, anomaly, f"--mutant {mutant} --nodes 3 --seconds 15 {flags}")
+
+
+@pytest.mark.full
+def test_valkey_loses_acknowledged_writes_in_a_failover(binary, tmp_path):
+    flags = "--system valkey --workload queue --nodes 3"
+    assert_valid(binary, tmp_path / "calm", f"{flags} --faults none --seconds 3", "--program", valkey_program())
+    assert_caught(binary, tmp_path, "lost", f"{flags} --faults partition --seconds 20", "--program", valkey_program())
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("workload", ["list-append", "watch", "lock"])
+def test_etcd_is_valid(binary, tmp_path, workload):
+    flags = f"--system etcd --workload {workload} --nodes 3 --seconds 30"
+    assert_valid(binary, tmp_path / "run", flags, "--program", etcd_binaries() / "etcd")
+
+
+@pytest.mark.full
+def test_kafka_is_valid(binary, tmp_path):
+    assert_valid(binary, tmp_path / "run", "--system kafka --nodes 3 --faults kill,pause", "--program", jars())
