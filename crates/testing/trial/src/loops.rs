@@ -15,7 +15,7 @@ use quorate_sim::{Clients, Cluster, Loss, Machines, Workload};
 
 use crate::members;
 
-/// While faults strike, one in so many parcels is lost.
+/// If parcels are lost, it is one in so many.
 const PARCELS_PER_LOSS: u64 = 200;
 /// The token of the wake-ups at which loops are told of root. No client has it.
 const TELL: u64 = u64::MAX;
@@ -26,6 +26,8 @@ const TELL_AFTER: std::ops::Range<Duration> = Duration::from_millis(5)..Duration
 pub(crate) struct InLoops<W> {
     pub(crate) workload: W,
     machines: Machines,
+    /// Whether some parcels are lost while faults strike.
+    pub(crate) loses_parcels: bool,
     /// The requests that the process has made itself.
     own: BTreeMap<(NodeId, RequestId), Purpose>,
 }
@@ -42,7 +44,7 @@ enum Purpose {
 
 impl<W: Workload<Node>> InLoops<W> {
     pub(crate) fn new(workload: W, machines: Machines) -> Self {
-        InLoops { workload, machines, own: BTreeMap::new() }
+        InLoops { workload, machines, loses_parcels: false, own: BTreeMap::new() }
     }
 
     /// Returns whether the node is up.
@@ -94,7 +96,9 @@ impl<W: Workload<Node>> InLoops<W> {
         clients: &mut Clients<'_, Node>,
     ) {
         if let NodeResponse::Parcel(Some(parcel)) = response
-            && (clients.is_calm() || clients.rng().below(PARCELS_PER_LOSS) > 0)
+            && (!self.loses_parcels
+                || clients.is_calm()
+                || clients.rng().below(PARCELS_PER_LOSS) > 0)
         {
             self.ask(
                 to,

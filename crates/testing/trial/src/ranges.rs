@@ -82,7 +82,8 @@ fn event_loops(seed: u64) -> usize {
 /// As [`judge`], for what large keyspaces use: each shard is copied before it splits, and most runs have several event loops.
 pub fn judge_large(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     let seed = plan.replay.seed;
-    let testbed = Testbed::new(plan, event_loops(seed), node::levels::LEVEL);
+    let mut testbed = Testbed::new(plan, event_loops(seed), node::levels::LEVEL);
+    testbed.loses_parcels = true;
     let trial = RangeTrial::new(plan, [0, 3, 2, 1][(seed / 5 % 4) as usize]);
     let parts = Ensemble::of(trial).with_if(outages::are_drawn(seed), testbed.outages());
     testbed.run(parts, &|config| {

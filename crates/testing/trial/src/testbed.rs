@@ -29,6 +29,7 @@ pub(crate) struct Testbed {
     /// The length of a segment of the log. A record must fit into one.
     pub(crate) segment_bytes: u64,
     pub(crate) is_traced: bool,
+    pub(crate) loses_parcels: bool,
     pub(crate) word: Word,
     pub(crate) versions: Versions,
     disks: BTreeMap<NodeId, Disks>,
@@ -50,6 +51,7 @@ impl Testbed {
             initial_members: machines.count,
             segment_bytes: 64 << 10,
             is_traced: false,
+            loses_parcels: false,
             word: Word::default(),
             versions: Versions::new(plan.replay.seed),
             disks: (1..=plan.bounds.nodes as u64).map(NodeId).map(disks).collect(),
@@ -75,8 +77,9 @@ impl Testbed {
 
     /// Runs some parts together.
     pub(crate) fn run(&self, parts: Ensemble, configure: &dyn Fn(&mut Config)) -> Outcome<Tallies> {
-        let Outcome { result, trace, workload } =
-            self.simulate(InLoops::new(parts, self.machines), configure);
+        let mut in_loops = InLoops::new(parts, self.machines);
+        in_loops.loses_parcels = self.loses_parcels;
+        let Outcome { result, trace, workload } = self.simulate(in_loops, configure);
         Outcome { result, trace, workload: workload.workload.tallies() }
     }
 
