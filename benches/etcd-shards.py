@@ -31,8 +31,9 @@ CPU_SHARDS = 9
 CPU_KEYS = 1800
 CPU_CLIENTS = 180
 VALUE_BYTES = {"256 B": 256, "16 KiB": 16 << 10}
+IDLE_S = 2
 SETTLE_S = 1
-BALANCED_WITHIN_S = 15
+BALANCED_WITHIN_S = 10
 NODES = 3
 ROUNDS = 3
 # What `quorate bench` is asked for, with how many clients, and which of its figures is shown.
@@ -40,19 +41,38 @@ CASES = [("put", 1, "p50_us"), ("get", 1, "p50_us"), ("txn", 1, "p50_us"), ("put
 HEADER = "| | put, µs | read, µs | transaction, µs | puts/s | reads/s | puts/s over etcd's |\n|---|--:|--:|--:|--:|--:|--:|"
 
 
+class Meter:
+    """Counts the CPU time of each node from now on."""
+
+    def __init__(self, cluster: QuorateCluster) -> None:
+        self.began = time.monotonic()
+        self.before = {pid: cpu_s([pid]) for pid in cluster.pids()}
+
+    def seconds(self) -> float:
+        return time.monotonic() - self.began
+
+    def spent(self) -> list[float]:
+        return [cpu_s([pid]) - before for pid, before in self.before.items()]
+
+
 def busiest_us(binary: Path, cluster: QuorateCluster, value_bytes: int, seconds: str) -> float:
-    """The CPU time of the busiest node for one put. All nodes have clients, and one idle watch."""
+    """The CPU time of the busiest node for one put. All nodes have clients, and one idle watch.
+
+    What a node spends without load does not count. Nine nodes on few cores make few puts, so it would hide the work for them.
+    """
     words = ["put", "--clients", CPU_CLIENTS, "--conns", 18, "--keys", CPU_KEYS, "--value-size", value_bytes, "--warmup", 0.1]
     idle = json.dumps({"create_request": {"key": base64.b64encode(b"idle").decode()}}).encode()
     with contextlib.ExitStack() as stack:
         for endpoint in cluster.endpoints():
             stack.enter_context(OPENER.open(f"http://{endpoint}/v3/watch", idle)).readline()
-        first, before = revision(cluster), [cpu_s([pid]) for pid in cluster.pids()]
+        first, idle = revision(cluster), Meter(cluster)
+        time.sleep(IDLE_S)
+        idle_rates, busy = [spent / idle.seconds() for spent in idle.spent()], Meter(cluster)
         figures = bench(binary, cluster.endpoints(), *words, "--seconds", seconds)["figures"]
         assert not figures["errors"], figures
         # Flushes and merges belong to the puts that caused them.
         time.sleep(SETTLE_S)
-        spent = max(cpu_s([pid]) - began for pid, began in zip(cluster.pids(), before))
+        spent = max(spent - rate * busy.seconds() for spent, rate in zip(busy.spent(), idle_rates))
     return 1e6 * spent / (revision(cluster) - first)
 
 
