@@ -169,7 +169,16 @@ tests:
       - {series: 'quorate_kafka_errors_total{job="quorate", instance="n2", code="NOT_LEADER_OR_FOLLOWER"}', values: "0+500x20"}
       - {series: 'quorate_kafka_request_duration_seconds_bucket{job="quorate", instance="n1", le="1"}', values: "0+900x20"}
       - {series: 'quorate_kafka_request_duration_seconds_bucket{job="quorate", instance="n1", le="+Inf"}', values: "0+1000x20"}
+      - {series: 'quorate_kafka_transaction_ending_seconds{job="quorate", instance="n1"}', values: "0+60x20"}
+      - {series: 'quorate_kafka_transaction_ending_seconds{job="quorate", instance="n2"}', values: "2x20"}
     alert_rule_test:
+      - eval_time: 18m
+        alertname: QuorateKafkaTransactionStuck
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 cannot bring the end of a Kafka transaction to all of its partitions
+              description: Its producer waits, and so may consumers of committed records. Look for unavailable shards.
       - eval_time: 18m
         alertname: QuorateKafkaRequestsFail
         exp_alerts:

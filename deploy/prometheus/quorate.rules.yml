@@ -135,6 +135,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} gives {{ $value | humanize }} errors for each Kafka request"
           description: "Errors that clients cause do not count. Look for unavailable shards, a full disk, the quota, or slow replicas."
+      - alert: QuorateKafkaTransactionStuck
+        expr: quorate_kafka_transaction_ending_seconds{job="quorate"} > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot bring the end of a Kafka transaction to all of its partitions"
+          description: "Its producer waits, and so may consumers of committed records. Look for unavailable shards."
       - alert: QuorateKafkaSlow
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_kafka_request_duration_seconds_bucket{job="quorate"}[5m])))

@@ -14,6 +14,7 @@ use quorate_kafka_wire::{ApiKey, ErrorCode, Message, RequestHeader, Response};
 use crate::access::{acls, credentials, sasl};
 use crate::context::{Context, Reply};
 use crate::errors::Close;
+use crate::groups::unsupported;
 use crate::{configs, fetch, groups, metadata, offsets, produce, topics, transactions};
 
 /// The rest of a request that was begun. It gives no reply if the client wants none.
@@ -114,9 +115,12 @@ static APIS: &[Api] = &[
     api!(AlterUserScramCredentialsRequest, 0..=0, credentials::alter, |it| it.deletions.len() + it.upsertions.len()),
     api!(DescribeClusterRequest, 0..=2, metadata::describe_cluster),
     api!(CopyRecordsRequest, 0..=0, crate::copies::copy, |it| it.partitions.len()),
-    api!(DescribeProducersRequest, 0..=0, transactions::describe_producers, |it| items(&it.topics, |it| it.partition_indexes.len())),
+    api!(DescribeProducersRequest, 0..=0, transactions::describe_producers,
+        |it| items(&it.topics, |it| it.partition_indexes.len())),
     api!(DescribeTransactionsRequest, 0..=0, transactions::describe_transactions, |it| it.transactional_ids.len()),
     api!(ListTransactionsRequest, 0..=1, transactions::list_transactions, |it| it.state_filters.len()),
+    api!(ConsumerGroupHeartbeatRequest, 0..=1, unsupported::consumer),
+    api!(ShareGroupHeartbeatRequest, 1..=1, unsupported::share),
 ];
 
 /// Answers an ApiVersions request that is too new, in the format that every client reads.
@@ -126,7 +130,7 @@ static TOO_NEW: Api = Api {
     begin: |mut cx, _| {
         cx.version = 0;
         let response =
-            ApiVersionsResponse { error_code: ErrorCode::UNSUPPORTED_VERSION, ..versions() };
+            ApiVersionsResponse { error_code: ErrorCode::UNSUPPORTED_VERSION, ..versions(false) };
         Box::pin(async move { Ok(Box::pin(async move { cx.reply(&response) }) as Replying) })
     },
 };
@@ -149,6 +153,7 @@ pub(crate) fn items<T>(topics: &[T], partitions: fn(&T) -> usize) -> usize {
 async fn api_versions(cx: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let name = &request.client_software_name;
     cx.session.is_java.store(name == "apache-kafka-java", Relaxed);
+    let is_librdkafka = name.contains("rdkafka") || name.starts_with("confluent-kafka");
     let name = || TRANSACTION_VERSION.to_owned();
     let supported = SupportedFeatureKey { name: name(), min_version: 0, max_version: 2 };
     ApiVersionsResponse {
@@ -160,11 +165,11 @@ async fn api_versions(cx: &Context, request: ApiVersionsRequest) -> ApiVersionsR
             max_version_level: 2,
         }],
         finalized_features_epoch: 1,
-        ..versions()
+        ..versions(is_librdkafka)
     }
 }
 
-fn versions() -> ApiVersionsResponse {
+fn versions(names_unsupported: bool) -> ApiVersionsResponse {
     let advertised = |api: &Api| ApiVersion {
         api_key: api.key.code(),
         // Older librdkafka compresses only for a broker that names version 0. It sends the newest version that both know.
@@ -173,6 +178,9 @@ fn versions() -> ApiVersionsResponse {
     };
     let mut api_keys: Vec<_> =
         APIS.iter().filter(|api| !api.key.is_private()).map(advertised).collect();
+    api_keys.retain(|api| {
+        names_unsupported || unsupported::APIS.iter().all(|it| it.code() != api.api_key)
+    });
     api_keys.sort_by_key(|api| api.api_key);
     ApiVersionsResponse { api_keys, ..Default::default() }
 }

@@ -1,4 +1,4 @@
-//! How large groups and transactions may be. Replicas check these limits when they apply an entry, so a change needs a feature level.
+//! How large groups and transactions may be. Replicas check these limits at apply, so a change needs a feature level.
 
 use std::ops::RangeInclusive;
 

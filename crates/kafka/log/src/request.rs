@@ -1,7 +1,7 @@
 //! What a partition is asked, and what it answers.
 //!
-//! Kafka's clients find a partition's leader themselves, so their requests are not forwarded. That also keeps the order of a connection's
-//! appends. Another node answers [`Failure::Unavailable`](quorate_multiraft::Failure::Unavailable): it did not happen.
+//! Kafka's clients find a partition's leader themselves, so their requests are not forwarded. That also keeps the order of a
+//! connection's appends. Other nodes say [`Failure::Unavailable`](quorate_multiraft::Failure::Unavailable): it did not happen.
 
 use std::time::Duration;
 

@@ -2,6 +2,7 @@
 
 mod copies;
 mod space;
+mod transactions;
 mod transfers;
 
 use std::path::Path;

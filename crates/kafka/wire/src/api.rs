@@ -177,6 +177,8 @@ apis! {
     DescribeProducers = 61, 0..=0, Some(0), DescribeProducersRequest => DescribeProducersResponse;
     DescribeTransactions = 65, 0..=0, Some(0), DescribeTransactionsRequest => DescribeTransactionsResponse;
     ListTransactions = 66, 0..=1, Some(0), ListTransactionsRequest => ListTransactionsResponse;
+    ConsumerGroupHeartbeat = 68, 0..=1, Some(0), ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse;
+    ShareGroupHeartbeat = 76, 1..=1, Some(0), ShareGroupHeartbeatRequest => ShareGroupHeartbeatResponse;
     CopyRecords = 10100, 0..=0, Some(0), CopyRecordsRequest => CopyRecordsResponse;
 }
 

@@ -28,7 +28,7 @@ impl ApiMetrics for TransactionMetrics {
             ("quorate_kafka_transactional_ids", it.ids, "Transactional ids of the coordinators that this node leads"),
             ("quorate_kafka_transactions_ongoing", it.ongoing, "Transactions that are not decided"),
             ("quorate_kafka_transactions_ending", it.ending, "Decided transactions that wait for their markers"),
-            ("quorate_kafka_transaction_ending_seconds", it.ending_ms_max / 1000, "For how long the oldest decided one has waited"),
+            ("quorate_kafka_transaction_ending_seconds", it.ending_ms_max / 1000, "The longest wait for markers now"),
         ] {
             gauge(encoder, name, help, value as i64)?;
         }

@@ -55,8 +55,8 @@ impl NodeClient {
 
     /// Makes all coordinators put off commits for a time, or ends that if it is zero. A holder's call replaces its earlier one.
     ///
-    /// Returns a count that rises with each step of a commit. If two calls give the same, views of the coordinators and then of the
-    /// partitions that were taken between them tear no transaction.
+    /// Returns a count that rises with each step of a commit. If two calls give the same, views of the coordinators and then of
+    /// the partitions that were taken between them tear no transaction.
     ///
     /// # Errors
     /// If a coordinator has not confirmed. The others may hold.

@@ -3,8 +3,9 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use super::APIS;
+use super::{APIS, Api};
 use crate::configs::table::SPECS;
+use crate::groups::unsupported;
 
 /// The APIs of Kafka's clients that are not served, by feature.
 const REFUSED: &[(&str, &str)] = &[
@@ -44,18 +45,20 @@ fn page() -> String {
          Produce is advertised from version 0, as in Kafka 4, because older librdkafka would stop compressing otherwise.\n\n\
          | key | API | versions |\n|---|---|---|\n",
     );
-    let mut apis = Vec::from_iter(APIS.iter().filter(|api| !api.key.is_private()));
+    let is_served = |api: &&Api| !api.key.is_private() && !unsupported::APIS.contains(&api.key);
+    let mut apis = Vec::from_iter(APIS.iter().filter(is_served));
     apis.sort_by_key(|api| api.key);
-    for api in apis {
+    for api in &apis {
         let (first, last) = (api.versions.start(), api.versions.end());
         let versions = if first == last { first.to_string() } else { format!("{first} to {last}") };
         writeln!(page, "| {} | {} | {versions} |", api.key.code(), api.key.name()).unwrap();
     }
     page += "\n## Refused\n\n\
         These are not advertised, so a client reports that the broker lacks them. A request for one of them, or for another\n\
-        version of a served API, closes its connection, as in Kafka.\n\n| feature | APIs |\n|---|---|\n";
+        version of a served API, closes its connection, as in Kafka. ConsumerGroupHeartbeat and ShareGroupHeartbeat get\n\
+        `UNSUPPORTED_VERSION` instead. They are advertised to librdkafka, which reports only that error.\n\n| feature | APIs |\n|---|---|\n";
     for (feature, names) in REFUSED {
-        assert!(names.split(' ').all(|name| APIS.iter().all(|api| api.key.name() != name)));
+        assert!(names.split(' ').all(|name| apis.iter().all(|api| api.key.name() != name)));
         writeln!(page, "| {feature} | {} |", names.replace(' ', ", ")).unwrap();
     }
     page += "\n## Topic configs\n\n\

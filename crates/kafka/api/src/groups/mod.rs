@@ -6,6 +6,7 @@
 mod admin;
 mod members;
 mod offsets;
+pub(crate) mod unsupported;
 
 use quorate_frontend::kafka::{Broker, Catalog, Failure};
 use quorate_kafka_groups::{Command, Refusal, Reply, Request, shard_of};

@@ -1,1 +1,223 @@
 //! The rules of transactions in one replica, without Raft.
+
+use quorate_core::Mutants;
+use quorate_engine::MemoryEngine;
+use quorate_multiraft::Model;
+use quorate_multiraft::directory::ShardEntry;
+use quorate_multiraft::model::Storage;
+
+use super::duties::Duties;
+use super::*;
+use crate::entry::{self, Entry};
+use crate::{Command, Commit, Fetch, GroupState, Membership, Offset, Options, Refusal, Reply};
+
+const DONE: Reply = Reply::Done(());
+const FENCED: Reply = Reply::Refused(Refusal::PRODUCER_FENCED);
+const CONCURRENT: Reply = Reply::Refused(Refusal::CONCURRENT_TRANSACTIONS);
+const TIMEOUT_MS: u32 = 1_000;
+
+/// It is opened again after each entry, so all that counts must be in its records.
+struct Shard {
+    state: GroupState<MemoryEngine>,
+    now_ms: u64,
+    last_id: i64,
+}
+
+impl Shard {
+    fn new() -> Self {
+        Shard {
+            state: GroupState::open(MemoryEngine::default(), &Mutants::NONE).state,
+            now_ms: 0,
+            last_id: 0,
+        }
+    }
+
+    fn apply(&mut self, entry: Entry) -> Reply {
+        let reply = self
+            .state
+            .apply_payload(&entry::encode(&Entry { now_ms: self.now_ms, ..entry }))
+            .unwrap();
+        self.state.commit(Some(b"marker"));
+        self.state.store.load().unwrap();
+        reply
+    }
+
+    fn ask(&mut self, command: Command) -> Reply {
+        self.apply(Entry { group: "name".into(), command: Some(command), ..Entry::default() })
+    }
+
+    fn init(&mut self, expected: Option<Producer>) -> Reply {
+        self.last_id += 1;
+        self.ask(Command::Init(Init { timeout_ms: TIMEOUT_MS, expected, spare_id: self.last_id }))
+    }
+
+    fn producer(&mut self) -> Producer {
+        let Reply::Producer(producer) = self.init(None) else { panic!("a transaction is open") };
+        producer
+    }
+
+    fn enlist(&mut self, producer: Producer) -> Reply {
+        self.ask(Command::Enlist(Enlist {
+            producer,
+            participants: vec![Participant::of_group("name")],
+            time_ms: 0,
+        }))
+    }
+
+    fn begin(&mut self, producer: Producer) -> Ticket {
+        let Reply::Ticket(ticket) = self.enlist(producer) else { panic!("it is refused") };
+        ticket
+    }
+
+    fn end(&mut self, producer: Producer, commits: bool) -> Reply {
+        self.ask(Command::End(End { producer, commits, raises_epoch: true, spare_id: Some(1_000) }))
+    }
+
+    fn finish(&mut self, ending: Reply) -> Ending {
+        let Reply::Ending(ending) = ending else { panic!("{ending:?}") };
+        assert_eq!(self.ask(Command::Settle(ending.verdict)), DONE);
+        assert_eq!(self.ask(Command::Complete(ending.verdict.ticket)), DONE);
+        ending
+    }
+
+    /// Lets time pass under a leader.
+    fn wait(&mut self, time_ms: u64) {
+        let (mut duties, options) =
+            (Duties::start(self.now_ms, &Options::default()), Options::default());
+        self.now_ms += time_ms;
+        for (group, timeout) in duties.due(&self.state.store, self.now_ms, &options) {
+            self.apply(Entry { group, timeout: Some(timeout), ..Entry::default() });
+        }
+    }
+
+    fn stage(&mut self, ticket: Ticket, offset: i64) -> Reply {
+        self.ask(Command::Stage(Box::new(Stage { ticket, commit: commit(offset) })))
+    }
+
+    /// The offset, and whether it is stable.
+    fn offset(&mut self) -> (Option<i64>, bool) {
+        let Reply::Offsets(it) = self.ask(Command::Fetch(Fetch::default())) else {
+            panic!("it is refused")
+        };
+        (it.offsets.first().map(|it| it.offset), it.unstable.is_empty())
+    }
+}
+
+fn commit(offset: i64) -> Commit {
+    let membership = Membership { generation: -1, ..Membership::default() };
+    Commit {
+        membership,
+        offsets: vec![Offset { offset, ..Offset::default() }],
+        ..Commit::default()
+    }
+}
+
+#[test]
+fn a_repeated_end_gets_the_same_reply_and_a_late_one_is_fenced() {
+    let mut shard = Shard::new();
+    let first = shard.producer();
+    shard.begin(first);
+    let ending = shard.end(first, true);
+    assert_eq!(shard.end(first, true), ending);
+    assert_eq!(shard.end(first, false), Reply::Refused(Refusal::INVALID_TXN_STATE));
+    assert_eq!(shard.enlist(Producer { epoch: 1, ..first }), CONCURRENT);
+    let second = shard.finish(ending).next;
+    assert_eq!(shard.end(first, true), Reply::Producer(second));
+    shard.begin(second);
+    assert_eq!([shard.end(first, true), shard.init(Some(first))], [FENCED, FENCED]);
+}
+
+#[test]
+fn the_last_epoch_is_followed_by_a_new_producer_id() {
+    for has_timed_out in [false, true] {
+        let mut shard = Shard::new();
+        let last = Producer { epoch: EPOCH_MAX, ..shard.producer() };
+        shard.state.store.ids.all.values_mut().for_each(|it| it.producer = last);
+        shard.begin(last);
+        shard.wait(if has_timed_out { TIMEOUT_MS.into() } else { 0 });
+        let ending = shard.end(last, !has_timed_out);
+        let Ending { verdict, next, .. } = shard.finish(ending);
+        assert_eq!(verdict.ticket.producer, Producer { epoch: EPOCH_MAX + 1, ..last });
+        assert_eq!(
+            shard.end(last, !has_timed_out),
+            Reply::Producer(Producer { id: 1_000, epoch: 0 })
+        );
+        shard.begin(next);
+    }
+}
+
+#[test]
+fn a_transaction_times_out_and_then_its_id_expires() {
+    let (mut shard, week_ms) = (Shard::new(), 7 * 24 * 3_600_000);
+    let producer = shard.producer();
+    let ticket = shard.begin(producer);
+    shard.wait(u64::from(TIMEOUT_MS) - 1);
+    assert_eq!(shard.stage(ticket, 5), DONE);
+    assert_eq!(shard.enlist(producer), Reply::Ticket(ticket));
+    shard.wait(1);
+    assert_eq!(shard.enlist(producer), FENCED);
+    shard.wait(week_ms);
+    let endings = Duties::start(0, &Options::default()).endings(&shard.state.store, shard.now_ms);
+    assert!(!shard.finish(Reply::Ending(endings[0].clone())).verdict.commits);
+    assert_eq!(shard.offset(), (None, true));
+    shard.wait(week_ms - 1);
+    assert_eq!(shard.init(Some(producer)), Reply::Producer(Producer { epoch: 1, ..producer }));
+    shard.wait(week_ms);
+    assert!(shard.state.store.ids.all.is_empty() && shard.state.store.stakes.is_empty());
+}
+
+#[test]
+fn staged_offsets_count_at_the_commit_unless_a_later_one_has_come() {
+    let mut shard = Shard::new();
+    let mut producer = shard.producer();
+    for (staged, plain, expected) in [(5, None, 5), (6, Some(7), 7), (8, None, 8)] {
+        let ticket = shard.begin(producer);
+        assert_eq!(shard.stage(ticket, staged), DONE);
+        plain.into_iter().for_each(|it| assert_eq!(shard.ask(Command::Commit(commit(it))), DONE));
+        assert!(!shard.offset().1);
+        let ending = shard.end(producer, true);
+        producer = shard.finish(ending).next;
+        assert_ne!(shard.stage(ticket, 99), DONE);
+        assert_eq!(shard.offset(), (Some(expected), true));
+    }
+    assert_eq!(shard.state.store.group("name").head.staged_bytes, 0);
+}
+
+#[test]
+fn a_hold_puts_off_both_steps_of_a_commit_until_it_runs_out() {
+    let mut shard = Shard::new();
+    let producer = shard.producer();
+    shard.begin(producer);
+    let hold = Command::Hold(Hold { holder: 1, time_ms: 100 });
+    assert_eq!([shard.ask(hold.clone()), shard.end(producer, true)], [Reply::Count(0), CONCURRENT]);
+    shard.wait(100);
+    let Reply::Ending(ending) = shard.end(producer, true) else { panic!("it is held") };
+    let complete = Command::Complete(ending.verdict.ticket);
+    assert_eq!([shard.ask(hold), shard.ask(complete.clone())], [Reply::Count(1), CONCURRENT]);
+    assert_eq!(
+        [shard.ask(Command::Hold(Hold { holder: 1, time_ms: 0 })), shard.ask(complete)],
+        [Reply::Count(1), DONE]
+    );
+}
+
+#[test]
+fn a_restore_keeps_verdicts_aborts_the_rest_and_retires_the_producer() {
+    for is_decided in [false, true] {
+        let mut shard = Shard::new();
+        let producer = shard.producer();
+        let ticket = shard.begin(producer);
+        is_decided.then(|| shard.end(producer, true));
+        shard.state.restored(&ShardEntry::default(), 0).unwrap();
+        assert_eq!(shard.ask(Command::Inquire(ticket)), Reply::Pending(()));
+        let lost = Ticket { number: 2, ..ticket };
+        assert_eq!(
+            shard.ask(Command::Inquire(lost)),
+            Reply::Verdict(Verdict { ticket: lost, commits: false })
+        );
+        let ending = shard.init(None);
+        let ending = shard.finish(ending);
+        assert_eq!((ending.verdict.commits, shard.enlist(ending.next)), (is_decided, FENCED));
+        assert_ne!(shard.producer().id, producer.id);
+        assert_eq!(shard.ask(Command::Inquire(ticket)), Reply::Verdict(ending.verdict));
+    }
+}

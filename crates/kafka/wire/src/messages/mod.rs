@@ -120,6 +120,7 @@ macro_rules! write_tagged {
 mod cluster;
 mod copies;
 mod groups;
+mod newer_groups;
 mod offsets;
 mod records;
 mod topics;
@@ -129,6 +130,7 @@ mod users;
 pub use cluster::*;
 pub use copies::*;
 pub use groups::*;
+pub use newer_groups::*;
 pub use offsets::*;
 pub use records::*;
 pub use topics::*;
