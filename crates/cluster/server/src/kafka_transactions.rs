@@ -12,6 +12,7 @@ use quorate_node::kafka::groups::transactions::{DOUBT_AFTER_MS, Participant, Tic
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+const LOOK_FOR_COORDINATORS_EVERY: Duration = Duration::from_secs(1);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 const DOUBT_EVERY: Duration = Duration::from_millis(DOUBT_AFTER_MS / 4);
 /// How many doubts are resolved at a time.
@@ -27,8 +28,8 @@ pub(crate) fn start(client: &NodeClient) -> Arc<TransactionMetrics> {
 async fn run(client: NodeClient, metrics: Arc<TransactionMetrics>) {
     let (mut endings, mut in_flight) = (JoinSet::new(), BTreeSet::new());
     let (mut inquiries, mut doubt_at) = (JoinSet::new(), Instant::now());
-    while client.cached_catalog().coordinators.is_empty() {
-        sleep(DOUBT_EVERY / 10).await;
+    while client.catalog(false).await.is_ok_and(|it| it.coordinators.is_empty()) {
+        sleep(LOOK_FOR_COORDINATORS_EVERY).await;
     }
     loop {
         inquiries.try_join_next();

@@ -8,7 +8,7 @@ use quorate_node::kafka::groups::{Command, Reply, Request};
 use quorate_node::kafka::transactions::{Delivery, Unfinished};
 use quorate_node::kafka::{KafkaRequest, KafkaResponse};
 
-use super::{EventLoop, Failure};
+use super::{Catalog, EventLoop, Failure};
 use crate::clock;
 use crate::node_client::NodeClient;
 
@@ -43,9 +43,12 @@ impl NodeClient {
     pub async fn unfinished_transactions(&self, with_doubts: bool) -> Option<Unfinished> {
         let mut all = Unfinished::default();
         for number in 0..=self.event_loops().running().len() as u32 {
-            let answer =
-                self.post_kafka(EventLoop(number), KafkaRequest::Unfinished { with_doubts });
-            let KafkaResponse::Unfinished(some) = answer.await.ok()? else { return None };
+            let request = KafkaRequest::Unfinished { with_doubts };
+            let some = match self.post_kafka(EventLoop(number), request).await {
+                Ok(KafkaResponse::Unfinished(some)) => some,
+                Err(Failure::Unknown) if number == 0 => return None,
+                _ => continue,
+            };
             all.endings.extend(some.endings);
             all.doubts.extend(some.doubts);
             all.census += some.census;
@@ -73,15 +76,19 @@ impl NodeClient {
 
     /// Asks all participants together. One that fails does not keep the others waiting.
     async fn deliver(&self, verdict: Verdict, participants: &[Participant]) -> Result<(), Failure> {
-        let (catalog, at) = (self.cached_catalog(), clock::steady());
+        let plan = |catalog: &Catalog| -> Vec<_> {
+            let (directory, at) = (catalog.directory(), clock::steady());
+            participants.iter().map(|it| Delivery::of(verdict, it, directory, at)).collect()
+        };
+        let mut deliveries = plan(&self.cached_catalog());
+        // A participant that the newest directory lacks too was lost in the recovery of a cluster.
+        if deliveries.contains(&Delivery::NotYet) {
+            deliveries = plan(&*self.catalog(true).await.map_err(|_| Failure::Unavailable)?);
+        }
         let (mut answers, mut is_done) = (Vec::new(), true);
-        for participant in participants {
-            match Delivery::of(verdict, participant, catalog.directory(), at) {
-                Delivery::Ask(event_loop, request) => {
-                    answers.push(self.post_kafka(event_loop, *request))
-                }
-                Delivery::Needless => {}
-                Delivery::NotYet => is_done = false,
+        for delivery in deliveries {
+            if let Delivery::Ask(event_loop, request) = delivery {
+                answers.push(self.post_kafka(event_loop, *request));
             }
         }
         for answer in answers {

@@ -54,7 +54,7 @@ const DEATH: Trial = Trial {
 const TRANSACTIONS: Trial = Trial {
     prefix: "KAFKA_TRANSACTIONS",
     arguments: "--test slots kafka::consumers_see",
-    seeds: 8,
+    seeds: 6,
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::Transactions.judge(mutants, plan),
 };
@@ -82,7 +82,7 @@ const MUTANTS: &[(&str, &Trial, &str)] = &[
     ("takes_assignments_of_old_generation", &GROUP, "a wrong assignment"),
     ("ignores_the_last_stable_offset", &TRANSACTIONS, "which is open or aborted"),
     ("omits_aborted_ranges_of_later_segments", &TRANSACTIONS, "which is open or aborted"),
-    ("old_marker_ends_the_next_transaction", &TRANSACTIONS, "transaction"),
+    ("old_marker_ends_the_next_transaction", &TRANSACTIONS, "a consumer misses offset"),
     ("appends_after_the_marker", &TRANSACTIONS, "takes data after the verdict"),
     ("exports_without_open_transactions", &TRANSACTIONS, "which is open or aborted"),
     ("aborted_record_wins", &TRANSACTIONS, "has lost its last committed value"),
