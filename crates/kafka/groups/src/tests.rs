@@ -415,7 +415,7 @@ fn the_formats_stay_as_they_are_and_newer_entries_stop_the_node() {
     let entry =
         Entry { group: "g".into(), now_ms: 7, timeout: Some(Timeout::Join(3)), command: None };
     assert_eq!(entry::encode(&entry), &b"\x01\x72\x01g\x78\x07\x88\x02\x03"[..]);
-    for newer in [&b"\x02\x88\x02\x03"[..], b"\x01\xa2\x01\x00"] {
+    for newer in [&b"\x02\x88\x02\x03"[..], b"\x01\xa2\x06\x00"] {
         assert!(matches!(shard.state.apply_payload(&Bytes::from(newer)), Err(Stop::Unknown(_))));
     }
 }

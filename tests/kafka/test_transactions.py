@@ -1,0 +1,108 @@
+"""Transactions that no client finishes, and what operators see of them. `test_exactly_once.py` has whole applications."""
+
+import json
+import subprocess
+from contextlib import closing
+
+import pytest
+from kafka_connection import LATEST, SECRET, WITHIN_S, Connection
+from kafka_programs import java
+from kafka_protocol import crc32c
+from oracle_transactions import Producer
+
+TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53
+
+
+def await_stable(cluster, producer):
+    def is_stable():
+        found = producer.fetch()
+        offsets = producer.offsets()[1]
+        is_unstable = offsets["ErrorCode"] or any(it["ErrorCode"] for it in offsets["Topics"][0]["Partitions"])
+        return found["LastStableOffset"] == found["HighWatermark"] > 0 and not is_unstable
+
+    cluster.until("the transaction has ended", is_stable)
+    return producer.fetch()["AbortedTransactions"], producer.offsets()[1]["Topics"][0]["Partitions"][0]["CommittedOffset"]
+
+
+def begin(producer):
+    assert producer.write()["ErrorCode"] == 0
+    assert producer.commit_offset(7, 5)["Topics"][0]["Partitions"][0]["ErrorCode"] == 0
+
+
+def test_a_transaction_outlives_its_node_and_a_topic_but_not_its_timeout(cluster):
+    [node] = cluster.start_kafka(1, ("--event-loops", "2", "--bcrypt-cost", "4"))
+    with closing(Connection(node.kafka_port)) as broker:
+        producer = Producer(broker, "kept", is_new=True)
+        begin(producer)
+        broker.create_topic("deleted")
+        producer.add(0, topic="deleted")
+        broker.ask("DeleteTopics", 5, TopicNames=["deleted"], TimeoutMs=WITHIN_S * 1000)
+    node.kill()
+    node.start()
+    cluster.await_ready(node)
+    with closing(Connection(node.kafka_port)) as broker:
+        producer.broker = broker
+        broker.await_partitions("kept", 2)
+        assert (producer.fetch()["LastStableOffset"], broker.offset("kept", LATEST)["Offset"]) == (0, 1)
+        assert producer.patiently("EndTxn", 5, **producer.identity(Committed=True))["ErrorCode"] == 0
+        assert await_stable(cluster, producer) == ([], 7)
+
+        producer.init(TransactionTimeoutMs=1)
+        producer.add(0)
+        cluster.until("it is counted", lambda: node.metric("quorate_kafka_transactions_aborted_total") == 1)
+        assert [node.metric(f"quorate_kafka_transactions_{it}_total") for it in ("committed", "timed_out")] == [1, 1]
+
+    assert all(node.command("user", "add", f"{user}:{SECRET}") for user in ("root", "ann"))
+    assert node.command("user", "grant-role", "root", "root") and node.command("auth", "enable")
+    with closing(Connection(node.kafka_port, "ann")) as producer.broker:
+        codes = [
+            producer.add(0)["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0]["PartitionErrorCode"],
+            producer.commit_offset(8, 5)["Topics"][0]["Partitions"][0]["ErrorCode"],
+            *(it["ErrorCode"] for it in (producer.add_group(), producer.produce(), producer.end(False), producer.describe())),
+        ]
+        assert codes == [TRANSACTIONAL_ID_AUTHORIZATION_FAILED] * 6
+        assert producer.broker.ask("ListTransactions", 1)["TransactionStates"] == []
+
+
+@pytest.mark.full
+def test_a_transaction_that_its_coordinator_has_lost_is_aborted(cluster):
+    [node] = cluster.start_kafka(1)
+    cluster.until("the balancer is off", lambda: node.command("shards", "placement", "--balancer", "off") is not None)
+
+    def coordinator():
+        shards = json.loads(node.command("shards", "list", "--keyspace", "kafka", "--json"))
+        return [it for it in shards if it["keyspace"] == "kafka-coordinators"][crc32c(b"lost") % 16]
+
+    with closing(Connection(node.kafka_port)) as broker:
+        producer, old = Producer(broker, "lost", is_new=True), str(coordinator()["id"])
+        lost = cluster.add_data_node()
+        cluster.await_ready(lost)
+
+        def has_moved():
+            node.command("shards", "move", old, "--from", f"{node.member_id():x}", "--to", f"{lost.member_id():x}")
+            return coordinator()["members"] == [lost.member_id()] and not coordinator()["is_moving"]
+
+        cluster.until("the coordinator has moved", has_moved)
+        cluster.until("a record is written", lambda: not producer.write()["ErrorCode"])
+        lost.kill()
+        recover = ("shards", "recover", old, "--yes", "--allow-empty")
+        cluster.until("it is recovered", lambda: node.command(*recover) or str(coordinator()["id"]) != old)
+        assert await_stable(cluster, producer) == ([{"ProducerId": producer.id, "FirstOffset": 0}], -1)
+
+
+@pytest.mark.full
+def test_the_tool_of_kafka_shows_a_transaction_and_ends_it(cluster):
+    nodes = cluster.start_kafka(1)
+
+    def tool(words):
+        command = java("org.apache.kafka.tools.TransactionsCommand", "--bootstrap-server", f"127.0.0.1:{nodes[0].kafka_port}")
+        return subprocess.run([*command, *words.split()], capture_output=True, text=True, timeout=WITHIN_S, check=True).stdout
+
+    with closing(Connection(nodes[0].kafka_port)) as broker:
+        producer = Producer(broker, "shown", is_new=True)
+        begin(producer)
+        assert tool("list").split()[-4:] == ["shown", "1", str(producer.id), "Ongoing"]
+        assert "shown-0" in tool("describe --transactional-id shown")
+        assert str(producer.id) in tool("describe-producers --topic shown --partition 0")
+        tool("forceTerminateTransaction --transactionalId shown")
+        assert await_stable(cluster, producer) == ([{"ProducerId": producer.id, "FirstOffset": 0}], -1)
