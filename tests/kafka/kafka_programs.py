@@ -89,6 +89,7 @@ def apache_kafka(
         "transaction.state.log.num.partitions": 1,
         "transaction.state.log.replication.factor": 1,
         "transaction.state.log.min.isr": 1,
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms": 200,
         **(more or {}),
     }
     if passwords:

@@ -281,3 +281,17 @@ def txn_list(broker: Connection, version: int, name: str) -> Replies:
     }
     for label, fields in filters.items():
         yield label, broker.ask("ListTransactions", version, ProducerIdFilters=[producer.id], **fields)
+
+
+@case("EndTxn")
+def txn_timeout(broker: Connection, version: int, name: str) -> Replies:
+    producer = Producer(broker, name, is_new=version >= 5)
+    producer.init(TransactionTimeoutMs=1)
+    producer.add(0)
+    until("it is aborted", lambda: producer.describe()["TransactionState"] == "CompleteAbort")
+    old = producer.identity()
+    yield "state", producer.describe()
+    yield "produce", producer.produce()["ErrorCode"]
+    yield "commit", producer.end(True, version)
+    yield "abort", producer.end(False, version)
+    yield "new epoch", producer.init(**old)
