@@ -25,6 +25,7 @@ mod elect;
 mod endpoint;
 mod endpoints;
 mod error;
+mod eventual;
 mod feed;
 mod fields;
 mod go_string;
@@ -135,6 +136,7 @@ enum Command {
     Check(Box<check::CheckArgs>),
     MakeMirror(Box<mirror::MirrorArgs>),
     Redis(Box<redis::RedisArgs>),
+    Eventual(Box<eventual::EventualArgs>),
     Task(Box<task::TaskArgs>),
     Topic(Box<topic::TopicArgs>),
     Feed(Box<feed::FeedArgs>),
@@ -202,6 +204,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Endpoint(args) => endpoint::run(*args),
         Command::MakeMirror(args) => mirror::run(*args),
         Command::Redis(args) => redis::run(*args),
+        Command::Eventual(args) => eventual::run(*args),
         Command::Task(args) => task::run(*args),
         Command::Feed(args) => feed::run(&args),
         Command::Topic(args) => topic::run(*args),

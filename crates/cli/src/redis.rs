@@ -2,12 +2,13 @@
 
 use std::fs::File;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_client::{Credentials, Dialer};
+use quorate_client::{Credentials, Dialer, Endpoint, RedisClient, RedisOptions};
 use quorate_redis_migrate::{self as migrate, Choice, MigrateError, Server, Target};
 
-use crate::endpoints::{TlsChoice, credentials};
+use crate::endpoints::{self, TlsChoice, credentials};
 use crate::error::CliError;
 use crate::{print, quoting};
 
@@ -123,6 +124,19 @@ pub(crate) struct LoginArgs {
 }
 
 impl LoginArgs {
+    /// A client of these Redis ports, which waits for each node for so many seconds. Nothing is connected yet.
+    pub(crate) fn client(self, ports: &[String], timeout: f64) -> Result<RedisClient, CliError> {
+        let mut endpoints = endpoints::parse(ports)?;
+        let (user, dialer) = self.resolve(endpoints.iter().any(Endpoint::is_https))?;
+        if let Some(dialer) = &dialer {
+            endpoints = endpoints.into_iter().map(|one| one.with_tls(dialer)).collect();
+        }
+        let mut options = RedisOptions::default();
+        options.user = user;
+        options.timeouts.timeout = Duration::from_secs_f64(timeout);
+        Ok(RedisClient::new(&endpoints, options)?)
+    }
+
     /// The user and the TLS client, if they are used. Asks for the password if no flag has it.
     pub(crate) fn resolve(
         self,

@@ -1,7 +1,7 @@
 //! `quorate task`: a worker for programs in any language, and the operator's commands on a queue. It calls the Redis API.
 
 mod program;
-mod show;
+pub(crate) mod show;
 mod work;
 
 use std::ffi::OsString;
@@ -11,11 +11,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use quorate_client::tasks::{Queue, Schedule, Start, State, Task};
-use quorate_client::{ClientError, Endpoint, RedisClient, RedisOptions, ServiceError};
+use quorate_client::{ClientError, ServiceError};
 use quorate_server::config::read_duration;
 use serde_json::json;
 
-use crate::endpoints::{self, positive_seconds};
+use crate::endpoints::positive_seconds;
 use crate::error::CliError;
 use crate::output::print_json;
 use crate::redis::LoginArgs;
@@ -185,15 +185,7 @@ struct OneTaskArgs {
 impl QueueArgs {
     /// Nothing is connected yet.
     fn open(self) -> Result<Queue, CliError> {
-        let mut endpoints = endpoints::parse(&self.redis)?;
-        let (user, dialer) = self.login.resolve(endpoints.iter().any(Endpoint::is_https))?;
-        if let Some(dialer) = &dialer {
-            endpoints = endpoints.into_iter().map(|one| one.with_tls(dialer)).collect();
-        }
-        let mut options = RedisOptions::default();
-        options.user = user;
-        options.timeouts.timeout = Duration::from_secs_f64(self.timeout);
-        Ok(RedisClient::new(&endpoints, options)?.queue(self.queue.as_bytes()))
+        Ok(self.login.client(&self.redis, self.timeout)?.queue(self.queue.as_bytes()))
     }
 }
 

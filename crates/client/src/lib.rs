@@ -56,7 +56,7 @@ pub use quorate_etcd_proto as proto;
 pub use quorate_tls::Dialer;
 pub use recipes::{Entered, FencingToken, Guard, Leadership, Observer, RecipeError, Session};
 pub use resilience::Policy;
-pub use routed::{RedisClient, RedisOptions, ServiceError, Transaction, events, tasks};
+pub use routed::{RedisClient, RedisOptions, ServiceError, Transaction, events, eventual, tasks};
 pub use watch::Watch;
 
 /// Locks a mutex. No code of a caller runs under these locks, so a panic elsewhere leaves their data whole.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::Client;
+use quorate_client::proto::shards::KeyspaceHealth;
 use quorate_client::proto::shards::configure_request::Change;
+use quorate_node::health::EVENTUAL_KEYSPACE;
 use serde_json::json;
 
 use crate::endpoints::EndpointArgs;
@@ -136,7 +138,10 @@ fn drain(DrainArgs { named, wait }: &DrainArgs) -> Result<(), CliError> {
     let has_replicas = async |client: &Client| {
         // A shard that was split stays where it is until its parts have begun.
         let ranges = client.ranges().await?;
-        Ok(ranges.iter().any(|it| it.is_beginning || is_among(&it.members, &it.leaving))
+        let has_eventual_keys =
+            |it: &KeyspaceHealth| it.name == EVENTUAL_KEYSPACE && !it.emptied.contains(&id);
+        Ok(client.shard_health().await?.iter().any(has_eventual_keys)
+            || ranges.iter().any(|it| it.is_beginning || is_among(&it.members, &it.leaving))
             || client.shards().await?.iter().any(|it| is_among(&it.members, &it.leaving)))
     };
     while named.endpoints.call(has_replicas)? {

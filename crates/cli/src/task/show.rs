@@ -133,7 +133,7 @@ fn add_results(fields: &mut Fields, work: &Work) {
 }
 
 /// JSON has only text, so other bytes are also given exactly, under `NAME_base64`.
-fn add_bytes(fields: &mut Fields, name: &str, bytes: Option<&[u8]>) {
+pub(crate) fn add_bytes(fields: &mut Fields, name: &str, bytes: Option<&[u8]>) {
     fields.insert(name.into(), bytes.map(String::from_utf8_lossy).into());
     if let Some(bytes) = bytes.filter(|bytes| str::from_utf8(bytes).is_err()) {
         fields.insert(format!("{name}_base64"), STANDARD.encode(bytes).into());

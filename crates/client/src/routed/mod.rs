@@ -4,6 +4,7 @@
 
 mod connection;
 pub mod events;
+pub mod eventual;
 mod replies;
 mod request;
 mod router;

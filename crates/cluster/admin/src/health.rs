@@ -38,6 +38,7 @@ fn keyspace(keyspace: &KeyspaceHealth) -> wire::KeyspaceHealth {
         shards: keyspace.shards,
         unavailable: keyspace.unavailable.iter().map(shard).collect(),
         under_replicated: keyspace.under_replicated.iter().map(shard).collect(),
+        emptied: keyspace.emptied.clone(),
     }
 }
 

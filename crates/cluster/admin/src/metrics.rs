@@ -5,6 +5,7 @@
 //! begin with `quorate_`.
 
 pub mod encode;
+mod eventual;
 mod feeds;
 pub mod grpc;
 mod health;

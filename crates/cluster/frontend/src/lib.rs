@@ -15,6 +15,7 @@
 //! | [`duration`] | parses durations like `1h30m` |
 //! | [`node_client`] | asks the node for one user |
 //! | [`kafka`] | asks the node for topics, partitions and coordinators |
+//! | [`eventual`] | asks the node for eventual keys, and knows their prefixes |
 //! | [`backups`] | asks the server for a backup of all keyspaces |
 //! | [`event_loops`] | says which event loop takes a request, and which thread serves a connection |
 //! | [`store_readers`] | reads long answers from the store, on other threads than the event loop |
@@ -36,6 +37,7 @@ mod blocking;
 pub mod clock;
 pub mod duration;
 pub mod event_loops;
+pub mod eventual;
 pub mod head_timeout;
 pub mod kafka;
 pub mod listener;

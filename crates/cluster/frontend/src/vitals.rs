@@ -23,6 +23,8 @@ pub struct Vitals {
     pub surveyor: watch::Sender<Option<mpsc::Sender<oneshot::Sender<Reports>>>>,
     /// The keyspaces that can have a quota of their own, by name.
     pub keyspaces: watch::Sender<BTreeMap<&'static str, KeyspaceSize>>,
+    /// The state of the node's eventual keys; none until a prefix is declared.
+    pub eventual: watch::Sender<Option<quorate_node::eventual::machine::Stats>>,
     /// What is known of damage on this node.
     pub integrity: watch::Sender<Integrity>,
 }

@@ -22,7 +22,7 @@ use crate::model::{Export, Import};
 use crate::{FIRST_INDEX, Host, Model, Opened, Replica, Shards, first_marker};
 
 /// The size of a chunk. One fits into the answer to a peer's request.
-const CHUNK_BYTES: usize = 768 << 10;
+pub const CHUNK_BYTES: usize = 768 << 10;
 
 /// What a data model says about one of its states.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
@@ -114,6 +114,17 @@ impl StateInfo {
 }
 
 impl Exported {
+    /// A view that is read by an export.
+    pub fn new(
+        info: StateInfo,
+        export: impl Export<Position: Send> + Send + 'static,
+        pin: Arc<()>,
+    ) -> Self {
+        let (start, previous) = (export.position(), export.position());
+        let reader = Reader { export, start, previous, next: 0, _pin: pin };
+        Exported { info, reader: Arc::new(Mutex::new(reader)) }
+    }
+
     /// The first chunk, the next one, or the last one again; none after the end. It reads from the disk, so don't call it in an
     /// event loop.
     ///
@@ -186,9 +197,7 @@ where
         description: replica.state.describe(),
         applied_term: replica.raft.log().term_at(replica.applied()).map_or(0, |term| term.0),
     };
-    let (start, previous) = (export.position(), export.position());
-    let reader = Reader { export, start, previous, next: 0, _pin: replica.pins.clone() };
-    Ok(Exported { info, reader: Arc::new(Mutex::new(reader)) })
+    Ok(Exported::new(info, export, replica.pins.clone()))
 }
 
 /// Fills an empty volume with the first state of a shard in a new cluster: an exported one, or an empty one if that was lost. All

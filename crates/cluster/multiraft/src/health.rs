@@ -6,6 +6,7 @@
 //!
 //! The process collects the reports. They and the result travel between nodes, so fields are never renumbered.
 
+mod eventual;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ use crate::host::Owners;
 use crate::model::StateMachine;
 use crate::recovery::Remains;
 use crate::{Context, Replica, member};
+pub use eventual::EVENTUAL_KEYSPACE;
 
 /// The state of one replica.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -99,6 +101,9 @@ pub struct KeyspaceHealth {
     /// The other shards with fewer working replicas than they should have.
     #[prost(message, repeated, tag = "4")]
     pub under_replicated: Vec<ShardHealth>,
+    /// Of eventual keys: the members that are off the ring, and have handed all their keys over.
+    #[prost(fixed64, repeated, tag = "26")]
+    pub emptied: Vec<u64>,
 }
 
 /// The replicas of a shard that needs attention.
@@ -232,8 +237,18 @@ impl Assessor {
                 }
             }
             let (name, shards) = (keyspace.name.to_owned(), keyspace.shards.len() as u32);
-            health.keyspaces.push(KeyspaceHealth { name, shards, unavailable, under_replicated });
+            health.keyspaces.push(KeyspaceHealth {
+                name,
+                shards,
+                unavailable,
+                under_replicated,
+                emptied: Vec::new(),
+            });
         }
+        health.keyspaces.extend(eventual::assess(
+            directory,
+            &reports.remove(&crate::EVENTUAL).unwrap_or_default(),
+        ));
         health
     }
 }

@@ -3,7 +3,7 @@
 use quorate_core::RequestId;
 use quorate_engine::Engine;
 use quorate_multiraft::care::{Answer, Request, Task};
-use quorate_multiraft::{Context, ROOT};
+use quorate_multiraft::{Context, EVENTUAL, ROOT};
 use quorate_redis::Command;
 use quorate_root::Root;
 
@@ -18,14 +18,15 @@ impl<E: Engine> Models<E> {
         request: Request,
         cx: &mut Context<'_>,
     ) -> Option<NodeResponse> {
-        let Models { roots, slots, ranges, partitions, coordinators, .. } = self;
+        let Models { roots, slots, ranges, partitions, coordinators, eventual, .. } = self;
         let answer = match request {
             Request::List => {
                 let roots = roots.0.values().map(Root::info);
                 let all = roots.chain(slots.shards.infos()).chain(ranges.shards.infos());
                 let all = all.chain(partitions.shards.infos()).chain(coordinators.shards.infos());
-                Answer::Replicas(all.collect())
+                Answer::Replicas(all.chain(eventual.info()).collect())
             }
+            Request::Replica(EVENTUAL, task) => eventual.care(task, cx.host),
             Request::Replica(group, Task::Collect)
                 if ranges.awaits_compaction(group, roots.0.get(&ROOT)) =>
             {

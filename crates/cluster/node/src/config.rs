@@ -62,6 +62,10 @@ pub struct Config {
     /// Whether the process sends [clock readings](crate::event_loops::LoopRequest::Clock). Then no Redis command is executed
     /// before the clocks were compared. Otherwise the times of requests and envelopes count as they are.
     pub has_clock_readings: bool,
+    /// How eventual keys are replicated.
+    pub eventual: quorate_eventual::Config,
+    /// Whether the node only replays its log, so that its data can be exported. Its eventual keys then get no input.
+    pub is_offline: bool,
 }
 
 impl Config {
@@ -72,6 +76,8 @@ impl Config {
             event_loop: EventLoop::FIRST,
             event_loops: 1,
             slot_shards_sleep_after: raft.sleeps_after,
+            eventual: quorate_eventual::Config::new(raft.me),
+            is_offline: false,
             raft,
             upkeep_interval: Duration::from_millis(100),
             tick_catch_up: Duration::ZERO,

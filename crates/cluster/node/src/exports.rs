@@ -27,6 +27,8 @@ use crate::service::NodeResponse;
 pub enum BackupRequest {
     /// To every loop: take views of its replicas. The answer is [`NodeResponse::Exports`].
     Export(Selection),
+    /// To the first loop: take a view of its eventual keys. The answer is [`NodeResponse::Exports`].
+    ExportEventual,
     /// To the first loop: compact no shard of etcd's keyspace beyond this revision, if there is one. The answer is an empty
     /// [`NodeResponse::Exports`].
     KeepHistory(Option<Revision>),
@@ -55,6 +57,9 @@ impl<E: Engine> Models<E> {
                 views.extend(self.coordinators.shards.export(selection, host));
                 views.extend(self.partitions.shards.export(selection, host));
                 NodeResponse::Exports(views)
+            }
+            BackupRequest::ExportEventual => {
+                NodeResponse::Exports(self.eventual.export().into_iter().collect())
             }
             BackupRequest::KeepHistory(revision) => {
                 self.ranges.keep_history(revision);

@@ -11,6 +11,7 @@ mod care_requests;
 mod config;
 mod durable;
 pub mod event_loops;
+pub mod eventual;
 pub mod exports;
 pub mod kafka;
 mod node;

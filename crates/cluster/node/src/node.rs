@@ -18,11 +18,14 @@ use quorate_kafka_log::{Partitions, Volume};
 use quorate_kv::request::Level;
 use quorate_multiraft::activity::Observer;
 use quorate_multiraft::directory::{Directory, Kind};
-use quorate_multiraft::{Context, Envelope, Groups, Host, ROOT, Record, Timer, Volumes, member};
+use quorate_multiraft::{
+    Context, EVENTUAL, Envelope, Groups, Host, Notice, ROOT, Record, Timer, Volumes, member,
+};
 use quorate_raft::Raft;
 use quorate_redis_keyspace::{SlotShard, Slots};
 use quorate_root::{Root, Roots};
 
+use crate::eventual::EventualHost;
 use crate::service::{NodeRequest, NodeResponse};
 use crate::{Config, Durable};
 
@@ -55,6 +58,7 @@ pub(crate) struct Models<E: Engine> {
     pub(crate) ranges: Ranges<E>,
     pub(crate) partitions: Partitions,
     pub(crate) coordinators: Coordinators<E>,
+    pub(crate) eventual: EventualHost<E>,
     /// The answers of this step.
     pub(crate) answers: Vec<(RequestId, NodeResponse)>,
 }
@@ -139,6 +143,7 @@ impl<E: Engine> Node<E> {
             .or_else(|| ranges.shards.why_halted())
             .or_else(|| partitions.shards.why_halted())
             .or_else(|| coordinators.shards.why_halted())
+            .or_else(|| self.models.eventual.why_halted())
     }
 
     /// The cluster's feature level.
@@ -148,10 +153,11 @@ impl<E: Engine> Node<E> {
 
     /// The engines and the partitions of a node that has stopped, to be flushed.
     pub fn into_volumes(self) -> (BTreeMap<GroupId, E>, BTreeMap<GroupId, Volume>) {
-        let Models { roots, slots, ranges, partitions, coordinators, .. } = self.models;
+        let Models { roots, slots, ranges, partitions, coordinators, eventual, .. } = self.models;
         let roots = roots.0.into_iter().map(|(group, root)| (group, root.into_engine()));
         let engines = roots.chain(slots.shards.into_volumes()).chain(ranges.shards.into_volumes());
-        let engines = engines.chain(coordinators.shards.into_volumes());
+        let engines =
+            engines.chain(coordinators.shards.into_volumes()).chain(eventual.into_volume());
         (engines.collect(), partitions.shards.into_volumes().collect())
     }
 
@@ -219,6 +225,7 @@ impl<E: Engine> Models<E> {
                 self.slots.tick(cx);
                 self.tick_kafka(cx);
                 self.ranges.tick(self.roots.0.get(&ROOT), cx);
+                self.eventual.tick(cx);
             }
             Timer::Flush => {
                 self.roots.0.get(&ROOT).into_iter().for_each(|root| self.ranges.flush(root, cx))
@@ -228,6 +235,7 @@ impl<E: Engine> Models<E> {
                 self.roots.0.values_mut().for_each(|root| root.collect_garbage(cx));
             }
             Timer::Model(Kind::SLOTS) => self.slots.on_timer(cx),
+            Timer::Model(Kind::EVENTUAL) => self.eventual.work(cx),
             Timer::Model(Kind::RANGES) => self.ranges.on_timer(cx),
             _ => {}
         }
@@ -262,6 +270,7 @@ impl<E: Engine> Models<E> {
             self.answers.push((id, NodeResponse::Census(questions)));
         }
         self.run_kafka(cx);
+        self.run_eventual(cx);
     }
 }
 
@@ -282,7 +291,7 @@ impl<E: Engine> Protocol for Node<E> {
 
     #[inline(never)]
     fn recover(config: &Config, durable: Durable<E>, out: &mut Out<'_, Self>) -> Self {
-        let with_volumes = durable.groups();
+        let (with_volumes, synced) = (durable.groups(), out.persisted());
         let Durable { mut logs, mut engines, factory, partitions, partition_factory } = durable;
         let (of_root, hosting) = (Arc::new(config.of_root()), Arc::new(config.of_host()));
         let mut host = Host::start(hosting.clone(), with_volumes, &logs, out);
@@ -296,15 +305,24 @@ impl<E: Engine> Protocol for Node<E> {
             )
         };
         let roots = Roots(config.groups.iter().map(recover).collect());
+        let found = (engines.remove(&EVENTUAL), std::mem::take(&mut logs.eventual));
         let volumes = Volumes::new(factory, engines, &mut logs);
+        let eventual = EventualHost::recover(config, found, volumes.clone(), synced, &mut cx);
         let slots = Slots::new(config.of_shards(), config.of_redis(), volumes.clone());
         let ranges = Ranges::new(of_root, config.of_shards(), volumes.clone());
         let coordinators =
             Coordinators::new(config.of_shards(), groups::Options::default(), volumes);
         let volumes = Volumes::new(partition_factory, partitions, &mut logs);
         let partitions = Partitions::new(config.of_partitions(), volumes);
-        let mut models =
-            Models { roots, slots, ranges, partitions, coordinators, answers: Vec::new() };
+        let mut models = Models {
+            roots,
+            slots,
+            ranges,
+            partitions,
+            coordinators,
+            eventual,
+            answers: Vec::new(),
+        };
         models.run(&mut cx);
         cx.end_step();
         Node { host, models }
@@ -315,18 +333,29 @@ impl<E: Engine> Protocol for Node<E> {
         let (models, mut cx) = (&mut self.models, Context::new(&mut self.host, out));
         match input {
             Input::Deliver { from, message } => {
-                models.slots.note_time(UnixMillis(message.arrived_at_ms));
+                let arrived_at = UnixMillis(message.arrived_at_ms);
+                models.slots.note_time(arrived_at);
                 for notice in cx.on_envelope(&mut models.owners(), from, message) {
-                    models.slots.on_notice(from, notice, &mut cx);
+                    match notice {
+                        Notice::Eventual { message } => {
+                            models.note_eventual_time(arrived_at, cx.host);
+                            models.eventual.on_message(from, message, &mut cx);
+                        }
+                        notice => models.slots.on_notice(from, notice, &mut cx),
+                    }
                 }
             }
             Input::Fire(timer) => models.on_timer(timer, &mut cx),
             Input::Ask { id, request } => models.ask(id, request, &mut cx),
-            Input::Synced { upto } => cx.on_synced(&mut models.owners(), upto),
+            Input::Synced { upto } => {
+                cx.on_synced(&mut models.owners(), upto);
+                models.eventual.on_synced(upto, &mut cx);
+            }
             Input::Lost { peer } => {
                 models.slots.drop_listeners_of(peer);
                 models.slots.expire_locks_of(peer);
                 cx.on_lost(&mut models.owners(), peer);
+                models.eventual.on_lost(peer, &mut cx);
             }
         }
         models.run(&mut cx);
@@ -338,6 +367,7 @@ impl<E: Engine> Protocol for Node<E> {
                 _ => out.reply_early(id, answer),
             }
         }
+        models.eventual.reply(out);
     }
 
     fn view(&self) -> String {

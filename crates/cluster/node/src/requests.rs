@@ -30,6 +30,7 @@ impl<E: Engine> Models<E> {
             }
             RequestBody::Shards => Some(NodeResponse::Shards(self.slots.status(cx.host))),
             RequestBody::Kafka(request) => self.ask_kafka(id, *request, cx).map(Into::into),
+            RequestBody::Eventual(request) => self.ask_eventual(id, *request, cx).map(Into::into),
             RequestBody::Loops(request) => self.ask_loop(id, request, cx),
             _ => self.ask_root(id, request, cx),
         };
@@ -73,7 +74,9 @@ impl<E: Engine> Models<E> {
     ) -> Option<NodeResponse> {
         let NodeRequest { shard, user, body } = request;
         let is_tick = matches!(body, RequestBody::Tick) && shard == ROOT;
-        let due = is_tick.then(|| self.due_directory(cx.host)).flatten();
+        let due = is_tick
+            .then(|| self.due_directory(cx.host).or_else(|| self.due_ring(cx.host)))
+            .flatten();
         let Some(root) = self.roots.0.get_mut(&shard) else {
             let refusal = Error::Unsupported("this node has no replica of that shard");
             return Some(NodeResponse::Done { term: 0, outcome: Err(refusal) });
@@ -119,6 +122,7 @@ impl<E: Engine> Models<E> {
             RequestBody::Slot { .. }
             | RequestBody::Shards
             | RequestBody::Kafka(_)
+            | RequestBody::Eventual(_)
             | RequestBody::Loops(_) => {
                 unreachable!("this request is not for root")
             }
@@ -147,13 +151,17 @@ impl<E: Engine> Models<E> {
             }
             (LoopRequest::Clock(reading), _) => {
                 self.slots.note_data_times(self.partitions.append_times());
-                NodeResponse::Clock(self.slots.on_clock_reading(reading, cx))
+                let status = self.slots.on_clock_reading(reading, cx);
+                self.note_eventual_time(reading.steady, cx.host);
+                NodeResponse::Clock(status)
             }
             (LoopRequest::Votes { directory_version }, _) => {
                 NodeResponse::Votes(cx.check_votes(&mut self.owners(), directory_version))
             }
             (LoopRequest::Replicas, _) => {
-                NodeResponse::Replicas(cx.report_replicas(&self.owners()))
+                let mut report = cx.report_replicas(&self.owners());
+                report.replicas.extend(self.eventual.report());
+                NodeResponse::Replicas(report)
             }
             (LoopRequest::AwaitParcel { to }, _) => {
                 self.ranges.await_parcel(id, to);

@@ -16,6 +16,7 @@ use crate::directory::{Directory, Placement, PlacementChange};
 use crate::drain::Remaining;
 use crate::error::Error;
 use crate::event_loops::{LoopRequest, RootState};
+use crate::eventual::{EventualRequest, EventualResponse};
 use crate::exports::Exported;
 use crate::health::LoopReport;
 use crate::kafka::{KafkaRequest, KafkaResponse};
@@ -103,6 +104,8 @@ pub enum RequestBody {
     Ranges(RangesRequest),
     /// Do something for the Kafka API. The request is not about [`NodeRequest::shard`].
     Kafka(Box<KafkaRequest>),
+    /// Do something with eventual keys. Only the first event loop has them.
+    Eventual(Box<EventualRequest>),
     /// A request of the process itself to one of its event loops.
     Loops(LoopRequest),
     /// List the shards of the hash keyspace, as far as this node knows them.
@@ -192,6 +195,8 @@ pub enum NodeResponse {
     Ranges(Result<RangesReply, Error>),
     /// To [`RequestBody::Kafka`].
     Kafka(Box<KafkaResponse>),
+    /// To [`RequestBody::Eventual`].
+    Eventual(Box<EventualResponse>),
 
     /// To [`LoopRequest::Root`].
     Root(RootState),

@@ -116,7 +116,7 @@ impl AuthCache {
     }
 
     /// Takes the table of the local store, if it is newer than the copy.
-    async fn load(&self) -> Result<(), Error> {
+    pub(crate) async fn load(&self) -> Result<(), Error> {
         let loaded = self.node.history(None).await?.auth;
         self.table.send_if_modified(|table| {
             let is_newer = loaded.version() > self.version();

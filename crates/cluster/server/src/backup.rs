@@ -5,6 +5,7 @@
 //! | `access.rs` | asks for the Redis password |
 //! | `appendix.rs` | the part of the file that is not etcd's |
 //! | `commits.rs` | keeps Kafka's transactions from committing while the views are taken |
+//! | `eventual.rs` | adds each member's eventual keys |
 //! | `freeze.rs` | locks all Redis shards while their views are taken |
 //! | `kafka.rs` | takes the views of Kafka's coordinators before those of its partitions |
 //! | `salvage.rs` | takes whichever replicas are left |
@@ -14,6 +15,7 @@
 mod access;
 mod appendix;
 mod commits;
+mod eventual;
 mod freeze;
 mod kafka;
 mod salvage;
@@ -87,6 +89,7 @@ async fn serve(
     let admitted = async {
         guard.admit_backup(&request).await?;
         let taken = take(&views, &surveyor, request.scope).await?;
+        let taken = eventual::add(&views, taken, request.scope == Scope::Salvage).await?;
         guard.admit_backup(&request).await.map(|()| taken)
     };
     let taken = tokio::select! {

@@ -44,6 +44,7 @@ mod discovery;
 mod drain;
 mod engines;
 mod event_loops;
+mod eventual;
 mod fingerprint;
 mod founders;
 mod founding;

@@ -346,8 +346,13 @@ async fn run(
     let manager = ServiceManager::start(&membership, &vitals, standalone.as_ref());
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
     let users = (auth.clone(), barrier.clone());
-    let acl =
-        crate::redis_users::acl(&config, !ports.redis.is_empty(), client.clone(), users.clone());
+    let eventual = crate::eventual::start(&client, &auth, &vitals);
+    let acl = crate::redis_users::acl(
+        &config,
+        !ports.redis.is_empty(),
+        (client.clone(), eventual.clone()),
+        users.clone(),
+    );
     let guard = crate::backup::Guard::new(acl.clone(), client.clone());
     let redis_guard = guard.clone().serve_administration();
     let backups =
@@ -378,7 +383,7 @@ async fn run(
     let face = face.with_api_metrics(transactions.filter(|_| config.kafka.is_some()));
     let kafka =
         kafka::serve(ports.kafka, &config, connections_max, node, users, &stopped, &mut faces);
-    let node = (client, me, acl, vitals);
+    let node = (client, me, acl, vitals, eventual);
     let redis = redis::serve(
         (ports.redis, standalone),
         &config,

@@ -51,6 +51,27 @@ impl NodeUsers {
         let login = Login { user, revision: read.auth_revision, credential: Credential::Cluster };
         Ok(self.permits(Some(&login)).then_some(login))
     }
+
+    /// The same by this node's copy alone, which may lack a revocation.
+    pub(crate) async fn check_alone(
+        &self,
+        user: String,
+        password: String,
+        source: &str,
+    ) -> Result<Option<Login>, Error> {
+        let table = self.cache.table().ok_or(Error::NoLeader)?;
+        let hash = table.password(&user).cloned();
+        let is_right = self
+            .passwords
+            .check(password, hash, source)
+            .await
+            .map_err(|_| Error::TooManyRequests)?;
+        Ok(is_right.then(|| Login {
+            user,
+            revision: table.revision(),
+            credential: Credential::Cluster,
+        }))
+    }
 }
 
 impl Users for NodeUsers {

@@ -18,9 +18,9 @@ use quorate_api_redis::keyspace::{
 };
 use quorate_api_redis::{Config as ApiConfig, Port, Service};
 use quorate_core::{GroupId, NodeId};
+use quorate_frontend::eventual::EventualClient;
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::users::Users;
 use quorate_frontend::vitals::Vitals;
 use quorate_kv::error::Error as StoreError;
 use quorate_node::directory::Kind;
@@ -47,7 +47,13 @@ pub(crate) fn serve(
     (listeners, standalone): (Vec<(Port, ClientListener)>, Option<Standalone>),
     config: &Config,
     connections_max: usize,
-    (client, me, acl, vitals): (NodeClient, NodeId, Arc<Acl>, Vitals),
+    (client, me, acl, vitals, eventual): (
+        NodeClient,
+        NodeId,
+        Arc<Acl>,
+        Vitals,
+        Arc<EventualClient>,
+    ),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
 ) -> Option<(Arc<dyn ApiMetrics>, Arc<dyn DataView>)> {
@@ -64,6 +70,7 @@ pub(crate) fn serve(
         topology: Mutex::new(Arc::new(Topology::new(MemberId(me.0), Vec::new(), Vec::new()))),
         is_old: Notify::new(),
         vitals,
+        eventual: eventual.clone(),
         ports: redis.clone(),
         first_shards: config.redis_shards,
         has_zone: !config.zone.is_empty(),
@@ -72,9 +79,10 @@ pub(crate) fn serve(
     let (looks, looked) = watch::channel(());
     let service =
         Service::new(keyspace.clone(), None, limits).with_acl(acl.clone()).with_event_loops(loops);
-    let service = service.with_spans(client.spans().cloned());
+    let service = service.with_spans(client.spans().cloned()).with_eventual(eventual);
     let service = service.with_startup(redis_start::startup(config, redis, standalone.as_deref()));
     let service = Arc::new(service.with_audit(config.audit.then_some(redis_audit::log)));
+    tokio::spawn(service.clone().complete_declarations());
     tokio::spawn(keep_up(keyspace, service.clone(), acl, me, looks));
     let looked = redis_start::open_after(looked, service.clone(), config, redis, standalone);
     for (port, listener) in listeners {
@@ -111,8 +119,7 @@ async fn keep_up(
         }
         service.announce_primary();
         // The ports open once the users are known too, and those of the configuration are among them.
-        acl.changed(0).await;
-        redis_users::store_configured(&acl).await;
+        redis_users::await_ready(&acl, &keyspace.eventual).await;
         looks.send_replace(());
         // A new leader that does not know it yet sends clients back to the old one. They give up after a few such rounds.
         let redirected = async {
@@ -135,6 +142,7 @@ struct NodeKeyspace {
     /// Told when a shard was not where the topology says.
     is_old: Notify,
     vitals: Vitals,
+    eventual: Arc<EventualClient>,
     ports: RedisConfig,
     /// With how many shards the hash keyspace begins.
     first_shards: u32,
@@ -179,10 +187,16 @@ impl NodeKeyspace {
         let is_open = |node: NodeId| node == me || !survey.without_redis.contains(&node);
         let members: Vec<Member> =
             members.members.into_iter().filter(|it| is_open(it.node)).filter_map(member).collect();
+        // Cluster clients must be sent to a node that they can reach, for the eventual keys in the shard's slots.
+        let unavailable = survey.health.unavailable();
+        let is_served_here = |status: &ShardStatus| {
+            self.eventual.active_count() > 0
+                && (status.leader.is_none() || unavailable.contains(&status.group))
+        };
         let shard = |status: ShardStatus| Shard {
             id: status.group.0.into(),
             slots: vec![status.slots],
-            leader: contact(&status, &members),
+            leader: if is_served_here(&status) { Some(id(me)) } else { contact(&status, &members) },
             replicas: status.nodes.into_iter().map(id).collect(),
             is_moving: status.is_moving,
         };

@@ -71,6 +71,10 @@ pub(crate) fn open_after(
             if throttle.is_news("settings") {
                 info!(%error, "Redis clients wait until the cluster has taken the settings");
             }
+            // The settings are those of shards. Eventual keys must be served while there is no majority.
+            if service.has_eventual_keys() {
+                open.send_replace(());
+            }
             tokio::time::sleep(RETRY_EVERY).await;
         }
         open.send_replace(());

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_api_etcd::AuthBarrier;
 use quorate_api_redis::acl::{Acl, ChangeError, Changing, Configured, UserStore};
 use quorate_api_redis::keyspace::{Asking, Unavailable};
+use quorate_frontend::eventual::EventualClient;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
 use quorate_frontend::users::{LoggingIn, Login, Users, Waiting};
@@ -34,19 +35,21 @@ struct RedisUsers {
     users: NodeUsers,
     node: NodeClient,
     barrier: AuthBarrier,
+    eventual: Arc<EventualClient>,
 }
 
 /// The ACLs of a node. One without Redis ports needs them too, for backups.
 pub(crate) fn acl(
     config: &Config,
     serves_redis: bool,
-    node: NodeClient,
+    (node, eventual): (NodeClient, Arc<EventualClient>),
     (cache, barrier): (Arc<AuthCache>, AuthBarrier),
 ) -> Arc<Acl> {
     let users =
         NodeUsers { cache, passwords: Passwords::new(config.bcrypt_cost).with_cheap_refusals() };
     let configured = if serves_redis { config.redis_users.clone() } else { Configured::default() };
-    let acl = Arc::new(Acl::new(Arc::new(RedisUsers { users, node, barrier }), configured));
+    let acl =
+        Arc::new(Acl::new(Arc::new(RedisUsers { users, node, barrier, eventual }), configured));
     if serves_redis {
         tokio::spawn(log_earlier_users(acl.clone()));
     }
@@ -63,8 +66,29 @@ async fn log_earlier_users(acl: Arc<Acl>) {
     }
 }
 
+/// Returns when clients can be admitted. A node with eventual keys needs no majority for that, unless its configuration is new.
+pub(crate) async fn await_ready(acl: &Arc<Acl>, eventual: &EventualClient) {
+    acl.changed(0).await;
+    if acl.is_ready() {
+        return;
+    }
+    let alone = async {
+        eventual
+            .await_directory(|it| it.eventual().is_some_and(|keys| keys.active().next().is_some()))
+            .await;
+        acl.admit_if_stored().await;
+        if !acl.is_ready() {
+            std::future::pending().await
+        }
+    };
+    tokio::select! {
+        _ = tokio::spawn(store_configured(acl.clone())) => {}
+        () = alone => {}
+    }
+}
+
 /// Tries until the configured users are stored.
-pub(crate) async fn store_configured(acl: &Acl) {
+async fn store_configured(acl: Arc<Acl>) {
     let (began, throttle) = (Instant::now(), LogThrottle::default());
     while let Err(error) = acl.store_configured().await {
         if began.elapsed() >= WARN_AFTER && throttle.is_news(&error.to_string()) {
@@ -110,8 +134,16 @@ impl UserStore for RedisUsers {
             if let Some(login) = self.users.recall(name, password) {
                 return Ok(Some(login));
             }
-            self.users.check(name.to_owned(), password.to_owned(), source).await.map_err(not_done)
+            let (name, password) = (name.to_owned(), password.to_owned());
+            if !self.has_lease() && self.admits_alone() {
+                return self.users.check_alone(name, password, source).await.map_err(not_done);
+            }
+            self.users.check(name, password, source).await.map_err(not_done)
         })
+    }
+
+    fn admits_alone(&self) -> bool {
+        self.eventual.active_count() > 0
     }
 
     fn change(&self, change: RedisChange) -> Changing<'_> {

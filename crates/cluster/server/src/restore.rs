@@ -25,6 +25,7 @@ use quorate_node::DEFAULT_GROUP;
 use quorate_node::backup::Backup;
 use quorate_node::directory::{Directory, Kind, RestoredShard, ShardEntry};
 use quorate_node::event_loops::{EVENT_LOOPS_MAX, EventLoop};
+use quorate_node::eventual;
 use quorate_node::exports::{ChunkStream, restore_partition, restore_shard, restored_members};
 use quorate_node::ranges::KeyMap;
 use quorate_node::restore::{
@@ -362,6 +363,18 @@ fn write_replicas(
             }
             let engine = engines.open(shard.entry.group())?;
             restore_shard(engine, shard, shard.state.map(chunks), last_token)?.close()?;
+        }
+        if let Some(keys) = directory.eventual().filter(|_| number == 0) {
+            let is_eventual =
+                |place: &usize| manifest.states[*place].kind == u32::from(Kind::EVENTUAL.0);
+            let states = (0..manifest.states.len()).filter(is_eventual).map(chunks);
+            eventual::restore(
+                engines.open(eventual::EVENTUAL)?,
+                (keys, config.node),
+                states,
+                &|| thread::sleep(Duration::from_millis(1)),
+            )?
+            .close()?;
         }
         for made in [&engines.dir, &path] {
             fs::File::open(made).and_then(|dir| dir.sync_all()).map_err(not_written)?;

@@ -128,6 +128,17 @@ impl Access {
         }
     }
 
+    /// Fails unless the users that this node knows permit a command on eventual keys. That needs no lease.
+    pub(crate) fn admit_eventual(&self, is_write: bool) -> Result<(), Unavailable> {
+        let why = match self.is_valid() {
+            true if !is_write || !self.is_broken() => return Ok(()),
+            true => BROKEN,
+            false if self.admission.is_permitted() => REDUCED,
+            false => REVOKED,
+        };
+        Err(Unavailable::NotDone(why.into()))
+    }
+
     /// Fails unless the connection may read and write data. Waits for the node's lease if that has expired.
     pub(crate) async fn confirm(&self) -> Result<(), Unavailable> {
         self.admission

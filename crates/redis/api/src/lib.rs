@@ -12,6 +12,7 @@
 //! | `session/` | executes one connection's commands |
 //! | `service.rs`, `memory.rs` | hold what all connections share; shards in memory, for tests and examples |
 //! | `settings/`, `sentinel.rs` | read and rewrite `redis.conf`; choose the primary for Sentinel clients |
+//! | `eventual/` | executes commands on eventual keys, and declares their prefixes |
 //! | `coordination/` | runs transactions across shards |
 //! | `scripting/`, `messages/` | run Lua; bring messages and invalidations to this node's clients |
 //! | `router.rs`, `walk.rs`, `batcher.rs`, `loads.rs` | ask the shards: for some keys, all keys, or many clients together |
@@ -42,6 +43,7 @@ mod commands;
 mod connection;
 mod coordination;
 mod error_code;
+mod eventual;
 mod inbox;
 mod info_text;
 pub mod keyspace;

@@ -9,6 +9,7 @@ use quorate_redis::slot::Position;
 use quorate_redis::{Command, Slot};
 
 use crate::answer::Form;
+use crate::eventual::Plan;
 use crate::resp::value::Value;
 
 /// A parsed request.
@@ -18,6 +19,8 @@ pub(crate) enum Operation {
     Reply(Value),
     Keyed(Keyed),
     Blocking(Blocking),
+    /// Only a session makes this, of a command that names an eventual key.
+    Eventual(Box<Plan>),
     Walk(Walk),
     Local(Local),
     Transaction(Control),
@@ -53,6 +56,13 @@ pub(crate) enum Walk {
         /// None within if no value can have the type.
         kind: Option<Option<Kind>>,
     },
+    /// The same, once the keys of the shards are passed.
+    ScanEventual {
+        cursor: u64,
+        limit: u32,
+        pattern: Option<Bytes>,
+        kind: Option<Option<Kind>>,
+    },
     /// All keys that match.
     Keys(Bytes),
     Random,
@@ -78,10 +88,12 @@ pub(crate) enum Local {
     Cluster,
     Command,
     Config,
+    DeclareEventual,
     Function,
     Hello,
     Info,
     Latency,
+    ListEventual,
     Monitor,
     PubSub,
     Quit,

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorate_frontend::event_loops::EventLoops;
+use quorate_frontend::eventual::EventualClient;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::request_stats::RequestStats;
@@ -70,6 +71,7 @@ impl Default for Config {
 pub struct Service {
     pub(crate) keyspace: Arc<dyn Keyspace>,
     pub(crate) coordinated: Arc<Coordinated>,
+    pub(crate) eventual: Option<Arc<EventualClient>>,
     pub(crate) batchers: Batchers,
     pub(crate) users: Option<Arc<dyn Users>>,
     pub(crate) acl: Option<Arc<Acl>>,
@@ -115,6 +117,7 @@ impl Service {
             coordinated,
             users,
             acl: None,
+            eventual: None,
             clients: Clients::new(monitoring.counters.clone()),
             monitoring,
             loads: Loads::default(),
@@ -156,6 +159,16 @@ impl Service {
     /// The same, with these users and their rules instead.
     pub fn with_acl(self, acl: Arc<Acl>) -> Self {
         Service { users: Some(acl.clone()), acl: Some(acl), ..self }
+    }
+
+    /// The same, with the node's eventual keys.
+    pub fn with_eventual(self, eventual: Arc<EventualClient>) -> Self {
+        Service { eventual: Some(eventual), ..self }
+    }
+
+    /// Whether a prefix is eventual, so that this node serves clients also without a majority.
+    pub fn has_eventual_keys(&self) -> bool {
+        self.eventual.as_ref().is_some_and(|it| it.active_count() > 0)
     }
 
     /// The same, with an audit log or without.

@@ -22,7 +22,8 @@ const PAGE_MAX: u32 = 10_000;
 /// How many shards are asked for a page before the client is told to come again.
 const ASKED_MAX: usize = 64;
 /// The most bytes of keys in one answer.
-const KEYS_BYTES_MAX: usize = 64 << 20;
+pub(crate) const KEYS_BYTES_MAX: usize = 64 << 20;
+pub(crate) const TOO_MANY_KEYS: &str = "ERR there are too many keys for one answer; use SCAN";
 /// How often a slot that moves is asked for once more.
 const MOVED_MAX: usize = 1000;
 
@@ -49,6 +50,7 @@ pub(crate) async fn run(
                 walker.page(scan).await
             }
         },
+        Walk::ScanEventual { .. } => Ok(Value::error("ERR invalid cursor")),
         Walk::Keys(pattern) => walker.keys(pattern).await,
         Walk::Random => walker.random().await,
         Walk::Count => {
@@ -92,6 +94,34 @@ pub(crate) async fn flush_atomically(
     }
 }
 
+/// Flushes database 0 or all databases as a transaction of all shards. The caller deletes the eventual keys.
+pub(crate) async fn flush_unreserved(keyspace: &dyn Keyspace, in_all_databases: bool) -> Value {
+    let flush = AllKeys::ClearUnreserved { in_all_databases };
+    match keyspace.transact(flush.into(), ScriptSite::Coordinator).await {
+        Ok(reply) => answer::value(reply, Form::Plain),
+        Err(error) => {
+            keyspace.break_pipeline();
+            answer::unavailable(&error)
+        }
+    }
+}
+
+/// Whether a shard has a key that matches a pattern.
+pub(crate) async fn has_match(
+    keyspace: &dyn Keyspace,
+    database: Database,
+    pattern: bytes::Bytes,
+) -> Result<bool, Unavailable> {
+    let walker = Walker { keyspace, slots: &[SlotRange::ALL], database };
+    let mut scan = Scan { pattern: Some(pattern), ..scan_from(Position::START) };
+    loop {
+        match walker.scan(&scan).await? {
+            (keys, Some(next)) if keys.is_empty() => scan.from = next,
+            (keys, _) => return Ok(!keys.is_empty()),
+        }
+    }
+}
+
 /// The number of keys in each database that has some.
 pub(crate) async fn database_sizes(
     keyspace: &dyn Keyspace,
@@ -104,6 +134,9 @@ pub(crate) async fn database_sizes(
 pub(crate) fn in_one_step(walk: Walk, database: Database, scope: Scope) -> Parsed {
     let (command, form) = match walk {
         Walk::CountIn(_) | Walk::KeysIn(..) => return Err(CROSS_SLOT.into()),
+        Walk::ScanEventual { .. } => {
+            return Err("ERR a transaction or script cannot scan eventual keys".into());
+        }
         _ if scope == Scope::Slot => return Err(CROSS_SLOT.into()),
         // No value has that type.
         Walk::Scan { kind: Some(None), .. } => (AllKeys::Count, Form::Own(Teller(page_of))),
@@ -202,7 +235,7 @@ impl Walker<'_> {
             let (keys, next) = self.scan(&scan).await?;
             bytes += keys.iter().map(|key| key.len() + size_of::<Value>()).sum::<usize>();
             if bytes > KEYS_BYTES_MAX {
-                return Ok(Value::error("ERR there are too many keys for one answer; use SCAN"));
+                return Ok(Value::error(TOO_MANY_KEYS));
             }
             found.extend(keys.into_iter().map(Value::Bulk));
             match next {

@@ -120,6 +120,7 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
         RequestBody::Shards => "shards".into(),
         RequestBody::Ranges(_) => "ranges".into(),
         RequestBody::Kafka(request) => kafka(request).into(),
+        RequestBody::Eventual(request) => format!("{request:?}").into(),
         RequestBody::Loops(_) => "event loops".into(),
         RequestBody::Placement => "placement".into(),
         RequestBody::Topology => "topology".into(),
@@ -189,6 +190,7 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::Shards(shards) => format!("{} shards", shards.len()).into(),
         NodeResponse::OtherLoop(_) => "another event loop".into(),
         NodeResponse::Kafka(response) => format!("{response:?}").into(),
+        NodeResponse::Eventual(response) => format!("{response:?}").into(),
         NodeResponse::Ranges(_) => "ranges".into(),
         NodeResponse::Clock(_)
         | NodeResponse::Care(_)

@@ -1,4 +1,4 @@
-//! The metrics of a node's votes and of the members' clocks.
+//! The metrics of a node's votes, of its eventual keys, and of the members' clocks.
 
 use std::fmt;
 
@@ -22,6 +22,8 @@ impl Collector for VitalsMetrics {
             help,
             self.0.missing_votes.borrow().len() as i64,
         )?;
+
+        super::eventual::encode(self.0.eventual.borrow().clone(), &mut encoder)?;
 
         let clocks = self.0.clocks.borrow();
         let help = "Whether the clocks of a majority agree with cluster time";

@@ -12,7 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 pub struct Parcel<T>(Arc<Mutex<Option<T>>>);
 
 impl<T> Parcel<T> {
-    pub(crate) fn new(work: T) -> Self {
+    /// Wraps the work.
+    pub fn new(work: T) -> Self {
         Parcel(Arc::new(Mutex::new(Some(work))))
     }
 

@@ -34,6 +34,13 @@ pub struct EventualKeys {
     /// The nodes on the ring, in order.
     #[prost(uint64, repeated, tag = "3")]
     members: Vec<u64>,
+    /// The other members of the cluster, in order. They serve clients, and hand their data to the ring.
+    #[prost(uint64, repeated, tag = "4")]
+    off_ring: Vec<u64>,
+    /// [`Directory::last_raised_token`] when all Redis shards were last known to refuse the active prefixes. A shard that was
+    /// recovered or restored since may have forgotten them.
+    #[prost(uint64, optional, tag = "5")]
+    confirmed_at: Option<u64>,
 }
 
 /// One prefix.
@@ -103,6 +110,24 @@ impl EventualPrefix {
         EventualPrefix { prefix, n, r, w, ..EventualPrefix::default() }
     }
 
+    /// Checks what does not depend on the cluster.
+    ///
+    /// # Errors
+    /// If its length or one of its numbers is out of range.
+    pub fn check(&self) -> Result<(), EventualRefusal> {
+        if !(1..=PREFIX_BYTES_MAX).contains(&self.prefix.len()) {
+            return Err(EventualRefusal::Length);
+        }
+        let is_valid =
+            self.n <= N_MAX && [self.r, self.w].iter().all(|it| (1..=self.n).contains(it));
+        is_valid.then_some(()).ok_or(EventualRefusal::Quorums)
+    }
+
+    /// A number that no other prefix has had.
+    pub fn id(&self) -> u32 {
+        self.since as u32
+    }
+
     /// Whether both have the same prefix and the same numbers.
     pub fn is_like(&self, other: &EventualPrefix) -> bool {
         (&self.prefix, self.n, self.r, self.w) == (&other.prefix, other.n, other.r, other.w)
@@ -113,6 +138,11 @@ impl EventualKeys {
     /// The nodes on the ring.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.members.iter().copied().map(NodeId)
+    }
+
+    /// The other members of the cluster.
+    pub fn off_ring(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.off_ring.iter().copied().map(NodeId)
     }
 
     /// The prefixes whose keys are eventual.
@@ -127,8 +157,14 @@ impl EventualKeys {
     }
 
     pub(super) fn restored(&self, root: &Membership) -> Self {
-        let members = ring_members(root, &[]);
-        EventualKeys { version: self.version + 1, prefixes: self.prefixes.clone(), members }
+        let (members, off_ring) = ring_members(root, &[]);
+        EventualKeys {
+            version: self.version + 1,
+            prefixes: self.prefixes.clone(),
+            members,
+            off_ring,
+            confirmed_at: None,
+        }
     }
 }
 
@@ -154,12 +190,7 @@ impl Directory {
         new: &EventualPrefix,
         root: &Membership,
     ) -> Result<Option<Directory>, EventualRefusal> {
-        if !(1..=PREFIX_BYTES_MAX).contains(&new.prefix.len()) {
-            return Err(EventualRefusal::Length);
-        }
-        if new.n > N_MAX || [new.r, new.w].iter().any(|it| !(1..=new.n).contains(it)) {
-            return Err(EventualRefusal::Quorums);
-        }
+        new.check()?;
         match self.eventual_overlap(&new.prefix) {
             Some(old) if old.is_like(new) => return Ok(None),
             Some(old) if old.prefix == new.prefix => {
@@ -171,7 +202,7 @@ impl Directory {
         if let Some(topic) = self.feed_overlap(&new.prefix) {
             return Err(EventualRefusal::Feed(topic.into()));
         }
-        let members = self.due_ring_members(root);
+        let (members, off_ring) = self.due_ring_members(root);
         if new.r.max(new.w) as usize > members.len() {
             return Err(EventualRefusal::TooFewMembers(members.len()));
         }
@@ -179,7 +210,7 @@ impl Directory {
             return Err(EventualRefusal::TooMany);
         }
         Ok(Some(self.with_eventual(|keys| {
-            keys.members = members;
+            (keys.members, keys.off_ring) = (members, off_ring);
             keys.prefixes.push(EventualPrefix {
                 state: PrefixState::Pending.into(),
                 since: keys.version,
@@ -193,7 +224,11 @@ impl Directory {
     pub fn decide_eventual(&self, pending: &EventualPrefix, is_empty: bool) -> Option<Directory> {
         let place = self.place_of_prefix(pending, PrefixState::Pending)?;
         let state = if is_empty { PrefixState::Active } else { PrefixState::Withdrawn };
-        Some(self.with_eventual(|keys| keys.prefixes[place].set_state(state)))
+        Some(self.with_eventual(|keys| {
+            keys.prefixes[place].set_state(state);
+            // One more entry follows then. Only with that does each log know that this one is committed, also after a crash.
+            keys.confirmed_at = None;
+        }))
     }
 
     /// The next directory, without a withdrawn prefix. None if it is gone already.
@@ -205,12 +240,31 @@ impl Directory {
     /// The next directory, if the ring lacks a member that holds data, or has one that is draining or gone.
     pub fn due_ring(&self, root: &Membership) -> Option<Directory> {
         let keys = self.eventual()?;
-        let members = self.due_ring_members(root);
-        (!members.is_empty() && members != keys.members)
-            .then(|| self.with_eventual(|keys| keys.members = members))
+        let (members, off_ring) = self.due_ring_members(root);
+        let is_due =
+            !members.is_empty() && (&members, &off_ring) != (&keys.members, &keys.off_ring);
+        is_due
+            .then(|| self.with_eventual(|keys| (keys.members, keys.off_ring) = (members, off_ring)))
     }
 
-    fn due_ring_members(&self, root: &Membership) -> Vec<u64> {
+    /// Whether the Redis shards are to be told the active prefixes again.
+    pub fn is_eventual_unconfirmed(&self) -> bool {
+        let is_unconfirmed = |it: &EventualKeys| {
+            it.confirmed_at != Some(self.last_raised_token()) && it.active().next().is_some()
+        };
+        self.eventual().is_some_and(is_unconfirmed)
+    }
+
+    /// The next directory, after the shards of one with this [`Directory::last_raised_token`] were told. None if it is the same.
+    pub fn confirm_eventual(&self, token: u64) -> Option<Directory> {
+        let mut next = self.clone();
+        let keys = next.eventual.as_mut().filter(|it| it.confirmed_at < Some(token))?;
+        keys.confirmed_at = Some(token);
+        next.version += 1;
+        Some(next)
+    }
+
+    fn due_ring_members(&self, root: &Membership) -> (Vec<u64>, Vec<u64>) {
         ring_members(root, self.placement().map_or(&[][..], |it| &it.draining))
     }
 
@@ -228,8 +282,12 @@ impl Directory {
     }
 }
 
-fn ring_members(root: &Membership, draining: &[u64]) -> Vec<u64> {
-    holders(root).into_iter().map(|it| it.node.0).filter(|node| !draining.contains(node)).collect()
+/// The members that are to be on the ring, and the others.
+fn ring_members(root: &Membership, draining: &[u64]) -> (Vec<u64>, Vec<u64>) {
+    let holders = holders(root);
+    let is_on_ring =
+        |node: &u64| holders.iter().any(|it| it.node.0 == *node) && !draining.contains(node);
+    root.nodes().into_iter().map(|node| node.0).partition(is_on_ring)
 }
 
 #[cfg(test)]

@@ -29,6 +29,8 @@ impl Kind {
     pub const TOPIC: Kind = Kind(1);
     /// The kind of the keyspace of Kafka's coordinators.
     pub const COORDINATORS: Kind = Kind(2);
+    /// The kind of eventual keys, for their timer and their states in a backup. They have no shards.
+    pub const EVENTUAL: Kind = Kind(24);
     /// The kind of the keyspace that is divided by ranges of keys.
     pub const RANGES: Kind = Kind(128);
 }

@@ -77,8 +77,17 @@ impl Session {
 
     /// Has all members take views.
     pub(super) fn export(&self, selection: Selection) -> Exports {
+        self.ask_for_views(Operation::Export(selection == Selection::Leaders))
+    }
+
+    /// Has all members take a view of their eventual keys.
+    pub(super) fn export_eventual(&self) -> Exports {
+        self.ask_for_views(Operation::ExportEventual(()))
+    }
+
+    fn ask_for_views(&self, operation: Operation) -> Exports {
         let export = |member: Arc<Peer>| async move {
-            let answer = member.ask(Some(Operation::Export(selection == Selection::Leaders))).await;
+            let answer = member.ask(Some(operation)).await;
             let states = answer.unwrap_or_default().states;
             states.into_iter().map(|info| View { info, member: member.clone() }).collect()
         };
@@ -99,6 +108,13 @@ impl Session {
         };
         let name = &view.member.member.info.name;
         Err(format!("shard {group} cannot be read from {name}: {why}; try again"))
+    }
+}
+
+impl View {
+    /// The member that has it.
+    pub(super) fn node(&self) -> quorate_core::NodeId {
+        self.member.member.node
     }
 }
 

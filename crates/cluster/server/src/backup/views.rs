@@ -61,11 +61,11 @@ pub(crate) struct ViewRequest {
     /// The shards of etcd's keyspace are not to be compacted beyond this revision.
     #[prost(int64, tag = "3")]
     pub(super) kept_revision: i64,
-    #[prost(oneof = "Operation", tags = "4, 5, 6")]
+    #[prost(oneof = "Operation", tags = "4, 5, 6, 28")]
     pub(super) operation: Option<Operation>,
 }
 
-#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+#[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
 pub(super) enum Operation {
     /// Take views: only of the leaders, or of all replicas.
     #[prost(bool, tag = "4")]
@@ -75,9 +75,12 @@ pub(super) enum Operation {
     /// Drop the views.
     #[prost(message, tag = "6")]
     Close(()),
+    /// Take a view of the eventual keys. Since level 12.
+    #[prost(message, tag = "28")]
+    ExportEventual(()),
 }
 
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(super) struct ChunkId {
     #[prost(uint32, tag = "1")]
     pub(super) group: u32,
@@ -119,9 +122,12 @@ impl Views {
         match request.operation {
             Some(Operation::Export(only_leaders)) => {
                 let selection = if only_leaders { Selection::Leaders } else { Selection::All };
-                let views = self.export(selection).await?;
-                answer.states = views.iter().map(|view| view.info).collect();
-                self.backups.lock().await.get_mut(&request.number).ok_or(UNKNOWN)?.views = views;
+                answer.states = self.keep(request.number, self.export(selection).await?).await?;
+            }
+            Some(Operation::ExportEventual(())) => {
+                let export = self::request(LoopRequest::Backup(BackupRequest::ExportEventual));
+                answer.states =
+                    self.keep(request.number, exported(self.node.pass_on(export).await?)).await?;
             }
             Some(Operation::Read(chunk)) => match self.read(request.number, chunk).await {
                 Ok(chunk) => answer.chunk = chunk,
@@ -130,6 +136,13 @@ impl Views {
             Some(Operation::Close(())) | None => {}
         }
         Ok(answer)
+    }
+
+    /// Keeps the views of a backup, and describes them.
+    async fn keep(&self, backup: u64, views: Vec<Exported>) -> Result<Vec<StateInfo>, Error> {
+        let states = views.iter().map(|view| view.info).collect();
+        self.backups.lock().await.get_mut(&backup).ok_or(UNKNOWN)?.views = views;
+        Ok(states)
     }
 
     async fn renew(&self, request: &ViewRequest) -> Result<(), Error> {

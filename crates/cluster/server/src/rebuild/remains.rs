@@ -63,11 +63,20 @@ impl Survivors {
                 by_group.insert(group, view);
             }
         }
-        let views: Vec<Exported> = by_group.into_values().collect();
+        let mut views: Vec<Exported> = by_group.into_values().collect();
+        let others = views.len();
+        // Each member has other eventual keys, and they merge.
+        for view in nodes.iter_mut().flat_map(Replayed::export_eventual) {
+            let read = view.chunks().try_for_each(|chunk| chunk.map(drop));
+            if is_sound(view.info.group, read, &mut notes)? {
+                views.push(view);
+            }
+        }
         let root = newest_root(&mut nodes, &sources)?;
 
         let states: Vec<_> = views.iter().map(|view| view.info).collect();
         let mut manifest = Manifest::salvaged(&root, &states);
+        manifest.note_eventual_gaps(views.len() - others);
         manifest.notes.extend(notes);
         let bytes = states.iter().map(|it| it.bytes).chain(range_bytes.into_values()).sum::<u64>()
             + nodes[0].root_bytes();

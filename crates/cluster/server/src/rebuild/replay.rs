@@ -91,7 +91,8 @@ impl Replayed {
             mark(path)?;
         }
         let raft = raft::Config::new(NodeId(identity.node_id), Vec::new());
-        let config = node::Config::new(vec![DEFAULT_GROUP], raft);
+        let config =
+            node::Config { is_offline: true, ..node::Config::new(vec![DEFAULT_GROUP], raft) };
         let resources = EngineResources::new(&Arc::default(), 0);
         let mut first = Loop::open(data_dir, config.clone(), &resources, entries)?;
         first.catch_up()?;
@@ -129,6 +130,11 @@ impl Replayed {
     pub(super) fn export(&mut self) -> Vec<Exported> {
         let export = LoopRequest::Backup(BackupRequest::Export(Selection::All));
         self.loops.iter_mut().flat_map(|it| exported(it.ask(export.clone()))).collect()
+    }
+
+    /// A view of the eventual keys, if there are some.
+    pub(super) fn export_eventual(&mut self) -> Vec<Exported> {
+        exported(self.loops[0].ask(LoopRequest::Backup(BackupRequest::ExportEventual)))
     }
 
     /// A view of root, with etcd's keys from these sources.

@@ -129,6 +129,7 @@ impl FakeNode {
                 | RequestBody::Shards
                 | RequestBody::Ranges(_)
                 | RequestBody::Kafka(_)
+                | RequestBody::Eventual(_)
                 | RequestBody::Loops(_)
                 | RequestBody::Placement
                 | RequestBody::Topology

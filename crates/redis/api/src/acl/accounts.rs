@@ -47,6 +47,11 @@ pub trait UserStore: Users {
         source: &'a str,
     ) -> Asking<'a, Option<Login>>;
 
+    /// Whether a login may rest on this node's copy alone, because the node has keys that it serves without a majority.
+    fn admits_alone(&self) -> bool {
+        false
+    }
+
     /// Has root make a change.
     fn change(&self, change: RedisChange) -> Changing<'_>;
 
@@ -72,8 +77,10 @@ pub enum ChangeError {
 pub struct Acl {
     pub(super) store: Arc<dyn UserStore>,
     pub(super) configured: Configured,
-    /// Whether the configured users are stored. Until then no client is admitted.
+    /// Whether the configured users are stored, as far as this node knows. Until then no client is admitted.
     pub(super) is_ready: AtomicBool,
+    /// Whether a majority has confirmed that since the start.
+    pub(super) is_stored: AtomicBool,
     all_channels: AtomicBool,
     /// The text of the last `requirepass` that this node was given.
     pub(super) password: Mutex<Option<Vec<u8>>>,
@@ -112,6 +119,7 @@ impl Acl {
         Acl {
             store,
             is_ready: AtomicBool::new(configured.is_empty()),
+            is_stored: AtomicBool::new(configured.is_empty()),
             all_channels: AtomicBool::new(configured.all_channels),
             password: Mutex::new(configured.password.clone()),
             configured,

@@ -36,23 +36,40 @@ impl Acl {
     /// # Errors
     /// See [`ChangeError`]. It can be called again.
     pub async fn store_configured(&self) -> Result<(), ChangeError> {
-        if self.is_ready() {
+        if self.is_stored.load(Ordering::Acquire) {
             return Ok(());
         }
         let users = read(self.configured.clone()).await?;
-        let edit = |table: &AuthTable| {
-            let mut users = users.clone();
-            if let Some(password) =
-                self.configured.password.as_ref().filter(|_| !users.contains_key(DEFAULT))
-            {
-                users.insert(DEFAULT.into(), self.default_with(table, password));
-            }
-            Ok(replacing(table, users, |stored| stored.is_configured))
-        };
-        self.commit(None, edit).await?;
+        self.commit(None, |table| Ok(self.configuring(table, users.clone()))).await?;
         self.store.refresh().await?;
+        self.is_stored.store(true, Ordering::Release);
         self.is_ready.store(true, Ordering::Release);
         Ok(())
+    }
+
+    /// Admits clients without a majority, if this node's copy has the configured users as they are.
+    pub async fn admit_if_stored(&self) {
+        if let (Ok(users), Some(table)) = (read(self.configured.clone()).await, self.store.table())
+        {
+            let change = self.change_of(&table, &self.configuring(&table, users));
+            self.is_ready
+                .fetch_or(change.set.is_empty() && change.deleted.is_empty(), Ordering::Release);
+        }
+    }
+
+    /// Waits until each node has applied root's log up to here, or has lost its lease.
+    pub(crate) async fn await_all_nodes(&self) -> Result<(), crate::keyspace::Unavailable> {
+        self.store.await_all_nodes().await
+    }
+
+    /// The edit that stores the configured users and password.
+    fn configuring(&self, table: &AuthTable, mut users: BTreeMap<String, User>) -> Edit {
+        if let Some(password) =
+            self.configured.password.as_ref().filter(|_| !users.contains_key(DEFAULT))
+        {
+            users.insert(DEFAULT.into(), self.default_with(table, password));
+        }
+        replacing(table, users, |stored| stored.is_configured)
     }
 
     /// `ACL SETUSER`

@@ -33,7 +33,9 @@ impl Acl {
         if !self.is_ready() {
             return Err(Unavailable::NotDone(NOT_READY.into()));
         }
-        if !self.store.has_lease() {
+        // Such a login opens only eventual keys: all other data waits for the lease, and is checked again then.
+        let is_alone = !self.store.has_lease() && self.store.admits_alone();
+        if !self.store.has_lease() && !is_alone {
             self.store.refresh().await?;
         }
         let table = self.table();
@@ -46,7 +48,7 @@ impl Acl {
         };
         let login = self.store.check_password(name, password, source).await?;
         // A role that was granted a moment ago may be newer than the copy.
-        if login.is_some() && !self.permits(login.as_ref()) {
+        if login.is_some() && !self.permits(login.as_ref()) && !is_alone {
             self.store.refresh().await?;
         }
         Ok(login.filter(|login| self.permits(Some(login))))

@@ -128,6 +128,9 @@ pub(super) static SPECS: &[Spec] = table! {
         "event.append" -7 [DenyOom Fast Write] First, Packed, Keyed(events::append),
             "Appends events to a stream of an event log, if it has the expected version";
         "event.read" -4 [ReadOnly] First, Packed, Keyed(events::read), "Reads the events of one stream of an event log";
+        "eventual.declare" -2 [Admin NoMulti NoScript] None, Prefixes, Session(Local::DeclareEventual),
+            "Makes the keys of an empty prefix stay writable without a majority";
+        "eventual.list" 1 [NoScript Stale] None, Prefixes, Session(Local::ListEventual), "Lists the prefixes of eventual keys";
         "lock.acquire" 4 [DenyOom Fast Write] First, Extended, Keyed(lock::acquire), "Takes a lock, and tells its fencing token";
         "lock.extend" 4 [Fast Write] First, Extended, Keyed(lock::extend), "Holds a lock for longer";
         "lock.info" 2 [Fast ReadOnly] First, Extended, Keyed(lock::info),

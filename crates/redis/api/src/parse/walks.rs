@@ -4,6 +4,7 @@ use quorate_redis::command::Kind;
 use quorate_redis::slot::Position;
 
 use super::words::{Parsed, Request, SYNTAX, are_flush_options, integer};
+use crate::eventual::CURSORS_FROM;
 use crate::operation::Walk;
 
 pub(crate) fn keys(request: &Request) -> Parsed<Walk> {
@@ -25,7 +26,10 @@ pub(crate) fn flush(request: &Request) -> Parsed<Walk> {
 
 pub(crate) fn scan(request: &Request) -> Parsed<Walk> {
     let cursor = str::from_utf8(&request[1]).ok().and_then(|text| text.parse::<u64>().ok());
-    let from = cursor.and_then(Position::from_number).ok_or("ERR invalid cursor")?;
+    let is_valid = |it: &u64| {
+        Position::from_number(*it).is_some() || (CURSORS_FROM..2 * CURSORS_FROM).contains(it)
+    };
+    let cursor = cursor.filter(is_valid).ok_or("ERR invalid cursor")?;
     let (mut limit, mut pattern, mut kind) = (10, None, None);
     let mut options = request[2..].iter();
     while let Some(option) = options.next() {
@@ -40,7 +44,10 @@ pub(crate) fn scan(request: &Request) -> Parsed<Walk> {
             _ => return Err(SYNTAX),
         }
     }
-    Ok(Walk::Scan { from, limit, pattern, kind })
+    Ok(match Position::from_number(cursor) {
+        Some(from) => Walk::Scan { from, limit, pattern, kind },
+        None => Walk::ScanEventual { cursor, limit, pattern, kind },
+    })
 }
 
 /// The type that a name stands for, if a value can have it.

@@ -22,7 +22,7 @@ pub(crate) fn respond(session: &Session, request: &[Bytes]) -> Result<Value, Wal
     Ok(match (subcommand.as_slice(), &request[2..]) {
         (b"myid", []) => Value::bulk(topology.me().to_string()),
         (b"keyslot", [key]) => Value::Integer(Slot::of(key).number().into()),
-        (b"info", []) => Value::Text(info(&topology)),
+        (b"info", []) => Value::Text(info(&topology, session.service.has_eventual_keys())),
         (b"nodes", []) => Value::Text(nodes(&topology)),
         (b"slots", []) => Value::Array(slots(&topology)),
         (b"shards", []) => {
@@ -59,7 +59,8 @@ fn count(slots: &[SlotRange]) -> usize {
     slots.iter().map(|range| range.iter().count()).sum()
 }
 
-fn info(topology: &Topology) -> String {
+/// Some clients send nothing to a cluster in the state `fail`. One with eventual keys serves those in every slot.
+fn info(topology: &Topology, has_eventual_keys: bool) -> String {
     let available = topology.shards().iter().filter(|shard| topology.is_available(shard));
     let served: usize = available.map(|shard| count(&shard.slots)).sum();
     let assigned: usize = topology.shards().iter().map(|shard| count(&shard.slots)).sum();
@@ -69,7 +70,7 @@ fn info(topology: &Topology) -> String {
         "cluster_enabled:1\r\ncluster_state:{}\r\ncluster_slots_assigned:{assigned}\r\ncluster_slots_ok:{served}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:{}\r\ncluster_known_nodes:{}\r\ncluster_size:{leaders}\r\n\
          cluster_current_epoch:1\r\ncluster_my_epoch:1\r\n{}",
-        if is_whole { "ok" } else { "fail" },
+        if is_whole || has_eventual_keys { "ok" } else { "fail" },
         assigned - served,
         topology.members().len(),
         health_lines(topology),

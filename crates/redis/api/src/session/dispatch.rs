@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use quorate_frontend::spans;
+use tokio::task::JoinHandle;
 
 use super::state::{Replies, Session};
 use crate::access::NO_AUTH;
@@ -26,6 +27,8 @@ use crate::scripting::calls;
 /// A reply that is known, or that is still awaited.
 struct Awaited {
     value: Option<Value>,
+    /// A write to an eventual key that is in flight.
+    write: Option<JoinHandle<Value>>,
     is_silent: bool,
     audit: Pending,
     /// Its request, until that is reported.
@@ -78,7 +81,15 @@ impl Session {
             let planned = spec.and_then(|spec| self.plan(spec, &request));
             let operation = planned.unwrap_or_else(|error| self.refuse(&request, error));
             let call = Call { command, words: request, database: self.selection.database() };
+            let mut write = None;
             let value = match operation {
+                Operation::Eventual(plan) if !is_alone && plan.only_written_key().is_some() => {
+                    if !pipeline.is_empty() || !self.may_join_in_flight(&plan) {
+                        self.tell(&mut awaited, &mut pipeline, output).await?;
+                    }
+                    write = self.start_eventual(*plan);
+                    None
+                }
                 Operation::Reply(value) if pipeline.is_empty() => Some(value),
                 Operation::Keyed(keyed) => {
                     if is_alone && let Some(value) = self.ask_with_others(&keyed).await {
@@ -118,7 +129,7 @@ impl Session {
             // Confirmations of subscriptions are pushes, which `CLIENT REPLY` does not silence.
             let is_silent = self.replies != Replies::All && !matches!(value, Some(Value::Raw(_)));
             let call = self.report_unless_awaited(call, value.as_ref(), output);
-            awaited.push(Awaited { value, is_silent, audit, call });
+            awaited.push(Awaited { value, write, is_silent, audit, call });
             if self.is_over {
                 break;
             }
@@ -157,14 +168,16 @@ impl Session {
         pipeline: &mut Vec<Keyed>,
         output: &mut Output,
     ) -> io::Result<()> {
-        let has_commands = !pipeline.is_empty();
+        let has_commands = !pipeline.is_empty() || !self.eventual.in_flight.is_empty();
+        self.eventual.in_flight.clear();
         self.stamp_pipeline(pipeline);
         let mut pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline));
         self.service.stats.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
-        for Awaited { value, is_silent, audit, call } in awaited.iter_mut() {
-            let value = match value.take() {
-                Some(value) => value,
-                None => {
+        for Awaited { value, write, is_silent, audit, call } in awaited.iter_mut() {
+            let value = match (value.take(), write.take()) {
+                (Some(value), _) => value,
+                (None, Some(write)) => self.finish_eventual(write).await,
+                (None, None) => {
                     if pipeline.has_next_to_send() && self.may_share_batches() {
                         pipeline.ask_with_others(&self.batcher, self.keyspace()).await;
                     }
@@ -227,6 +240,11 @@ impl Session {
         };
         let mut selection = self.next_selection();
         let parsed = parsed.and_then(|operation| selection.bind(operation));
+        if let Ok(operation) = &parsed
+            && let Some(plan) = self.plan_eventual(spec, request, operation)?
+        {
+            return Ok(Operation::Eventual(plan));
+        }
         match &parsed {
             Ok(Operation::Keyed(keyed)) if calls::has_no_slot(keyed) && !is_open => {
                 return Ok(Operation::Local(Local::Call));
@@ -275,6 +293,7 @@ impl Session {
             Operation::Keyed(keyed) | Operation::Blocking(Blocking { attempt: keyed, .. }) => {
                 Pipeline::new(vec![keyed]).next(self.keyspace()).await
             }
+            Operation::Eventual(plan) => self.execute_eventual(*plan).await,
             Operation::Walk(walk) => self.walk(self.selection.database(), walk).await,
             Operation::Local(local) => {
                 let reply = self.execute_local(local, request, output).await?;

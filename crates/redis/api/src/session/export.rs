@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep};
 use super::state::{Session, Wishes};
 use crate::access::REVOKED;
 use crate::answer;
+use crate::eventual::{CURSORS_FROM, EventualKeys};
 use crate::keyspace::Keyspace;
 use crate::operation::{Keyed, Walk};
 use crate::output::Output;
@@ -82,6 +83,7 @@ pub(crate) async fn sync(session: &mut Session, output: &mut Output) -> io::Resu
         session.is_over = true;
         let export = Export {
             keyspace: &*session.access,
+            eventual: session.eventual_keys(),
             output,
             file: Writer::new(false),
             database: Database::FIRST,
@@ -124,6 +126,7 @@ impl Part {
 
 struct Export<'a> {
     keyspace: &'a dyn Keyspace,
+    eventual: Option<EventualKeys>,
     output: &'a mut Output,
     file: Writer,
     /// The database that is being read.
@@ -150,6 +153,9 @@ impl Export<'_> {
             self.database = database;
             self.file.database(database.number().into());
             self.values().await?;
+            if let Some(eventual) = self.eventual.take() {
+                self.eventual_values(&eventual).await?;
+            }
         }
         send(self.output, [self.file.end(), mark.into()].concat()).await
     }
@@ -159,7 +165,10 @@ impl Export<'_> {
         let began = Instant::now();
         loop {
             match walk::database_sizes(self.keyspace, &[SlotRange::ALL]).await {
-                Ok(sizes) => return Ok(sizes.into_keys().collect()),
+                Ok(mut sizes) => {
+                    sizes.extend(self.eventual.as_ref().map(|_| (Database::FIRST, 0)));
+                    return Ok(sizes.into_keys().collect());
+                }
                 Err(error) => pause(began, &answer::unavailable(&error)).await?,
             }
         }
@@ -187,6 +196,27 @@ impl Export<'_> {
                     None => self.part(key, Bytes::new()).await?,
                 };
                 self.value(key, first).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the eventual keys as plain ones. They belong to the first database.
+    async fn eventual_values(&mut self, eventual: &EventualKeys) -> io::Result<()> {
+        let failed = |reply| io::Error::other(format!("eventual keys answer {reply:?}"));
+        let mut next = Some(CURSORS_FROM);
+        while let Some(cursor) = next {
+            let keys;
+            (keys, next) = eventual.exported_keys(cursor).await.map_err(failed)?;
+            for (key, kind) in keys {
+                let (kind, elements) = eventual.exported_value(&key, kind).await.map_err(failed)?;
+                if !elements.is_empty() {
+                    let mut shape = Shape::new(kind);
+                    shape.add(&elements);
+                    self.begin_key(&key, None, &shape)?;
+                    self.file.part(&shape, &elements, true);
+                    self.send_if_due().await?;
+                }
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ use super::subscriptions::Subscription;
 use super::{cluster, config, export, info, login, sentinel, shutdown};
 use crate::answer;
 use crate::commands::describe;
-use crate::keyspace::Keyspace;
+use crate::eventual::prefixes;
 use crate::messages::pubsub;
 use crate::operation::Local;
 use crate::output::Output;
@@ -53,6 +53,7 @@ impl Session {
             },
             Local::Command => describe::respond(request),
             Local::Config => config::respond(self, request).await,
+            Local::DeclareEventual => prefixes::declare(&self.service, &self.access, request).await,
             Local::Function => self.with_access(functions::respond(registry, request)).await,
             Local::Hello => login::hello(self, request).await,
             Local::Info => info::info(self, request).await,
@@ -60,6 +61,7 @@ impl Session {
                 let monitoring = &self.service.monitoring;
                 monitoring.latency.respond(&monitoring.counters, request)
             }
+            Local::ListEventual => prefixes::list(&self.service),
             Local::Monitor => self.monitor(),
             Local::PubSub => pubsub::respond(&*self.access, request).await,
             Local::Quit => {
@@ -89,7 +91,7 @@ impl Session {
                 export::sync(self, output).await?;
                 Value::Raw(Bytes::new())
             }
-            Local::Wait(wait) => wait.reply(self.access.topology().guaranteed_replicas()),
+            Local::Wait(wait) => wait.reply(self.guaranteed_replicas()),
             Local::Time => answer::time(now()),
             Local::Unwatch => {
                 self.transaction.clear();

@@ -19,6 +19,7 @@ mod cluster;
 mod config;
 mod conflicts;
 mod dispatch;
+mod eventual;
 pub(crate) mod export;
 mod info;
 mod local;

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::attempt;
 use super::audit::Trail;
+use super::eventual::Eventual;
 use super::observer::Observer;
 use super::queue::Transaction;
 use crate::access::{Access, UNCHECKED};
@@ -45,6 +46,7 @@ pub(crate) struct Session {
     pub(super) batcher: Arc<Batcher>,
     pub(super) transaction: Transaction,
     pub(super) trail: Trail,
+    pub(super) eventual: Eventual,
     /// What the client waits for.
     pub(crate) blocked: Option<Blocked>,
 }
@@ -120,6 +122,7 @@ impl Session {
             batcher: service.batchers.of_this_thread(&service.keyspace),
             transaction: Transaction::new(service.request_memory.reservation()),
             trail: Trail::default(),
+            eventual: Eventual::default(),
             service,
             port,
             client,
@@ -188,6 +191,10 @@ impl Session {
 
     /// Executes a command on all keys of a database in those slots.
     pub(crate) async fn walk(&self, database: Database, walk: Walk) -> Value {
+        let walk = match Box::pin(self.walk_with_eventual(database, walk)).await {
+            Ok(reply) => return reply,
+            Err(walk) => walk,
+        };
         if self.port == Port::Any
             && let Some(reply) = walk::flush_atomically(&*self.access, database, &walk).await
         {

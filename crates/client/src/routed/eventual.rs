@@ -1,0 +1,71 @@
+//! Declares and lists the prefixes of eventual keys. The keys themselves are read and written like any others.
+
+use bytes::Bytes;
+use redis::Value;
+
+use super::replies::{Fields, bytes, list, number, parsed};
+use super::request::Request;
+use super::{RedisClient, ServiceError};
+use crate::client::Repeat;
+
+/// How the keys of a prefix are replicated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Quorums {
+    /// How many nodes keep a key.
+    pub n: u32,
+    /// How many nodes a read waits for.
+    pub r: u32,
+    /// How many disks a write waits for.
+    pub w: u32,
+}
+
+/// A prefix that is eventual, or being declared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Prefix {
+    /// What its keys begin with.
+    pub prefix: Bytes,
+    /// How they are replicated.
+    pub quorums: Quorums,
+    /// `active`; or `pending` or `withdrawn` while the declaration is in flight.
+    pub state: String,
+}
+
+impl RedisClient {
+    /// Declares a prefix without keys eventual, for good. A repeat with the same numbers succeeds too.
+    ///
+    /// The cluster looks at the names of all its keys first, so a large one needs a long timeout.
+    ///
+    /// # Errors
+    /// If the prefix has keys or overlaps another, if the numbers are invalid, or if the cluster has no majority.
+    pub async fn declare_eventual(
+        &self,
+        prefix: &[u8],
+        Quorums { n, r, w }: Quorums,
+    ) -> Result<(), ServiceError> {
+        let mut command = redis::cmd("EVENTUAL.DECLARE");
+        command.arg(prefix).arg("N").arg(n).arg("R").arg(r).arg("W").arg(w);
+        let is_done = |reply| (reply == Value::Okay).then_some(());
+        self.ask(&[], Request::Shared(command), Repeat::Idempotent, is_done).await
+    }
+
+    /// The prefixes that one node knows. That needs no majority.
+    ///
+    /// # Errors
+    /// If no node answers, or the user may not ask.
+    pub async fn eventual_prefixes(&self) -> Result<Vec<Prefix>, ServiceError> {
+        let request = Request::Shared(redis::cmd("EVENTUAL.LIST"));
+        self.ask(&[], request, Repeat::Harmless, |reply| list(reply, prefix)).await
+    }
+}
+
+fn prefix(reply: Value) -> Option<Prefix> {
+    let mut fields = Fields::of(reply)?;
+    let mut count = |name| u32::try_from(number(fields.take(name))?).ok();
+    let quorums = Quorums { n: count("n")?, r: count("r")?, w: count("w")? };
+    Some(Prefix {
+        prefix: bytes(fields.take("prefix"))?,
+        quorums,
+        state: parsed(fields.take("state"))?,
+    })
+}

@@ -1,0 +1,219 @@
+//! A client of the node's eventual keys, which also knows their prefixes. Only a change of the prefixes needs a majority.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use quorate_core::UnixMillis;
+use quorate_kv::error::Error as StoreError;
+use quorate_node::DEFAULT_GROUP;
+pub use quorate_node::directory::{Directory, EventualPrefix, EventualRefusal, PrefixState};
+pub use quorate_node::error::Error;
+pub use quorate_node::eventual::{Change, machine};
+use quorate_node::eventual::{EventualRequest, EventualResponse};
+use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_redis::reserved::Prefixes;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::clock;
+use crate::node_client::{NodeClient, refusal};
+
+/// How long a request waits for an engine that is being created, or for the feature level of a new cluster.
+const READY_WITHIN: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// See the module.
+#[derive(Debug)]
+pub struct EventualClient {
+    node: NodeClient,
+    directory: watch::Sender<Arc<Directory>>,
+    /// How many prefixes are active. That number only rises, so it tells whether a copy of them is old.
+    active: AtomicU64,
+}
+
+/// Why the prefixes were not changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ChangeError {
+    /// The declaration is invalid.
+    #[error(transparent)]
+    Refused(#[from] EventualRefusal),
+    /// The cluster lacks the feature level.
+    #[error(
+        "a prefix can be eventual only once all members are upgraded, and run with the Redis API"
+    )]
+    BeforeUpgrade,
+    /// Root did not take the change. After [`Error::TimedOut`] and [`Error::Stopped`] it may have happened.
+    #[error(transparent)]
+    Node(#[from] Error),
+}
+
+impl EventualClient {
+    /// It knows no prefix until it is [told](EventualClient::learn).
+    pub fn new(node: NodeClient) -> Self {
+        EventualClient { node, directory: watch::Sender::default(), active: AtomicU64::new(0) }
+    }
+
+    /// How many prefixes are active. This is cheap enough for each command.
+    #[inline]
+    pub fn active_count(&self) -> u64 {
+        self.active.load(Ordering::Acquire)
+    }
+
+    /// The newest directory that it was told.
+    pub fn directory(&self) -> Arc<Directory> {
+        self.directory.borrow().clone()
+    }
+
+    /// The active prefixes in that directory.
+    pub fn prefixes(&self) -> Prefixes {
+        Prefixes::new(
+            self.directory().eventual().iter().flat_map(|it| it.active()).map(|it| &it.prefix),
+        )
+    }
+
+    /// Waits until it is told a directory that is as described.
+    pub async fn await_directory(&self, is_so: impl Fn(&Directory) -> bool) {
+        // This fails only without a sender, and `self` has one.
+        let _ = self.directory.subscribe().wait_for(|it| is_so(it)).await;
+    }
+
+    /// Takes a directory, unless it has a newer one.
+    pub fn learn(&self, directory: Arc<Directory>) {
+        let active = directory.eventual().map_or(0, |it| it.active().count());
+        self.directory.send_if_modified(|known| {
+            let is_newer = directory.version > known.version;
+            if is_newer {
+                *known = directory;
+            }
+            is_newer
+        });
+        self.active.fetch_max(active as u64, Ordering::Release);
+    }
+
+    /// The node's directory, once that has another version than `known`.
+    ///
+    /// # Errors
+    /// If the node has stopped.
+    pub async fn next_directory(&self, known: Option<u64>) -> Result<Arc<Directory>, Error> {
+        match self.send(EventualRequest::Directory { known }).await? {
+            Ok(EventualResponse::Directory(directory)) => Ok(directory),
+            other => unreachable!("the node was asked for its directory, and answered {other:?}"),
+        }
+    }
+
+    /// A directory with all acknowledged changes.
+    ///
+    /// # Errors
+    /// If no majority answers.
+    pub async fn newest_directory(&self) -> Result<Arc<Directory>, Error> {
+        self.node.members(true).await?;
+        let directory = self.next_directory(None).await?;
+        self.learn(directory.clone());
+        Ok(directory)
+    }
+
+    /// Makes a change of the newest directory, unless that has it already.
+    ///
+    /// # Errors
+    /// See [`ChangeError`].
+    pub async fn change(&self, change: Change) -> Result<(), ChangeError> {
+        let deadline = Instant::now() + READY_WITHIN;
+        loop {
+            self.node.members(true).await?;
+            let error = match self.send(EventualRequest::Change(change.clone())).await? {
+                Ok(EventualResponse::Refused(refusal)) => return Err(refusal.into()),
+                Ok(EventualResponse::BeforeUpgrade) => ChangeError::BeforeUpgrade,
+                Ok(_) | Err(NodeResponse::Done { outcome: Ok(_), .. }) => return Ok(()),
+                Err(other) => match refusal(other) {
+                    error @ Error::Store(StoreError::DirectoryChanged) => error.into(),
+                    error => return Err(error.into()),
+                },
+            };
+            if Instant::now() >= deadline {
+                return Err(error);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Executes a command on a key.
+    ///
+    /// # Errors
+    /// If the node has stopped. The command may have happened then.
+    pub async fn execute(
+        &self,
+        key: bytes::Bytes,
+        command: machine::Command,
+    ) -> Result<machine::Response, Error> {
+        if command.grows_data() && self.is_disk_full() {
+            return Ok(Err(machine::Error::Full));
+        }
+        self.ask(|now| machine::Request::Key { key: key.clone(), command: command.clone(), now })
+            .await
+    }
+
+    /// Lists some keys of a prefix.
+    ///
+    /// # Errors
+    /// If the node has stopped.
+    pub async fn scan(
+        &self,
+        prefix: u32,
+        cursor: u32,
+        count: u32,
+    ) -> Result<machine::Response, Error> {
+        self.ask(|_| machine::Request::Scan { prefix: machine::PrefixId(prefix), cursor, count })
+            .await
+    }
+
+    /// The state of the node's machine, which is also told whether it may take more data.
+    ///
+    /// # Errors
+    /// If the node has stopped.
+    pub async fn stats(&self, is_full: bool) -> Result<Option<machine::Stats>, Error> {
+        match self.send(EventualRequest::Stats { is_full }).await? {
+            Ok(EventualResponse::Stats(stats)) => Ok(stats),
+            other => unreachable!("the node was asked for its figures, and answered {other:?}"),
+        }
+    }
+
+    /// Whether this node's disk is full.
+    pub fn is_disk_full(&self) -> bool {
+        self.node.is_disk_full()
+    }
+
+    async fn ask(
+        &self,
+        request: impl Fn(UnixMillis) -> machine::Request,
+    ) -> Result<machine::Response, Error> {
+        let mut deadline = None;
+        loop {
+            let response = match self.send(EventualRequest::Keys(request(clock::steady()))).await? {
+                Ok(EventualResponse::Keys(response)) => response,
+                other => {
+                    unreachable!("the node was asked for eventual keys, and answered {other:?}")
+                }
+            };
+            let is_early = matches!(response, Err(machine::Error::NoPrefix));
+            if !is_early
+                || Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + READY_WITHIN)
+            {
+                return Ok(response);
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// The inner error is an answer of root.
+    async fn send(
+        &self,
+        request: EventualRequest,
+    ) -> Result<Result<EventualResponse, NodeResponse>, Error> {
+        let request = NodeRequest::new(DEFAULT_GROUP, RequestBody::Eventual(Box::new(request)));
+        Ok(match self.node.pass_on(request).await? {
+            NodeResponse::Eventual(response) => Ok(*response),
+            other => Err(other),
+        })
+    }
+}

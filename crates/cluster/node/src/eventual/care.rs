@@ -1,0 +1,88 @@
+//! To the process, the engine of eventual keys is one more replica of the Redis keyspace: it counts for that quota, and is
+//! scrubbed and defragmented.
+
+use quorate_engine::{Engine, EngineError};
+use quorate_eventual::Eventual;
+use quorate_multiraft::care::{Answer, Damage, Parcel, Position, ReplicaInfo, Task};
+use quorate_multiraft::directory::Kind;
+use quorate_multiraft::health::ReplicaReport;
+use quorate_multiraft::{EVENTUAL, Host};
+use quorate_raft::Index;
+
+use super::EventualHost;
+
+/// What the machine has found wrong with its engine.
+#[derive(Default)]
+pub(super) struct Damages {
+    last: Option<Damage>,
+    /// How often the machine has emptied its engine.
+    resets: u64,
+    /// Whether it has damage that it has not given up yet.
+    is_damaged: bool,
+}
+
+impl Damages {
+    pub(super) fn note<E: Engine>(&mut self, machine: &Eventual<E>) {
+        let (stats, found) = (machine.stats(), machine.failure().filter(|it| it.is_damage()));
+        let was_reset = std::mem::replace(&mut self.resets, stats.counters.resets) < self.resets;
+        let was_damaged = std::mem::replace(&mut self.is_damaged, found.is_some());
+        if !was_damaged && (self.is_damaged || was_reset) {
+            let error = found.cloned().unwrap_or_else(|| EngineError::Corrupt {
+                what: "the engine of eventual keys".into(),
+                why: "it was unreadable or incomplete".into(),
+            });
+            let count = self.last.as_ref().map_or(0, |it| it.count) + 1;
+            self.last = Some(Damage { count, error, is_repaired: false });
+        }
+        if let Some(last) = &mut self.last {
+            last.is_repaired |= !self.is_damaged && stats.is_complete;
+        }
+    }
+}
+
+impl<E: Engine> EventualHost<E> {
+    pub(crate) fn info(&self) -> Option<ReplicaInfo> {
+        let machine = self.machine.as_ref()?;
+        Some(ReplicaInfo {
+            group: EVENTUAL,
+            kind: Some(Kind::SLOTS),
+            size: machine.engine().size(),
+            is_disk_full: matches!(machine.failure(), Some(EngineError::Full { .. })),
+            damage: self.damages.last.clone(),
+        })
+    }
+
+    pub(crate) fn report(&self) -> Option<ReplicaReport> {
+        let machine = self.machine.as_ref()?;
+        let (topology, stats) = (machine.topology(), machine.stats());
+        let is_on_ring =
+            topology.members.iter().any(|it| it.node == self.config.me && it.is_on_ring);
+        let is_settled = if is_on_ring { stats.is_complete } else { stats.elements == 0 };
+        Some(ReplicaReport::of_eventual(
+            topology.version,
+            is_settled && machine.failure().is_none(),
+        ))
+    }
+
+    pub(crate) fn care(&mut self, task: Task, host: &Host) -> Answer {
+        let Some(machine) = &mut self.machine else { return Answer::Unusable };
+        match task {
+            Task::Wake | Task::Collect | Task::ForgetDigest(_) => Answer::Done,
+            Task::Reclaim(effort) => Answer::Reclaiming(machine.engine_mut().reclaim(effort)),
+            Task::Scrub(below) => machine
+                .engine()
+                .scrub(below)
+                .map_or(Answer::Done, |it| Answer::Scrub(Parcel::new(it))),
+            // The scrub asks whether other nodes can replace all that is here.
+            Task::Position => {
+                let keys =
+                    host.directory().eventual().filter(|keys| keys.active().all(|it| it.n > 1));
+                let voters =
+                    keys.map_or_else(|| vec![self.config.me], |keys| keys.members().collect());
+                Answer::Position(Position { applied: Index(0), is_leader: false, voters })
+            }
+            // The machines compare their keys themselves.
+            Task::DigestAt(_) | Task::Replace => Answer::Unusable,
+        }
+    }
+}

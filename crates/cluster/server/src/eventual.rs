@@ -1,0 +1,54 @@
+//! The background tasks of a node's eventual keys: they follow the prefixes, pass on that space is used up, and fetch figures.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_frontend::eventual::EventualClient;
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::vitals::{KeyspaceSize, Vitals};
+use quorate_node::directory::SLOT_KEYSPACE;
+use quorate_node::error::Error;
+
+use crate::auth_cache::AuthCache;
+
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// Starts the tasks. They also run without the Redis API, because the node may be a home of keys.
+pub(crate) fn start(
+    node: &NodeClient,
+    users: &Arc<AuthCache>,
+    vitals: &Vitals,
+) -> Arc<EventualClient> {
+    let client = Arc::new(EventualClient::new(node.clone()));
+    tokio::spawn(follow(client.clone(), users.clone()));
+    tokio::spawn(check(client.clone(), vitals.clone()));
+    client
+}
+
+/// Ends when the node has stopped.
+async fn follow(client: Arc<EventualClient>, users: Arc<AuthCache>) -> Result<(), Error> {
+    let mut known = None;
+    loop {
+        let directory = client.next_directory(known).await?;
+        // Eventual keys are served without a lease. The users that admit their clients must not be older than the prefixes.
+        let active = directory.eventual().map_or(0, |it| it.active().count() as u64);
+        if active > client.active_count() && users.load().await.is_err() {
+            tokio::time::sleep(CHECK_EVERY).await;
+            continue;
+        }
+        known = Some(directory.version);
+        client.learn(directory);
+    }
+}
+
+/// Each node goes by its own disk and quota: an alarm would need a majority. Ends when the node has stopped.
+async fn check(client: Arc<EventualClient>, vitals: Vitals) -> Result<(), Error> {
+    client.await_directory(|it| it.eventual().is_some()).await;
+    loop {
+        let is_exceeded =
+            |it: &KeyspaceSize| it.quota_bytes.is_some_and(|quota| it.used_bytes > quota);
+        let is_over_quota = vitals.keyspaces.borrow().get(SLOT_KEYSPACE).is_some_and(is_exceeded);
+        vitals.eventual.send_replace(client.stats(is_over_quota || client.is_disk_full()).await?);
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+}

@@ -1,0 +1,236 @@
+//! The commands on all keys of database 0, in a cluster with eventual keys. The shards come first, and then each prefix.
+//!
+//! A pattern that only eventual keys can match asks no shard, so it needs no majority.
+
+use bytes::Bytes;
+use quorate_frontend::eventual::machine::{Command as OnKey, Reply as KeyReply};
+use quorate_rdb::Element;
+use quorate_redis::command::Kind;
+use quorate_redis::database::Database;
+use quorate_redis::{Slot, SlotRange, pattern};
+
+use super::execute::{EventualKeys, Failure, kind_of};
+use crate::answer::Form;
+use crate::operation::Walk;
+use crate::resp::value::Value;
+use crate::walk::{self, KEYS_BYTES_MAX, TOO_MANY_KEYS};
+
+/// The first cursor of `SCAN` that is among the eventual keys. The id of a prefix and a cursor within it are added, so that
+/// every cursor is exact as a number of JavaScript.
+pub(crate) const CURSORS_FROM: u64 = 1 << 52;
+/// How many keys are asked for at a time, at most.
+const PAGE_KEYS: u32 = 1000;
+
+/// Which keys a walk wants.
+struct Filter<'a> {
+    slots: &'a [SlotRange],
+    pattern: Option<&'a Bytes>,
+    /// None within if no value can have the type.
+    kind: Option<Option<Kind>>,
+}
+
+type Page = (Vec<(Bytes, Kind)>, Option<u64>);
+
+impl EventualKeys {
+    /// Executes a command other than a flush on the keys in some slots.
+    pub(crate) async fn walk(&self, slots: &[SlotRange], walk: Walk) -> Value {
+        self.try_walk(slots, walk).await.unwrap_or_else(|failure| failure.told(Form::Plain))
+    }
+
+    /// Deletes the keys in some slots that a scan finds. The shards have been flushed already.
+    pub(crate) async fn flush(&self, slots: &[SlotRange]) -> Value {
+        let flush = async {
+            let mut next = Some(CURSORS_FROM);
+            while let Some(cursor) = next {
+                let keys;
+                (keys, next) = self.page(cursor, PAGE_KEYS, &Filter::all(slots)).await?;
+                let deletions: Vec<_> =
+                    keys.into_iter().map(|(key, _)| (key, OnKey::Delete)).collect();
+                self.execute_all(&deletions, false, false).await?;
+            }
+            Ok(Value::OK)
+        };
+        flush.await.unwrap_or_else(|failure: Failure| failure.of_a_part().told(Form::Plain))
+    }
+
+    /// Some keys for an RDB file, and where to go on. The first cursor is [`CURSORS_FROM`].
+    pub(crate) async fn exported_keys(&self, cursor: u64) -> Result<Page, Value> {
+        self.page(cursor, PAGE_KEYS, &Filter::all(&[SlotRange::ALL]))
+            .await
+            .map_err(|it| it.told(Form::Plain))
+    }
+
+    /// A value for an RDB file. It has no elements if the key is gone.
+    pub(crate) async fn exported_value(
+        &self,
+        key: &Bytes,
+        kind: Kind,
+    ) -> Result<(quorate_rdb::Kind, Vec<Element>), Value> {
+        let (read, kind) = match kind {
+            Kind::Set => (OnKey::SetMembers, quorate_rdb::Kind::Set),
+            Kind::Hash => (OnKey::HashGetAll, quorate_rdb::Kind::Hash),
+            _ => (OnKey::Get, quorate_rdb::Kind::String),
+        };
+        let field = |(name, value)| Element::Field { name, value, deadline: None };
+        let read = self.execute_all(&[(key.clone(), read)], false, true).await;
+        let elements = match read.map_err(|it| it.told(Form::Plain))?.pop() {
+            Some(KeyReply::Members(members)) => members.into_iter().map(Element::Member).collect(),
+            Some(KeyReply::Fields(fields)) => fields.into_iter().map(field).collect(),
+            Some(KeyReply::Value(Some(value))) => vec![Element::String(value)],
+            _ => Vec::new(),
+        };
+        Ok((kind, elements))
+    }
+
+    async fn try_walk(&self, slots: &[SlotRange], walk: Walk) -> Result<Value, Failure> {
+        let on_shards = || walk::run(&*self.access, slots, Database::FIRST, walk.clone());
+        Ok(match &walk {
+            Walk::ScanEventual { cursor, limit, pattern, kind } => {
+                self.scan(
+                    *cursor,
+                    *limit,
+                    &Filter { slots, pattern: pattern.as_ref(), kind: *kind },
+                )
+                .await?
+            }
+            Walk::Scan { limit, pattern, kind, .. } => {
+                let filter = Filter { slots, pattern: pattern.as_ref(), kind: *kind };
+                if self.are_all_eventual(&filter) {
+                    return self.scan(CURSORS_FROM, *limit, &filter).await;
+                }
+                let mut reply = on_shards().await;
+                if let Value::Array(page) = &mut reply
+                    && let [cursor, _] = &mut page[..]
+                    && *cursor == Value::bulk("0")
+                    && let Some(first) = self.next_prefix(0, &filter)
+                {
+                    *cursor = Value::bulk(cursor_of(first, 0).to_string());
+                }
+                reply
+            }
+            Walk::Keys(pattern) => {
+                let filter = Filter { pattern: Some(pattern), ..Filter::all(slots) };
+                match if self.are_all_eventual(&filter) {
+                    Value::Array(Vec::new())
+                } else {
+                    on_shards().await
+                } {
+                    Value::Array(found) => self.keys(found, &filter).await?,
+                    error => error,
+                }
+            }
+            Walk::Count => match on_shards().await {
+                Value::Integer(count) => {
+                    Value::Integer(count.saturating_add(self.count(slots).await?))
+                }
+                error => error,
+            },
+            Walk::Random => match on_shards().await {
+                Value::Null => self.random(slots).await?,
+                reply => reply,
+            },
+            _ => on_shards().await,
+        })
+    }
+
+    async fn scan(&self, cursor: u64, limit: u32, filter: &Filter<'_>) -> Result<Value, Failure> {
+        let (keys, next) = self.page(cursor, limit.min(PAGE_KEYS), filter).await?;
+        let keys = keys.into_iter().map(|(key, _)| Value::Bulk(key)).collect();
+        Ok(Value::Array(vec![Value::bulk(next.unwrap_or(0).to_string()), Value::Array(keys)]))
+    }
+
+    async fn keys(&self, mut found: Vec<Value>, filter: &Filter<'_>) -> Result<Value, Failure> {
+        let (mut next, mut bytes) = (Some(CURSORS_FROM), 0);
+        while let Some(cursor) = next {
+            let keys;
+            (keys, next) = self.page(cursor, PAGE_KEYS, filter).await?;
+            bytes += keys.iter().map(|(key, _)| key.len() + size_of::<Value>()).sum::<usize>();
+            if bytes > KEYS_BYTES_MAX {
+                return Ok(Value::error(TOO_MANY_KEYS));
+            }
+            found.extend(keys.into_iter().map(|(key, _)| Value::Bulk(key)));
+        }
+        Ok(Value::Array(found))
+    }
+
+    async fn count(&self, slots: &[SlotRange]) -> Result<i64, Failure> {
+        let (mut next, mut count) = (Some(CURSORS_FROM), 0);
+        while let Some(cursor) = next {
+            let keys;
+            (keys, next) = self.page(cursor, PAGE_KEYS, &Filter::all(slots)).await?;
+            count += keys.len() as i64;
+        }
+        Ok(count)
+    }
+
+    /// One of the first keys.
+    async fn random(&self, slots: &[SlotRange]) -> Result<Value, Failure> {
+        let mut next = Some(CURSORS_FROM);
+        while let Some(cursor) = next {
+            let mut keys;
+            (keys, next) = self.page(cursor, PAGE_KEYS, &Filter::all(slots)).await?;
+            if let Some(place) =
+                (getrandom::u32().unwrap_or_default() as usize).checked_rem(keys.len())
+            {
+                return Ok(Value::Bulk(keys.swap_remove(place).0));
+            }
+        }
+        Ok(Value::Null)
+    }
+
+    /// The wanted keys among the next so many, and where to go on.
+    async fn page(&self, cursor: u64, count: u32, filter: &Filter<'_>) -> Result<Page, Failure> {
+        let wanted = (cursor.saturating_sub(CURSORS_FROM) >> 32) as u32;
+        let Some(prefix) = self.next_prefix(wanted, filter) else { return Ok((Vec::new(), None)) };
+        self.access.admit_eventual(false).map_err(Failure::Unavailable)?;
+        let from = if prefix == wanted { cursor as u32 } else { 0 };
+        let KeyReply::Keys { keys, cursor } =
+            self.outcome(self.client.scan(prefix, from, count).await, false)?
+        else {
+            unreachable!("the reply to a scan has keys");
+        };
+        let keys = keys.into_iter().map(|(key, found)| (key, kind_of(found)));
+        let next = match cursor {
+            0 => self.next_prefix(prefix + 1, filter).map(|next| cursor_of(next, 0)),
+            cursor => Some(cursor_of(prefix, cursor)),
+        };
+        Ok((keys.filter(|(key, kind)| filter.takes(key, *kind)).collect(), next))
+    }
+
+    /// The lowest id from one on of a prefix that may have wanted keys.
+    fn next_prefix(&self, from: u32, filter: &Filter<'_>) -> Option<u32> {
+        let (directory, start) = (self.client.directory(), filter.start());
+        let active = directory
+            .eventual()?
+            .active()
+            .filter(|it| it.prefix.starts_with(start) || start.starts_with(&it.prefix));
+        active.map(|it| it.id()).filter(|id| *id >= from).min()
+    }
+
+    fn are_all_eventual(&self, filter: &Filter<'_>) -> bool {
+        self.client.prefixes().contains(filter.start())
+    }
+}
+
+impl<'a> Filter<'a> {
+    fn all(slots: &'a [SlotRange]) -> Self {
+        Filter { slots, pattern: None, kind: None }
+    }
+
+    /// What all wanted keys begin with.
+    fn start(&self) -> &[u8] {
+        let pattern = self.pattern.map_or(&[][..], |it| &it[..]);
+        pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default()
+    }
+
+    fn takes(&self, key: &[u8], kind: Kind) -> bool {
+        let slot = Slot::of(key);
+        self.kind.is_none_or(|wanted| wanted == Some(kind))
+            && self.slots.iter().any(|slots| slots.contains(slot))
+            && self.pattern.is_none_or(|wanted| pattern::matches(wanted, key))
+    }
+}
+
+fn cursor_of(prefix: u32, within: u32) -> u64 {
+    CURSORS_FROM + (u64::from(prefix) << 32) + u64::from(within)
+}
