@@ -68,6 +68,8 @@ pub struct Cost {
     pub messages_per_node: f64,
     /// Syncs of each node's log.
     pub syncs_per_node: f64,
+    /// Entries in the logs of root and of all shards.
+    pub entries: f64,
     /// How many shards there were in the end.
     pub shards: usize,
 }
@@ -93,7 +95,7 @@ pub fn measure(setup: Setup) -> Cost {
         sent: 0,
         open: BTreeMap::new(),
         time: 0,
-        counted: (0, 0),
+        counted: (0, 0, 0),
         cost: None,
         only: None,
     };
@@ -114,8 +116,8 @@ struct Meter {
     /// When each request was sent, in nanoseconds.
     open: BTreeMap<RequestId, u64>,
     time: u64,
-    /// The messages and syncs before the measurement.
-    counted: (u64, u64),
+    /// The messages, syncs and entries before the measurement.
+    counted: (u64, u64, u64),
     cost: Option<Cost>,
     /// The only node to ask, if there is one.
     only: Option<NodeId>,
@@ -124,6 +126,15 @@ struct Meter {
 /// Keys that follow each other are far apart.
 fn key(number: u64) -> Bytes {
     format!("{:04}", number * 389 % KEYS).into()
+}
+
+/// The committed entries of all groups.
+fn entries(cluster: &Cluster<'_, Node>) -> u64 {
+    let directory = members::directory(cluster);
+    let groups = directory.ranges().iter().map(|shard| shard.group()).chain([DEFAULT_GROUP]);
+    let commit =
+        |group| cluster.live().filter_map(move |(_, node)| Some(node.raft(group)?.commit().0));
+    groups.filter_map(|group| commit(group).max()).sum()
 }
 
 /// Cuts root's leader off from one node. Returns a node that hears both.
@@ -193,7 +204,8 @@ impl Workload<Node> for Meter {
                 if self.setup.has_bad_link {
                     self.only = Some(spoil_link(clients));
                 }
-                self.counted = (clients.counters().sent, clients.counters().syncs);
+                let entries = entries(&clients.cluster());
+                self.counted = (clients.counters().sent, clients.counters().syncs, entries);
                 (0..self.setup.clients).for_each(|_| self.send(clients));
             }
         }
@@ -217,6 +229,7 @@ impl Workload<Node> for Meter {
                 time: Duration::from_nanos(self.time / self.sent),
                 messages_per_node: share(clients.counters().sent - self.counted.0),
                 syncs_per_node: share(clients.counters().syncs - self.counted.1),
+                entries: (entries(&clients.cluster()) - self.counted.2) as f64 / self.sent as f64,
                 shards: members::directory(&clients.cluster()).ranges().len(),
             });
         }

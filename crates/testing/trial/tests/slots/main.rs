@@ -468,6 +468,14 @@ fn a_shard_goes_on_although_the_node_of_its_leader_hears_nothing_from_root() {
 }
 
 #[test]
+fn puts_that_come_together_share_their_entries() {
+    // Each would have one in its shard and one in root, and a part of the one that has the shard apply it.
+    let cost = measure(Setup { shards: 2, clients: 96, requests: 480, ..ALONE });
+    println!("{cost:?}");
+    assert!(cost.entries < 1.5, "{cost:?}");
+}
+
+#[test]
 fn a_shard_splits_if_it_has_too_many_writes() {
     let shards_at = |split_writes_per_second| {
         measure(Setup { shards: 1, requests: 600, split_writes_per_second, ..ALONE }).shards

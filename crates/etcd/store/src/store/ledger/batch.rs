@@ -42,6 +42,7 @@ impl<E: Engine> Store<E> {
         // A shard drops a staged write when the floor passes the revision in its name.
         let staged_at = commit.id.first_chunk().map(|at| i64::from_be_bytes(*at));
         let is_staged = staged_at.is_none_or(|at| at >= ledger.floor.0)
+            || mutants.has("commits_below_the_floor")
             || mutants.has("commits_what_was_staged_below_the_floor");
         let holder = attempt.holder.filter(|_| !mutants.has("waits_for_later_reservations"));
         let blocker = ledger.blocker(commit, holder);
