@@ -163,7 +163,7 @@ async fn every_line_of_the_metrics_is_a_number_of_a_family_that_was_announced_on
         assert!(value(&text, name) >= 0.0 && families.contains(&name));
     }
     for line in
-        ["etcd_server_id{server_id=\"1\"} 1", "etcd_cluster_version{cluster_version=\"3.6\"} 1"]
+        ["etcd_server_id{server_id=\"1\"} 1", "etcd_cluster_version{cluster_version=\"3.7\"} 1"]
     {
         assert!(text.lines().any(|found| found == line), "no line {line:?} in:\n{text}");
     }

@@ -205,15 +205,11 @@ fn a_lease_is_renewed_by_who_may_write_its_keys_and_shown_to_who_may_read_them()
     let renew = |id| Query::Auth(AuthQuery::RenewLease(LeaseId(id)));
     let status = |id, keys| Query::LeaseStatus { id: LeaseId(id), keys };
     // Alice writes `w` and reads `r`.
-    for (id, renews, sees, sees_keys) in [
-        (5, true, true, true),
-        (6, true, true, false),
-        (7, false, true, true),
-        (-8, false, false, false),
-        (9, true, true, true),
-    ] {
+    for (id, renews, sees_keys) in
+        [(5, true, true), (6, true, false), (7, false, true), (-8, false, false), (9, true, true)]
+    {
         assert_eq!(may(&store, "alice", renew(id)), renews, "renew {id}");
-        assert_eq!(may(&store, "alice", status(id, false)), sees, "status {id}");
+        assert!(may(&store, "alice", status(id, false)), "status {id}");
         assert_eq!(may(&store, "alice", status(id, true)), sees_keys, "keys of {id}");
         assert!(may(&store, "root", renew(id)) && may(&store, "root", status(id, true)));
     }
