@@ -82,6 +82,8 @@ impl MemberInfo {
     pub fn set_alarm(&mut self, of: NodeId, alarm: Alarm, is_raised: bool) {
         let (is_own, is_carried) = match of == NO_MEMBER {
             true => (self.is_own(alarm), is_raised),
+            // An earlier version lists a carried alarm as the member's own, and clears it so.
+            false if !is_raised && !self.is_own(alarm) => (false, false),
             false => (is_raised, self.carries(alarm)),
         };
         let marks =
@@ -192,4 +194,27 @@ pub fn holders(root: &Membership) -> Vec<balancer::Member> {
         Some(balancer::Member { node: *node, health, is_draining: false, zone })
     });
     holders.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alarm_of_no_member_is_kept_apart_from_the_own_one_and_earlier_versions_can_clear_it() {
+        let (me, alarm, mut info) = (NodeId(1), Alarm::NoSpace, MemberInfo::default());
+        for (of, is_raised, expected) in [
+            (NO_MEMBER, true, (false, true)),
+            (me, true, (true, true)),
+            (NO_MEMBER, false, (true, false)),
+            (NO_MEMBER, true, (true, true)),
+            (me, false, (false, true)),
+            (me, false, (false, false)),
+        ] {
+            info.set_alarm(of, alarm, is_raised);
+            assert_eq!((info.own_alarms().eq([alarm]), info.carries(alarm)), expected);
+            assert_eq!(info.alarms().eq([alarm]), expected != (false, false));
+        }
+        assert!(info.alarm_numbers.is_empty());
+    }
 }
