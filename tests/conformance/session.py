@@ -8,8 +8,10 @@ import urllib.error
 import urllib.request
 
 import grpc
+from transcript import REAL_REVISIONS
 
 ANSWER_WITHIN_S = 10
+LISTED_WITHIN_S = 60
 # What every user of every case has.
 PASSWORD = "open sesame"
 # Larger than any answer here, so that no limit is the client's.
@@ -41,7 +43,11 @@ class Server:
         self.endpoints = cluster.endpoints()
         options = [("grpc.max_receive_message_length", MESSAGE_BYTES_MAX), ("grpc.max_send_message_length", MESSAGE_BYTES_MAX)]
         self.channels = [grpc.insecure_channel(endpoint, options) for endpoint in self.endpoints]
-        listed = self.ask("Cluster.MemberList")
+        listed, deadline = self.ask("Cluster.MemberList"), time.monotonic() + LISTED_WITHIN_S
+        # A member that serves may not have told the others its URLs yet.
+        while not all(member.clientURLs for member in listed.members) and time.monotonic() < deadline:
+            time.sleep(0.02)
+            listed = self.ask("Cluster.MemberList")
         self.cluster_id = listed.header.cluster_id
         self.members = sorted(listed.members, key=lambda member: member.name)
 
@@ -70,7 +76,8 @@ class Server:
             if member.ID not in known:
                 self.ask("Cluster.MemberRemove", ID=member.ID)
         # Something is there to be deleted, so that there is a revision that was not compacted.
-        self.ask("KV.Put", key=b"swept", value=b"")
+        while self.ask("KV.Put", key=b"swept", value=b"").header.revision < REAL_REVISIONS.start:
+            pass
         revision = self.ask("KV.DeleteRange", key=b"\0", range_end=b"\0").header.revision
         self.ask("KV.Compact", revision=revision)
         self.catch_up()

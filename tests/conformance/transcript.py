@@ -6,8 +6,10 @@ their order, revisions by their distance from the case's first, and what is a me
 
 REVISIONS = {
     "revision", "create_revision", "mod_revision", "start_revision", "compact_revision", "hash_revision",
-    "min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision",
+    "min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision", "rev",
 }
+# Each case begins among these revisions. Any other is a constant of the case, and is shown as it is.
+REAL_REVISIONS = range(10, 1 << 30)
 MEASURED = {"raft_term", "raftTerm", "raftIndex", "raftAppliedIndex", "dbSize", "dbSizeInUse", "dbSizeQuota", "hash",
             "remaining_bytes"}
 MEMBERS = {"member_id", "memberID", "targetID"}
@@ -108,7 +110,7 @@ class Transcript:
         if name == "cluster_id":
             return "<this cluster>" if value == self.server.cluster_id else str(value)
         if name in REVISIONS:
-            return f"r{value - self.base:+}" if value > 0 else str(value)
+            return self.revision(value)
         if name in MEASURED:
             return "<measured>"
         if name == "authRevision":
@@ -128,6 +130,10 @@ class Transcript:
         if isinstance(value, bytes):
             return repr(value)[1:] if len(value) <= SHOWN_BYTES_MAX else f"<{len(value)} bytes>"
         return repr(self.replaced(value)) if isinstance(value, str) else str(value)
+
+    def revision(self, value):
+        """A revision as text that does not depend on the cases that ran before."""
+        return f"r{value - self.base:+}" if value in REAL_REVISIONS else str(value)
 
     def replaced(self, text):
         """Text without ports, and without the no-break spaces that Go's protobuf puts into its errors in some builds."""

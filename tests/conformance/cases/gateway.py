@@ -5,9 +5,9 @@ import json
 
 from catalogue import case
 from session import PASSWORD
+from transcript import REVISIONS
 
 VARIES = {"cluster_id": "this cluster", "member_id": "a member", "raft_term": "a term", "token": "a token"}
-FAR_REVISION = 1 << 40
 
 
 def b64(data):
@@ -41,8 +41,8 @@ def shown(s, answer):
             out[name] = VARIES[name]
         elif name == "authRevision":
             out[name] = f"a{int(value) - s.server.auth_base:+}"
-        elif name.endswith("revision") and 0 < int(value) < FAR_REVISION:
-            out[name] = f"r{int(value) - s.base:+}"
+        elif name in REVISIONS:
+            out[name] = s.transcript.revision(int(value))
         else:
             out[name] = shown(s, value)
     return out
@@ -96,7 +96,7 @@ def leases(s):
 def refusals(s):
     post(s, "kv/put", {"key": ""})
     post(s, "kv/range", {})
-    post(s, "kv/range", {"key": b64(b"k"), "revision": FAR_REVISION})
+    post(s, "kv/range", {"key": b64(b"k"), "revision": 1 << 40})
     post(s, "kv/put", {"key": b64(b"k"), "lease": "4242"})
 
 

@@ -234,7 +234,7 @@ def comparisons(s):
             for operand in operands:
                 for key in (b"a", b"none"):
                     answer = s.quietly("KV.Txn", compare=[compare(target, result, key, **operand)])
-                    shown = {name: value - s.base if "revision" in name else value for name, value in operand.items()}
+                    shown = {name: s.transcript.revision(value) if "revision" in name else value for name, value in operand.items()}
                     s.note(f"{target} of {key} {result} {shown}: {answer.succeeded}")
 
 
