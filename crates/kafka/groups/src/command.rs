@@ -25,11 +25,11 @@ impl Request {
 
     /// Lists the groups of a shard.
     pub fn list(shard: u32) -> Self {
-        Request::to_shard(shard, Command::List(()))
+        Request::for_shard(shard, Command::List(()))
     }
 
     /// A command for a whole shard.
-    pub fn to_shard(shard: u32, command: Command) -> Self {
+    pub fn for_shard(shard: u32, command: Command) -> Self {
         Request { shard, group: String::new(), command }
     }
 }

@@ -32,7 +32,7 @@ impl NodeClient {
     /// # Errors
     /// If either shard has not answered.
     pub async fn resolve_doubt(&self, ticket: Ticket, of: Participant) -> Result<(), Failure> {
-        let inquiry = Request::to_shard(ticket.coordinator, Command::Inquire(ticket));
+        let inquiry = Request::for_shard(ticket.coordinator, Command::Inquire(ticket));
         match self.ask_coordinator(inquiry).await? {
             Reply::Verdict(verdict) => self.deliver(verdict, &[of]).await,
             _ => Ok(()),
@@ -65,7 +65,7 @@ impl NodeClient {
     /// If a coordinator has not confirmed. The others may hold.
     pub async fn hold_commits(&self, holder: u64, time: Duration) -> Result<u64, Failure> {
         let hold = Hold { holder, time_ms: time.as_millis().try_into().unwrap_or(u64::MAX) };
-        let ask = |shard| self.ask_coordinator(Request::to_shard(shard, Command::Hold(hold)));
+        let ask = |shard| self.ask_coordinator(Request::for_shard(shard, Command::Hold(hold)));
         let mut sum = 0;
         for answer in (0..COORDINATORS).map(ask).collect::<Vec<_>>() {
             let Reply::Count(count) = answer.await? else { return Err(Failure::Overloaded) };

@@ -51,7 +51,7 @@ impl Delivery {
             let request = log::Request::Routed(shard.group(), log::Routed::Settle(verdict));
             KafkaRequest::Partition { request, at }
         } else {
-            KafkaRequest::Coordinator(Request::to_shard(to.index, Command::Settle(verdict)))
+            KafkaRequest::Coordinator(Request::for_shard(to.index, Command::Settle(verdict)))
         };
         Delivery::Ask(directory.event_loop_of(shard), Box::new(request))
     }

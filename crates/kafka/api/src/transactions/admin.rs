@@ -155,7 +155,8 @@ async fn list(
             && cx.may(Operation::Describe, Resource::TransactionalId(&it.id))
     };
     for shard in 0..catalog.coordinators.len() as u32 {
-        let all = transactions(cx, Request::to_shard(shard, Command::ListTransactions(()))).await?;
+        let all =
+            transactions(cx, Request::for_shard(shard, Command::ListTransactions(()))).await?;
         for it in all.into_iter().filter(passes) {
             bytes += size_of::<ListedTransaction>() + it.id.len();
             let (transaction_state, producer_id) = (name(it.state()), it.producer.id);

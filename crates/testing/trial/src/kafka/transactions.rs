@@ -108,7 +108,7 @@ impl Transactions {
         }
         for (_, replica) in cluster.live().flat_map(|(_, node)| node.coordinators()) {
             let Ok(Reply::Transactions(all)) =
-                replica.state.read(&Request::to_shard(0, Command::ListTransactions(())))
+                replica.state.read(&Request::for_shard(0, Command::ListTransactions(())))
             else {
                 return Ok(Some("a coordinator cannot be read"));
             };

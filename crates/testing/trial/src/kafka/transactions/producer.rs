@@ -362,7 +362,7 @@ async fn complete(world: World, Ending { id, verdict, participants, .. }: Ending
 }
 
 async fn inquire(world: World, ticket: Ticket, participant: Participant) {
-    let inquiry = Request::to_shard(ticket.coordinator, Command::Inquire(ticket));
+    let inquiry = Request::for_shard(ticket.coordinator, Command::Inquire(ticket));
     if let Some(Reply::Verdict(verdict)) = ask(&world, inquiry).await {
         deliver(&world, verdict, &participant).await;
     }
