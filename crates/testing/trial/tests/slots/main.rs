@@ -46,6 +46,7 @@ const CAUGHT_BY: &[(&str, u64)] = &[
     ("hides_a_gap", 42),
     ("keeps_its_prefix_after_a_missed_compaction", 34),
     ("leaves_a_gap_in_versions", 11),
+    ("old_marker_ends_the_next_transaction", 11),
     ("overlooks_a_split_that_was_retried", 33),
     ("registers_during_a_transfer", 725),
     ("runs_scripts_during_a_transfer", 290),
