@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager, suppress
 import pytest
 from feed_consumer import etcd_keys, feeds, raw, rebuild_etcd, rebuild_redis, records, redis_keys
 from kafka_connection import SECRET
-from restoring import at, await_ranges, b64, etcd, ranges, redis, restore, run, try_etcd
+from restoring import at, await_ranges, b64, etcd, redis, restore, run, try_etcd
 from wire import Connection
 
 REDIS = ("--redis", "--redis-shards", "2")
@@ -154,9 +154,9 @@ def test_a_consumer_rebuilds_the_keys_after_a_kill_splits_expiry_and_compaction(
         compact(cluster, node)
         go_on(10)
         node.kill()
+        node.arguments += "--shards", "2"
         node.start()
-        go_on(10)
-        cluster.until("etcd's keys are split", lambda: node.command("shards", "split", "--before", "app/z") or len(ranges(node)) > 1)
+        await_ranges(cluster, node, 2, 1)
         go_on(10)
         revision = compact(cluster, node)
     connection = redis(cluster, node)
@@ -313,7 +313,24 @@ def test_a_feed_needs_permission_to_read_the_prefix_and_to_write_the_topic(clust
     create(cluster, node, "etcd", "app/", "e", "--contents", *bob)
     acl("--deny", "write", "--topic", "f", "--host", "127.0.0.1")
     assert "WRITE" in create(cluster, node, "etcd", "app/", "f", *bob, code=1).stderr
-    create(cluster, node, "redis", "", "f", *root)
+    create(cluster, node, "etcd", "", "f", "--contents", *root)
     assert '"topic":"r"' not in run(cluster, "feed", "list", "--json", *bob, *at(node)).stdout
     assert "WRITE" in run(cluster, "feed", "delete", "r", *bob, *at(node), code=1).stderr
     run(cluster, "feed", "delete", "e", *bob, *at(node))
+
+
+@pytest.mark.full
+def test_the_redis_rules_of_a_user_of_the_cluster_count_for_its_feeds(cluster):
+    [node] = cluster.start_kafka(1, (*REDIS, "--bcrypt-cost", "4"))
+    for user, role in ("root", "root"), ("bob", "redis"):
+        for words in f"user add {user}:{SECRET}", f"role add {role}", f"user grant-role {user} {role}":
+            run(cluster, *words.split(), *at(node))
+    run(cluster, "auth", "enable", *at(node))
+    bob, root = ("--user", f"bob:{SECRET}"), ("--user", f"root:{SECRET}")
+    run(cluster, "acl", "add", "bob", "--allow", "all", "--topic", "*", *root, "-b", f"127.0.0.1:{node.kafka_port}")
+    create(cluster, node, "redis", "", "all", *bob)
+    connection = redis(cluster, node)
+    connection.ask_all([("AUTH", "root", SECRET), ("ACL", "SETUSER", "bob", "resetkeys", "~app:*")])
+    assert "Redis user" in create(cluster, node, "redis", "", "refused", *bob, code=1).stderr
+    create(cluster, node, "redis", "app:", "own", *bob)
+    create(cluster, node, "redis", "", "refused", *root)

@@ -78,7 +78,8 @@ pub(crate) fn with_prefix(prefix: &Bytes) -> KeyRange {
     let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(RangeEnd::Unbounded, |last| {
         RangeEnd::Before([&prefix[..last], &[prefix[last] + 1]].concat().into())
     });
-    KeyRange { start: prefix.clone(), end }
+    // No key is empty, and a read must name one.
+    KeyRange { start: prefix.clone().max(Bytes::from_static(&[0])), end }
 }
 
 impl Relay<'_> {

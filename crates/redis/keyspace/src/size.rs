@@ -62,6 +62,8 @@ impl<E: Engine> Slots<E> {
             let (keys, bytes) = (replica.state.store.keys(), replica.occupied_bytes());
             let bytes = replica.state.growth.size.estimate(last_slot, keys, bytes);
             let store = &replica.state.store;
+            // No split divides the backlog of a feed. With the keys of its records it takes up to twice its bytes.
+            let bytes = bytes.saturating_sub(store.backlog_bytes().saturating_mul(2));
             // Keys that a split has left behind take space until they are removed.
             let is_too_large = replica.raft().is_leader()
                 && placement.split_bytes > 0

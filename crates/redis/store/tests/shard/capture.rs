@@ -245,6 +245,8 @@ fn an_outbox_beyond_its_bound_ends_after_a_whole_transaction() {
 fn only_committed_writes_are_changes_and_they_name_their_transaction() {
     let mut store = with_feed(u64::MAX);
     apply(&mut store, set("long", VALUE_BYTES_MAX, Expiry::Never));
+    let page = Capture::Read { shard: Slot::FIRST, feed: FEED, bytes_max: 1 }.into();
+    assert_eq!(store.fork(UnixMillis(1), false).read(&page), store.read(UnixMillis(1), &page));
     assert_eq!(drain(&mut store).len(), 64);
     let reads = vec![Command::Get { key: "long".into() }; 4];
     let aborted = Command::Transaction([vec![set("aborted", 1, Expiry::Never)], reads].concat());

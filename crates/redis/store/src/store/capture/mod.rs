@@ -37,6 +37,8 @@ use crate::slot::Position;
 /// What the present entry has done to feeds.
 #[derive(Debug, Default)]
 pub(super) struct Capturing {
+    /// Set in a fork. Its writes are tentative, but a long read of an outbox may run there.
+    pub(super) is_off: bool,
     /// The keys of feeds that the present command has written.
     touched: BTreeMap<(DatabaseId, Bytes), Touched>,
     /// The changes of the list whose record is written next.
@@ -98,12 +100,18 @@ impl Elements {
 
 impl<E: Engine> Store<E> {
     pub(super) fn has_feeds(&self) -> bool {
-        !self.meta.captures.outboxes.is_empty()
+        !self.meta.captures.outboxes.is_empty() && !self.capturing.is_off
+    }
+
+    /// The bytes of the changes in all outboxes.
+    pub fn backlog_bytes(&self) -> u64 {
+        self.meta.captures.outboxes.iter().map(|it| it.bytes).fold(0, u64::saturating_add)
     }
 
     /// Whether a feed takes the changes of a key in the selected database.
     pub(super) fn is_captured(&self, key: &[u8]) -> bool {
-        self.meta.captures.outboxes.iter().any(|it| it.takes(self.selected_id(), key))
+        self.has_feeds()
+            && self.meta.captures.outboxes.iter().any(|it| it.takes(self.selected_id(), key))
             && self.selected_database().is_some()
     }
 

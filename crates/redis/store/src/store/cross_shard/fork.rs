@@ -58,7 +58,7 @@ impl<E: Engine> Store<E> {
         self.commit();
         let mut store = Box::new(Store::unloaded(Frozen::of(&self.engine)));
         store.meta = self.meta.clone();
-        store.meta.captures.outboxes.clear();
+        store.capturing.is_off = true;
         store.mutants = self.mutants;
         store.meta.now = at.max(self.meta.now);
         if is_whole {
