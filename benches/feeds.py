@@ -59,7 +59,8 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
     print(f"{options.nodes} nodes and {options.clients} clients on {os.cpu_count()} cores\n")
-    print(f"| API | writes | writes/s | of those without | p50, ms | servers' CPU, µs | caught up after, ms |\n|---|---|{'--:|' * 5}")
+    print("| API | writes | writes/s | of those without | p50, ms | servers' CPU, µs | caught up after, ms |")
+    print(f"|---|---|{'--:|' * 5}")
     with tempfile.TemporaryDirectory() as name, closing(Cluster(options.binary, Path(name))) as cluster:
         cluster.start_kafka(options.nodes, ["--redis"])
         for api in "etcd", "redis":

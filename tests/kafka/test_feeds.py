@@ -94,7 +94,7 @@ def load(cluster):
 def compact(cluster, node):
     """Compacts all history. Returns the revision."""
     revision = etcd(cluster, node, "kv/range", key=b64("any"))["header"]["revision"]
-    cluster.until("a compaction is accepted", lambda: try_etcd(node, "kv/compaction", revision=revision) or is_gone(node, revision))
+    cluster.until("it is accepted", lambda: try_etcd(node, "kv/compaction", revision=revision) or is_gone(node, revision))
     return revision
 
 
@@ -215,8 +215,9 @@ def test_large_values_eviction_tasks_and_flushall_are_changes(cluster):
     large = [("RPUSH", "app:{a}list", *many), ("SADD", "app:{a}set", *many), ("SET", "app:long", random.randbytes(700_000))]
     connection.ask_all([*large, ("INCR", COUNTER), *(("XADD", "app:stream", f"1-{it + 1}", "n", many[it]) for it in range(3000))])
     create(cluster, node, "redis", "app:", "r", "--contents", "--partitions", 3)
-    connection.ask_all([("RENAME", "app:{a}list", "app:{a}new"), ("LREM", "app:{a}new", 0, many[4000]), ("XDEL", "app:stream", "1-9")])
-    connection.ask_all([("XTRIM", "app:stream", "MAXLEN", 2995), ("APPEND", "app:long", "more"), ("SETRANGE", "app:long", 9, "x")])
+    connection.ask_all([("RENAME", "app:{a}list", "app:{a}new"), ("LREM", "app:{a}new", 0, many[4000])])
+    connection.ask_all([("XDEL", "app:stream", "1-9"), ("XTRIM", "app:stream", "MAXLEN", 2995)])
+    connection.ask_all([("APPEND", "app:long", "more"), ("SETRANGE", "app:long", 9, "x")])
     check_redis(cluster, node, "r")
     connection.ask_all([("FLUSHALL",), ("CONFIG", "SET", "maxmemory", "1mb", "maxmemory-policy", "allkeys-lru")])
     for number in range(300):
@@ -252,6 +253,7 @@ def test_a_feed_without_its_topic_holds_history_back_and_stops_at_its_bound(clus
     assert not is_gone(node, revision)
     cluster.until("the lag shows", lambda: node.metric("quorate_feed_lag") > 100)
     cluster.until("etcd's bound holds", lambda: feeds(node).get("bounded-e", {}).get("state") == "stopped")
+    cluster.until("the bound of Redis holds", lambda: feeds(node).get("bounded-r", {}).get("state") == "stopping")
     lost.start()
     assert rebuild_etcd(records(cluster, node, "e")) == etcd_keys(cluster, node, "app/")
     check_redis(cluster, node, "r")

@@ -158,7 +158,7 @@ async fn await_running(client: &Client, topic: &str, id: u64) -> Result<(), CliE
             Ok(None) => return Err(CliError::NotDone(format!("feed {id} was deleted meanwhile"))),
             Ok(Some(feed)) => match feed.state.as_str() {
                 "running" => return Ok(()),
-                "stopped" => {
+                "stopping" | "stopped" => {
                     return Err(CliError::NotDone(format!(
                         "feed {id} has stopped: {}",
                         printable(&feed.error)
@@ -182,7 +182,7 @@ async fn await_running(client: &Client, topic: &str, id: u64) -> Result<(), CliE
 }
 
 fn has_lag(feed: &Feed) -> bool {
-    ["running", "copying"].contains(&feed.state.as_str())
+    ["running", "copying", "stopping"].contains(&feed.state.as_str())
 }
 
 fn as_json(feed: &Feed) -> Value {

@@ -54,8 +54,9 @@ pub(crate) fn keyspace_of(status: &Status) -> &'static str {
 
 fn feed(status: Status) -> wire::Feed {
     let (state, keyspace) = (status.state().into(), keyspace_of(&status).into());
+    let error = status.error().unwrap_or_default();
     let Status { topic, feed, lag } = status;
-    let known = lag.clone().and_then(Result::ok).unwrap_or_default();
+    let known = lag.and_then(Result::ok).unwrap_or_default();
     wire::Feed {
         id: feed.id,
         topic,
@@ -67,6 +68,6 @@ fn feed(status: Status) -> wire::Feed {
         lag: known.changes,
         backlog: if feed.is_redis { known.bytes } else { known.changes },
         backlog_max: feed.backlog_max,
-        error: feed.error.or(lag.and_then(Result::err)).unwrap_or_default(),
+        error,
     }
 }

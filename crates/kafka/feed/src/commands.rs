@@ -65,6 +65,8 @@ pub struct Lag {
     pub bytes: u64,
     /// Whether some of the keys that it begins with are still to be read.
     pub is_copying: bool,
+    /// Whether a Redis shard has passed the bound. The feed stops once that shard has delivered what it has.
+    pub has_overflowed: bool,
 }
 
 /// Why a command has failed.
@@ -91,8 +93,28 @@ impl Status {
             _ if !self.feed.is_live() => "stopped",
             None => "starting",
             Some(Err(_)) => "unavailable",
+            Some(Ok(lag)) if lag.has_overflowed => "stopping",
             Some(Ok(lag)) if lag.is_copying => "copying",
             Some(Ok(_)) => "running",
+        }
+    }
+
+    /// Whether it takes no more changes, and never will.
+    pub fn has_failed(&self) -> bool {
+        !self.feed.is_live() || matches!(self.lag, Some(Ok(Lag { has_overflowed: true, .. })))
+    }
+
+    /// Why it has failed, or is unavailable.
+    pub fn error(&self) -> Option<String> {
+        match &self.lag {
+            Some(Err(why)) => Some(why.clone()),
+            Some(Ok(lag)) => lag.has_overflowed.then(|| {
+                format!(
+                    "the backlog of a shard has passed its bound of {} bytes",
+                    self.feed.backlog_max
+                )
+            }),
+            None => self.feed.error.clone(),
         }
     }
 }
@@ -248,15 +270,16 @@ async fn lag(node: &NodeClient, feed: &Feed, start: i64) -> Result<Lag, Interrup
         let now = node.status().await?.revision.0;
         let delivered = etcd::delivered(&Target::of(node, feed.id).await?).await?;
         let changes = now.saturating_sub(delivered.unwrap_or(start)).max(0).unsigned_abs();
-        return Ok(Lag { changes, bytes: 0, is_copying: delivered.is_none() });
+        return Ok(Lag { changes, is_copying: delivered.is_none(), ..Lag::default() });
     }
     let mut lag = Lag::default();
     for page in redis::inspect(node, feed.id).await? {
         let outbox: Outbox = page.outbox.ok_or(Interruption::Ended)?;
-        // The rest of a large value counts, and so does an overflow: a lag of 0 means that the topic is complete.
-        let owed = u64::from(outbox.owes_contents() || outbox.has_overflowed);
+        // The rest of a large value counts: a lag of 0 means that the topic is complete.
+        let owed = u64::from(outbox.owes_contents());
         lag.changes += outbox.next.saturating_sub(outbox.first) + owed;
         lag.bytes = lag.bytes.max(outbox.bytes);
+        lag.has_overflowed |= outbox.has_overflowed;
         lag.is_copying |= outbox.is_scanning();
     }
     Ok(lag)

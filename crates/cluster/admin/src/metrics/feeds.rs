@@ -24,7 +24,7 @@ const FAMILIES: [Family; 3] = [
         Some(backlog as f64 / it.feed.backlog_max as f64)
     }),
     ("quorate_feed_stopped", "1 if a change feed has stopped with an error", |it| {
-        Some(u8::from(!it.feed.is_live()).into())
+        Some(u8::from(it.has_failed()).into())
     }),
 ];
 
