@@ -27,6 +27,7 @@ from restoring import at, run
 # The prefix of each case's feed.
 CASES = {"no feed": None, "a feed of other keys": "other/", "in a feed": ""}
 TOPIC = "changes"
+WARMUP_S = 0.2
 
 
 def measure(cluster: Cluster, api: str, prefix: str | None, options: argparse.Namespace) -> list[float]:
@@ -36,7 +37,7 @@ def measure(cluster: Cluster, api: str, prefix: str | None, options: argparse.Na
         run(cluster, "feed", "create", "--keyspace", api, "--prefix", prefix, "--topic", TOPIC, *at(first))
     endpoints = [f"127.0.0.1:{node.redis_port if api == 'redis' else node.port}" for node in nodes]
     before = sum(node.cpu_s() for node in nodes)
-    flags = "--api", api, "--clients", options.clients, "--seconds", options.seconds, "--warmup", 0
+    flags = "--api", api, "--clients", options.clients, "--seconds", options.seconds, "--warmup", WARMUP_S
     found = bench(cluster.binary, endpoints, "put", *flags)
     ended = time.monotonic()
     while any(it["lag"] != 0 for it in json.loads(run(cluster, "feed", "list", "--json", *at(first)).stdout)):
@@ -47,7 +48,7 @@ def measure(cluster: Cluster, api: str, prefix: str | None, options: argparse.Na
         run(cluster, "feed", "delete", TOPIC, *at(first))
     if found["errors"]:
         sys.exit(f"writes have failed: {found['errors_by_kind']}")
-    return [found["ops_per_s"], found["p50_us"] / 1000, 1e6 * cpu_s / found["ops_per_s"] / options.seconds, caught_up_ms]
+    return [found["ops_per_s"], found["p50_us"] / 1000, 1e6 * cpu_s / found["ops_per_s"] / (WARMUP_S + options.seconds), caught_up_ms]
 
 
 def main() -> None:
