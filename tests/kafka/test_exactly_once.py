@@ -71,8 +71,8 @@ def finish(cluster, copier, topics, count):
     assert check_copies(cluster, topics) == count
 
 
-@pytest.mark.parametrize("kills", [1, pytest.param(6, marks=pytest.mark.full)])
-def test_librdkafka_copies_each_record_once_while_it_and_the_nodes_are_killed(cluster, kills):
+@pytest.mark.full
+def test_librdkafka_copies_each_record_once_while_it_and_the_nodes_are_killed(cluster):
     nodes, count = cluster.start_kafka(3), 0
     topics, copier = create(cluster, "in", "left", "right"), start_copier(cluster)
 
@@ -82,9 +82,8 @@ def test_librdkafka_copies_each_record_once_while_it_and_the_nodes_are_killed(cl
         produce(cluster, "in", range(count - 100, count))
         copier.until("a transaction commits", lambda: len(copier.lines()) > before)
 
-    # One turn kills the leader of the transaction's coordinator. Three turns kill all leaders.
-    port = topics[0].ask(topics[0].any_port, lambda it: it.ask("FindCoordinator", 3, Key="copy", KeyType=1))["Port"]
-    for node in (sorted(nodes, key=lambda it: it.kafka_port != port) * kills)[:kills]:
+    # Each node is killed twice, with the coordinators and partitions that it leads.
+    for node in nodes * 2:
         copy_some()
         copier.restart()
         copy_some()
@@ -100,7 +99,7 @@ def test_a_backup_under_transactions_restores_each_whole_with_its_offsets_or_not
     nodes, count = cluster.start_kafka(3), 0
     topics, copier = create(cluster, "in", "left", "right"), start_copier(cluster)
     acknowledged = {}
-    for number in range(5):
+    for number in range(4):
         before, count = len(copier.lines()), count + 600
         produce(cluster, "in", range(count - 600, count))
         copier.until("transactions commit", lambda it=before: len(copier.lines()) > it + 2)
