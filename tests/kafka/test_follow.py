@@ -80,7 +80,7 @@ def test_another_cluster_is_followed_through_a_kill_until_the_switch(cluster):
     commit(source, "billing", "orders", member=member, CommittedOffset=4)
     assert "billing has members at the source" in topic(cluster, new, "switch", *words, code=1)
     source.ask("LeaveGroup", 2, GroupId="billing", MemberId=member["MemberId"])
-    assert "switched 1 topics with the offsets of 1 groups" in topic(cluster, new, "switch", *words)
+    assert "switched 1 topic with the offsets of 1 group" in topic(cluster, new, "switch", *words)
     assert follower.process.wait(60) == 0
 
     consumed = [topic(cluster, node, "consume", "orders", "--offsets") for node in (old, new)]
@@ -115,6 +115,9 @@ def test_a_source_with_tls_and_a_login_is_followed_until_it_replaces_the_topic(c
     follower.await_lines(1, "lag: unknown")
     old.start()
     follower.await_lines(1, "lag: 0 offsets")
+    # A copy that is deleted is made again.
+    topic(cluster, new, "delete", "orders")
+    follower.await_lines(1, "lag: 0 offsets; 4 records")
 
     topic(cluster, old, "delete", "orders", *own)
     topic(cluster, old, "create", "orders", *own)
@@ -147,12 +150,12 @@ def test_a_group_misses_and_repeats_nothing_in_a_move_from_apache_kafka_under_lo
     load.until("the source has compacted", has_holes)
     words = [origin, "--source-user", f"root:{SECRET}", "--source-mechanism", "plain"]
     follower = follow(cluster, nodes, *words)
-    follower.await_lines(2, "offsets of 1 groups")
+    follower.await_lines(2, "offsets of 1 group")
     for node in nodes[:2]:
         follower.restart()
-        follower.await_lines(1, "offsets of 1 groups")
+        follower.await_lines(1, "offsets of 1 group")
         node.kill()
-        follower.await_lines(2, " offsets; ")
+        follower.await_lines(2, "offsets; ")
         node.start()
         cluster.await_ready(node)
     member.stop()

@@ -261,6 +261,14 @@ fn wait_for<T>(command: impl Future<Output = Result<T, CliError>>) -> Result<T, 
     waiting_runtime()?.block_on(command)
 }
 
+/// A number with a noun in the singular or the plural.
+fn counted(count: u64, what: &str) -> String {
+    match count {
+        1 => format!("1 {what}"),
+        several => format!("{several} {what}s"),
+    }
+}
+
 fn print(text: &str) -> Result<(), CliError> {
     Ok(quorate_terminal::print(text)?)
 }

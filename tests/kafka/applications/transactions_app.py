@@ -74,7 +74,7 @@ def ends_of(messages):
 
 def load():
     """Writes to each topic in transactions, and aborts every third. Keys repeat, and some values are tombstones."""
-    producer = Producer(SETTINGS | {"transactional.id": ROLE, "compression.type": "lz4"})
+    producer = Producer(SETTINGS | {"transactional.id": ROLE, "compression.type": "gzip"})
     producer.init_transactions(WITHIN_S)
     for turn in itertools.count():
         if stop.wait(0.02):

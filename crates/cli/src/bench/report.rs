@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::bench::figures::{Figures, Window};
 use crate::bench::load::{Api, Operation, Plan, Target};
+use crate::counted;
 use crate::table::{self, Align};
 
 /// One cluster's figures, for people.
@@ -160,13 +161,6 @@ fn describe(plan: &Plan, target: &Target) -> String {
         counted(connections as u64, "connection"),
         list(target),
     )
-}
-
-fn counted(count: u64, what: &str) -> String {
-    match count {
-        1 => format!("1 {what}"),
-        several => format!("{several} {what}s"),
-    }
 }
 
 fn list(target: &Target) -> String {

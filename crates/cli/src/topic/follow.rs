@@ -24,8 +24,8 @@ use tokio::time::sleep;
 use super::is_transient;
 use crate::error::CliError;
 use crate::kafka::{Brokers, Retry, SourceArgs};
-use crate::print;
 use crate::quoting::printable;
+use crate::{counted, print};
 use offsets::Copies;
 use records::Partition;
 pub(super) use switch::switch;
@@ -100,9 +100,10 @@ pub(super) async fn follow(cluster: &mut Brokers, args: FollowArgs) -> Result<()
     let mut follower = Follower::connect(cluster, args).await?;
     follower.patiently(async |it| it.check_choice().await).await?;
     follower.patiently(async |it| it.refresh().await).await?;
-    let (topics, partitions) = (follower.topics().len(), follower.partitions.len());
+    let topics = counted(follower.topics().len() as u64, "topic");
+    let partitions = counted(follower.partitions.len() as u64, "partition");
     print(&format!(
-        "following {topics} topics with {partitions} partitions, until `quorate topic switch`; \
+        "following {topics} with {partitions}, until `quorate topic switch`; \
          after Ctrl-C, this command goes on where it was\n"
     ))?;
     let (mut refreshed, mut cost, mut refresh_fault) = (None::<Instant>, Duration::ZERO, None);
@@ -185,12 +186,12 @@ impl<'a> Follower<'a> {
         let lag = match (fault, lag) {
             (Some(why), _) => format!("unknown ({why})"),
             (None, None) => "unknown (not all partitions have answered yet)".into(),
-            (None, Some(lag)) => format!("{lag} offsets"),
+            (None, Some(lag)) => counted(lag.unsigned_abs(), "offset"),
         };
-        let groups = self.offsets.len();
+        let groups = counted(self.offsets.len() as u64, "group");
         let stale = refresh_fault.map(|why| format!("; configs or offsets are behind ({why})"));
-        let (records, stale) = (self.records, stale.unwrap_or_default());
-        format!("lag: {lag}; {records} records and the offsets of {groups} groups copied{stale}\n")
+        let (records, stale) = (counted(self.records, "record"), stale.unwrap_or_default());
+        format!("lag: {lag}; {records} and the offsets of {groups} copied{stale}\n")
     }
 }
 

@@ -28,6 +28,8 @@ const BY_NAME_VERSION: i16 = 12;
 pub(super) struct Partition {
     pub(super) source_leader: Option<String>,
     pub(super) leader: Option<String>,
+    /// The topic's id and the leader epoch here. After a deletion, a restore or a recovery they differ, and so may the end.
+    pub(super) term: Option<(Uuid, i32)>,
     /// Where the copy ends, once the cluster has said so.
     pub(super) end: Option<i64>,
     /// The source's last stable offset and end, from its last answer.
@@ -56,6 +58,7 @@ impl Partition {
         Partition {
             source_leader: None,
             leader: None,
+            term: None,
             end: None,
             source_ends: None,
             source_id,

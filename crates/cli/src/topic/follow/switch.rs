@@ -9,8 +9,8 @@ use super::offsets::Group;
 use super::{Fault, FollowArgs, Follower, Place, describe, passing};
 use crate::error::CliError;
 use crate::kafka::{Brokers, LATEST, Retry};
-use crate::print;
 use crate::quoting::printable;
+use crate::{counted, print};
 
 /// For how long the source must not change.
 const REST: Duration = Duration::from_secs(2);
@@ -54,10 +54,9 @@ pub(in crate::topic) async fn switch(
             describe(place)
         ))));
     }
-    let (topics, groups) = (topics.len(), source.groups.len());
-    print(&format!(
-        "switched {topics} topics with the offsets of {groups} groups; start the clients here\n"
-    ))
+    let topics = counted(topics.len() as u64, "topic");
+    let groups = counted(source.groups.len() as u64, "group");
+    print(&format!("switched {topics} with the offsets of {groups}; start the clients here\n"))
 }
 
 impl Follower<'_> {

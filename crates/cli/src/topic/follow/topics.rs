@@ -93,9 +93,16 @@ impl Follower<'_> {
             }
             defer(self.grow(name, their, our.partitions.len()).await, &mut deferred)?;
             let (mut from, mut to) = (leaders(&source, their), leaders(&cluster, our));
+            let epochs = our.partitions.iter().map(|it| (it.partition_index, it.leader_epoch));
+            let epochs = BTreeMap::from_iter(epochs);
             for index in 0..their.partitions.len() as i32 {
                 let new = || Partition::new(their.topic_id, origin(&source, their));
                 let partition = self.partitions.entry((name.into(), index)).or_insert_with(new);
+                let term = epochs.get(&index).map(|epoch| (our.topic_id, *epoch));
+                if partition.term != term {
+                    *partition = new();
+                    partition.term = term;
+                }
                 (partition.source_leader, partition.leader) =
                     (from.remove(&index), to.remove(&index));
             }
