@@ -38,7 +38,7 @@ def measure(cluster: Cluster, api: str, prefix: str | None, options: argparse.Na
     endpoints = [f"127.0.0.1:{node.redis_port if api == 'redis' else node.port}" for node in nodes]
     before = sum(node.cpu_s() for node in nodes)
     flags = "--api", api, "--clients", options.clients, "--seconds", options.seconds, "--warmup", WARMUP_S
-    found = bench(cluster.binary, endpoints, "put", *flags)
+    found = bench(cluster.binary, endpoints, "put", *flags)["figures"]
     ended = time.monotonic()
     while any(it["lag"] != 0 for it in json.loads(run(cluster, "feed", "list", "--json", *at(first)).stdout)):
         if time.monotonic() > ended + 60:
