@@ -1,4 +1,4 @@
-//! `quorate eventual`: declares and lists the prefixes of Redis keys that stay writable without a majority. It calls the Redis API.
+//! `quorate eventual`: declares and lists the prefixes of eventual keys. It calls the Redis API.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -22,7 +22,8 @@ const LISTED_WITHIN: f64 = 5.0;
 /// Declare and list prefixes of Redis keys that stay writable without a majority
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The cluster must serve the Redis API:\n\n  quorate eventual declare cart: -n 3 -r 1 -w 1\n  quorate eventual list"
+    after_help = "The cluster must serve the Redis API:\n\n  quorate eventual declare cart: -n 3 -r 1 -w 1\n  \
+quorate eventual list"
 )]
 pub(crate) struct EventualArgs {
     #[command(subcommand)]

@@ -159,6 +159,7 @@ The requests above are those of the etcd API. These pages have the other limits:
 | the slow log and `MONITOR` | [redis/monitoring.md](../redis/monitoring.md#slowlog-and-latency) |
 | Redis users and their rules | [redis/users.md](../redis/users.md#rules) |
 | locks and rate limits | [redis/locks.md](../redis/locks.md#limits) |
+| eventual keys | [redis/eventual.md](../redis/eventual.md#limits) |
 | tasks and sagas | [services/tasks.md](../services/tasks.md#limits) |
 | imports and exports | [redis/migration.md](../redis/migration.md#limits) |
 | the service registry | [internals/registry.md](../internals/registry.md#limits) |

@@ -279,7 +279,7 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         }
         Refusal::Killed => "ERR Script killed by user with SCRIPT KILL; it had no effect",
         Refusal::Eventual => {
-            "ERR the request needs agreement between the replicas, and has keys that are eventual or being declared so; see EVENTUAL.LIST"
+            "ERR the request needs agreement between the replicas, and has keys that are eventual or being declared so"
         }
         Refusal::Unsupported => "ERR the command can't be carried out in this way",
     }

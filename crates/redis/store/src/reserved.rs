@@ -1,7 +1,7 @@
 //! The prefixes of eventual keys, which no shard has.
 //!
-//! A node that knows of a prefix never sends its keys to a shard. The shards refuse them too, in all databases, because a node may
-//! not know yet, and because a script chooses its keys as it runs.
+//! A node that knows of a prefix never sends its keys to a shard. The shards refuse them too, in all databases, because a node
+//! may not know yet, and because a script chooses its keys as it runs.
 
 use std::sync::Arc;
 

@@ -247,5 +247,5 @@ pub(super) fn topology(keys: &EventualKeys) -> Topology {
     };
     let (members, prefixes) =
         (members.chain(others).collect(), keys.active().map(prefix).collect());
-    Topology { version: keys.version, members, prefixes, ..Topology::default() }
+    Topology { version: keys.version, members, prefixes }
 }

@@ -47,7 +47,8 @@ impl Manifest {
                     prefix.prefix.escape_ascii(),
                     if is_lost { "some keys" } else { "the last writes" },
                 );
-                self.notes.push(format!("{silent} of {members} members gave no eventual keys: {what} under \"{name}\" may be missing"));
+                let cause = format!("{silent} of {members} members gave no eventual keys");
+                self.notes.push(format!("{cause}: {what} under \"{name}\" may be missing"));
             }
             lacks_keys |= is_lost;
         }

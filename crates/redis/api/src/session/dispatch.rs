@@ -56,7 +56,7 @@ impl Session {
                 self.is_over = true;
                 break;
             }
-            if pipeline.is_empty() {
+            if pipeline.is_empty() && self.eventual.in_flight.is_empty() {
                 self.refresh_rights();
             }
             let mut spec = self.check(&request);

@@ -176,7 +176,8 @@ impl Session {
 
     /// After an outage, the writes that have not begun must not overtake this one.
     fn note_eventual_write(&self, reply: &Value) {
-        let is_outage = matches!(reply, Value::Error(text) if text.starts_with("CLUSTERDOWN") || text.ends_with(MAY_HAVE_HAPPENED));
+        let Value::Error(text) = reply else { return };
+        let is_outage = text.starts_with("CLUSTERDOWN") || text.ends_with(MAY_HAVE_HAPPENED);
         if is_outage && self.port == Port::Any {
             self.access.break_pipeline();
         }
