@@ -1,13 +1,14 @@
-"""Takes orders, and shows them on a page."""
+"""Keeps carts, takes orders, and shows both on pages."""
 
 import json
 import math
 import re
+import time
 import uuid
 from dataclasses import asdict
 from typing import Any
 
-from flask import Response, abort, jsonify, make_response, redirect, render_template, request
+from flask import Response, abort, jsonify, make_response, redirect, render_template, request, url_for
 from flask.typing import ResponseReturnValue
 from model import EVENTS, SAGAS, Order
 from opentelemetry import propagate
@@ -20,6 +21,13 @@ RATE_LIMIT = (10, 2, 1000)
 SAGA = ("TRIES", 12, "BACKOFF", 100, "STEPS", "stock", "payment")
 FIELDS = {"id": "[A-Za-z0-9-]{1,64}", "customer": ".{1,40}", "product": ".+", "quantity": "[1-9][0-9]?", "note": ".{0,200}"}
 PRICE_LOOKUPS = Counter("shop_price_lookups", "Lookups of the price list, by the cache's answer", ["result"])
+# The cache and the registry need a majority of the nodes, and a cart must not. So it uses the last prices that were seen.
+last_prices: dict[str, int] = {}
+
+
+@app.template_global()
+def money(cents: int | str) -> str:
+    return f"{int(cents) / 100:,.2f}"
 
 
 def refusal(status: int, reason: str) -> Response:
@@ -38,11 +46,42 @@ def prices() -> dict[str, int]:
     return loaded
 
 
+def remember_prices() -> None:
+    last_prices.update(prices())
+    time.sleep(60)
+
+
+def field(name: str) -> str:
+    value = request.values.get(name, "")
+    if not re.fullmatch(FIELDS[name], value):
+        abort(refusal(400, f"The field {name} must match {FIELDS[name]}."))
+    return value
+
+
+@app.get("/cart")
+def cart() -> str:
+    """A cart is a hash of quantities by product, under an eventual prefix. Any one node serves it."""
+    customer = field("customer")
+    found: Any = db.hgetall(f"cart:{customer}")
+    lines = [(product, int(quantity), uuid.uuid4().hex[:12]) for product, quantity in sorted(found.items())]
+    return render_template("cart.html", customer=customer, lines=lines, prices=last_prices or prices())
+
+
+@app.post("/cart")
+def change_cart() -> ResponseReturnValue:
+    """Sets or removes a line. Unlike an increment, that is safe to repeat."""
+    customer, product = field("customer"), field("product")
+    if product not in (last_prices or prices()):
+        return refusal(400, "There is no such product.")
+    if "remove" in request.form:
+        db.hdel(f"cart:{customer}", product)
+    else:
+        db.hset(f"cart:{customer}", product, field("quantity"))
+    return redirect(url_for("cart", customer=customer), 303)
+
+
 def order_in_form() -> Order:
-    form = {name: request.form.get(name, "") for name in FIELDS}
-    for name, pattern in FIELDS.items():
-        if not re.fullmatch(pattern, form[name]):
-            abort(refusal(400, f"The field {name} must match {pattern}."))
+    form = {name: field(name) for name in FIELDS}
     price_cents = prices().get(form["product"])
     if price_cents is None:
         abort(refusal(400, "There is no such product."))
@@ -72,6 +111,9 @@ def place() -> ResponseReturnValue:
             abort(refusal(409, "Another order has this id."))
 
     db.transaction(commit, key)
+    # An eventual key cannot be in a transaction. After a crash between the two, the repeated request removes the line.
+    if "from_cart" in request.form:
+        db.hdel(f"cart:{order.customer}", order.product)
     return redirect("/", 303)
 
 
@@ -100,4 +142,5 @@ def page() -> str:
 
 if __name__ == "__main__":
     app.config["MAX_CONTENT_LENGTH"] = 16 << 10
-    serve(tags=["traefik.enable=true", "traefik.http.routers.shop.rule=Path(`/`) || PathPrefix(`/orders`)"])
+    rule = "Path(`/`) || Path(`/cart`) || PathPrefix(`/orders`)"
+    serve([remember_prices], ["traefik.enable=true", f"traefik.http.routers.shop.rule={rule}"])

@@ -107,6 +107,9 @@ def start_quorate(processes: Processes, binary: str, ports: Ports, otlp: str | N
     # With the default of three replicas, the topic would survive the loss of only one node.
     create = [binary, "topic", "create", "orders", "--replicas=5", "--if-not-exists", f"--brokers={','.join(ports.of_nodes(6))}"]
     processes.wait_until("the topic", lambda: subprocess.run(create, capture_output=True, check=False).returncode == 0)
+    # Every node has every cart, and one is enough to read or change it.
+    declare = [binary, "eventual", "declare", "cart:", "-n5", "-r1", "-w1", f"--redis={','.join(ports.of_nodes(2))}"]
+    processes.wait_until("the carts", lambda: subprocess.run(declare, capture_output=True, check=False).returncode == 0)
 
 
 def start_balancer(processes: Processes, traefik: Sequence[str], ports: Ports) -> None:

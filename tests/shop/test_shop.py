@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+import re
 import shutil
 import socket
 import subprocess
@@ -12,6 +13,7 @@ import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from urllib.parse import urlencode
 
 import pytest
 from local_cluster import free_base_port
@@ -93,11 +95,36 @@ def check_a_late_do_is_refused(shop: Shop) -> None:
         assert [json.loads(request(port, path, body)[1]) for path in ("/undo", "/do")] == [{"outcome": "undone"}] * 2
 
 
+def check_the_cart_works_with_one_node(shop: Shop) -> None:
+    def send(path: str, **form: object) -> int:
+        return request(shop.port, path, urlencode(form | {"customer": MARKUP}), "application/x-www-form-urlencoded")[0]
+
+    def await_cart(what: str, *lines: str) -> None:
+        def is_shown() -> bool:
+            status, page = request(shop.port, f"/cart?{urlencode({'customer': MARKUP})}")
+            assert "<img" not in page
+            return status == 200 and re.findall(r"\d+ × \w+", page) == list(lines)
+
+        shop.cluster.until(what, is_shown)
+
+    for product in ("tea", "mug"):
+        shop.cluster.until("a line is added", lambda product=product: send("/cart", product=product, quantity=1) == 303)
+    await_cart("the cart has both lines", "1 × mug", "1 × tea")
+    shop.place(Form("from-cart", MARKUP, "mug", 1)._asdict() | {"from_cart": ""})
+    await_cart("the ordered line is gone", "1 × tea")
+    shop.kill_nodes(2, 3)
+    shop.cluster.until("the last node takes a line", lambda: send("/cart", product="kettle", quantity=2) == 303)
+    shop.cluster.until("it removes one", lambda: send("/cart", product="tea", remove="") == 303)
+    await_cart("it shows the cart", "2 × kettle")
+    assert send("/cart", product="gold", quantity=1) == 400
+
+
 def test_a_few_orders_add_up_after_a_service_and_two_nodes_are_killed(cluster):
     shop = Shop(cluster, instances=1)
     check_orders_under_faults(shop, 20, [partial(shop.kill, "stock-1"), partial(shop.kill_nodes, 0, 1)])
     check_requests(shop)
     check_a_late_do_is_refused(shop)
+    check_the_cart_works_with_one_node(shop)
     assert shop.press_ctrl_c() == []
 
 
