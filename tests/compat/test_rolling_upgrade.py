@@ -8,12 +8,14 @@ from urllib.request import Request, urlopen
 
 import pytest
 from clusters import broker_count, http
+from eventual_keys import Carts
 from nodes import KAFKA_PORT_OFFSET, ask
 from steady_load import TAGS, load
 from tracked_orders import Orders, placing
 from tracked_topic import Topic
 
 EARLIER = os.environ.get("EARLIER_QUORATE")
+EVENTUAL_LEVEL = 12
 TASKS_LEVEL = 10
 
 
@@ -51,6 +53,8 @@ def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
             if node is nodes[-1] and node.metric("quorate_feature_level_known") < TASKS_LEVEL:
                 for command in placing(1)[:2]:
                     assert "upgrade" in ask(nodes[0], *command).text
+            if node is nodes[-1] and node.metric("quorate_feature_level_known") < EVENTUAL_LEVEL:
+                assert "upgrade" in ask(nodes[0], "EVENTUAL.DECLARE", "cart:").text
             serving.remove(node)
             await_progress()
             assert node.stop() == 0
@@ -62,9 +66,11 @@ def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
         known = nodes[0].metric("quorate_feature_level_known")
         cluster.until("the level has risen", lambda: all(it.metric("quorate_feature_level ") == known for it in nodes))
         await_progress()
-        orders = Orders(cluster)
+        orders, carts = Orders(cluster), Carts(cluster, 3, 2, 2)
         for node in nodes:
             orders.advance(node)
+            carts.advance(node)
+        carts.check(nodes[0])
         orders.check(nodes[0])
     print(f"{acknowledged.total()} writes were acknowledged, and {failed.total()} failed")
     # Earlier releases lose the requests that are in flight when they stop.

@@ -46,6 +46,15 @@ def redis_client(connection, tag):
     return step
 
 
+def eventual_client(connection):
+    def step(number):
+        assert connection.ask("INCR", "cart:count") == number
+        assert connection.ask("SADD", f"cart:{number}", "v") == 1
+        assert connection.ask("DEL", f"cart:{number}") == 1
+
+    return step
+
+
 def task_client(connection):
     def step(number):
         assert connection.ask("EVENT.APPEND", LOG, "steps", number - 1, number, "step", "")[0] == number

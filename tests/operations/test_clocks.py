@@ -4,10 +4,12 @@ import time
 from pathlib import Path
 
 import pytest
+from eventual_keys import await_replies, declare
 from kafka_connection import EARLIEST
 from nodes import PatientConnection, ask, leader_of
 from tracked_orders import QUEUE
 from tracked_topic import Topic
+from wire import Status
 
 DAY_S = 86_400
 HOUR_MS = 3_600_000
@@ -183,3 +185,20 @@ def test_two_brokers_start_and_the_clock_of_one_is_a_month_behind(cluster, clock
     for partition in range(4):
         written = topic.at_leader(partition, lambda it, at=partition: it.produce("orders", topic.next_batch(at), partition=at))
         assert abs(written["LogAppendTimeMs"] / 1000 - time.time()) < 600
+
+
+@pytest.mark.full
+def test_an_eventual_write_with_a_wrong_clock_hides_no_later_one(cluster, clocks):
+    right, _, wrong = cluster.start(3, ONE_SHARD, clocks.environment)
+    declare(cluster, "cart:", 3, 1, 1)
+    for node in cluster.nodes:
+        node.kill()
+    clocks.set(2, DAY_S)
+    wrong.start()
+    cluster.until("it writes alone", lambda: ask(wrong, "SET", "cart:name", "from the future") == Status("OK"))
+    for node in cluster.nodes[:2]:
+        node.start()
+    await_replies(cluster, right, [("GET", "cart:name")], [b"from the future"])
+    assert ask(right, "SET", "cart:name", "later") == Status("OK")
+    for node in cluster.nodes:
+        await_replies(cluster, node, [("GET", "cart:name")], [b"later"])

@@ -5,7 +5,9 @@ import shutil
 import threading
 from contextlib import closing, contextmanager
 
+import pytest
 from clusters import FOUR_SHARDS, http
+from eventual_keys import await_replies, declare
 from nodes import PatientConnection, ask
 from tracked_orders import Orders
 from wire import Error, Status
@@ -66,6 +68,19 @@ def test_the_scrub_finds_a_flipped_bit_and_the_cluster_repairs_it_and_takes_writ
     assert first.command("alarm", "list") == ""
     assert third.metric("quorate_damage_found_total") == 1
     orders.check(third)
+
+
+@pytest.mark.full
+def test_a_flipped_bit_in_eventual_keys_is_found_and_repaired(cluster):
+    _, _, third = cluster.start(3, ("--redis", *OFTEN))
+    declare(cluster, "key:", 3, 1, 3)
+    assert cluster.connect().pipeline([("SET", *pair) for pair in VALUES.items()]) == [OK] * len(VALUES)
+    assert third.command("defrag")
+    flip_a_bit(cluster, third)
+    await_repair(cluster, third)
+    for node in cluster.nodes[:2]:
+        node.kill()
+    await_replies(cluster, third, [("GET", key) for key in VALUES], list(VALUES.values()))
 
 
 def test_a_single_node_names_the_damage_and_serves_its_other_shards(cluster):

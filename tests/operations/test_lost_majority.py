@@ -9,6 +9,7 @@ import subprocess
 from pathlib import Path
 
 from clusters import FOUR_SHARDS
+from eventual_keys import Carts
 from nodes import WITHIN_S, ask
 from restoring import (
     ACCOUNTS,
@@ -43,6 +44,8 @@ def test_the_runbook_for_a_lost_majority(cluster):
     await_ranges(cluster, survivor, 2, replicas=3)
     orders = Orders(cluster)
     orders.advance(survivor)
+    carts = Carts(cluster, 3, 1, 1)
+    carts.advance(survivor)
     # These are in all shards, so a replica that has them has the orders too.
     open_accounts(cluster, survivor)
     old_token = redis(cluster, survivor).ask("LOCK.ACQUIRE", "lock", "old", 10**9)
@@ -52,6 +55,7 @@ def test_the_runbook_for_a_lost_majority(cluster):
     keys = etcd_keys(cluster, survivor)
     second.kill()
     third.kill()
+    carts.advance(survivor)
     variables = {
         "PATH": f"{Path(cluster.binary).parent}:{os.environ['PATH']}",
         "ETCDCTL_COMMAND_TIMEOUT": f"{WITHIN_S}s",
@@ -89,6 +93,7 @@ def test_the_runbook_for_a_lost_majority(cluster):
     client = redis(cluster, survivor)
     assert client.ask("LOCK.RELEASE", "lock", old_token) == 1
     assert client.ask("LOCK.ACQUIRE", "lock", "new", 10**9) > old_token + TOKEN_MARGIN
+    carts.check(survivor)
     orders.check(survivor)
     orders.advance(survivor)
     assert orders.token > TOKEN_MARGIN
@@ -112,6 +117,7 @@ def test_the_runbook_for_a_lost_majority(cluster):
     assert next(blocks, None) is None
 
     [node] = restore(cluster, cluster.directory / "survivor.backup", 1)
+    carts.check(node)
     assert balances(cluster, node) == [BALANCE] * len(ACCOUNTS)
     await_ranges(cluster, node, 2, replicas=1)
     assert etcd_keys(cluster, node) == keys

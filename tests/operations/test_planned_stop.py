@@ -5,7 +5,8 @@ from contextlib import closing, suppress
 
 import pytest
 from clusters import FOUR_SHARDS
-from steady_load import TAGS, etcd_client, load, redis_client, task_client
+from eventual_keys import declare
+from steady_load import TAGS, etcd_client, eventual_client, load, redis_client, task_client
 
 MODES = [
     pytest.param(FOUR_SHARDS, id="four-shards"),
@@ -28,6 +29,8 @@ def restart_in_turn(cluster, nodes, await_progress):
 def test_a_rolling_restart_gives_no_error_on_either_api(cluster, arguments):
     first, *others = cluster.start(3, arguments)
     steps = [etcd_client(first), task_client(cluster.connect()), *(redis_client(cluster.connect(), tag) for tag in TAGS)]
+    declare(cluster, "cart:", 3, 2, 2)
+    steps.append(eventual_client(cluster.connect()))
     with load(cluster, steps) as await_progress:
         restart_in_turn(cluster, others * 2, await_progress)
 

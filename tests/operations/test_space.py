@@ -6,6 +6,7 @@ import random
 
 import pytest
 from clusters import FOUR_SHARDS, http
+from eventual_keys import declare
 from wire import Status
 
 VALUE_BYTES = 100_000
@@ -56,6 +57,13 @@ class EventLogs(RedisKeys):
         assert [version for version, _ in self.connection.pipeline(appends)] == [1] * len(pairs)
 
 
+class EventualKeys(RedisKeys):
+    def __init__(self, cluster):
+        super().__init__(cluster)
+        declare(cluster, "long", 1, 1, 1)
+        declare(cluster, "short", 1, 1, 1)
+
+
 class EtcdKeys:
     arguments = ()
 
@@ -92,7 +100,7 @@ def fill(cluster, keys):
 
 @pytest.mark.parametrize(
     "keyspace",
-    [RedisKeys, EtcdKeys, ShardedEtcdKeys, *(pytest.param(it, marks=pytest.mark.full) for it in (TaskQueues, EventLogs))],
+    [RedisKeys, EtcdKeys, ShardedEtcdKeys, *(pytest.param(it, marks=pytest.mark.full) for it in (TaskQueues, EventLogs, EventualKeys))],
 )
 def test_space_comes_back_with_defrag_and_by_itself(cluster, keyspace):
     keys = keyspace(cluster)

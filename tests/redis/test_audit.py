@@ -37,6 +37,8 @@ def test_each_change_is_logged_once_with_its_keys_and_outcome(cluster):
         (["EVENT.APPEND", "log", "s", "NONE", "e1", "type", SECRET], ("EVENT.APPEND", "db=0 log", "Ok", None)),
         (["EVENT.APPEND", "log", "s", "NONE", "e2", "type", SECRET], ("EVENT.APPEND", "db=0 log", "WRONGVERSION", None)),
         (["EVENT.READ", "log", "s", 1], None),
+        (["EVENTUAL.DECLARE", "cart:", "N", 1], ("EVENTUAL.DECLARE", "cart: N 1", "Ok", None)),
+        (["HSET", "cart:1", "f", SECRET], ("HSET", "db=0 cart:1", "Ok", None)),
         (["MULTI"], None),
         (["SET", "dropped", SECRET], None),
         (["DISCARD"], None),
