@@ -248,3 +248,25 @@ tests:
             exp_annotations:
               summary: Change feed 2 has stopped
               description: "`quorate feed list` says why. Delete it, and create it again with --contents."
+  - name: one member has held hints and missed repairs for long, and another for a moment
+    interval: 1m
+    input_series:
+      - {series: 'quorate_eventual_hints{job="quorate", instance="n1"}', values: "12x40"}
+      - {series: 'quorate_eventual_hints{job="quorate", instance="n2"}', values: "0x30 5x10"}
+      - {series: 'quorate_eventual_repair_age_seconds{job="quorate", instance="n1"}', values: "3600x40"}
+      - {series: 'quorate_eventual_repair_age_seconds{job="quorate", instance="n2"}', values: "5x40"}
+    alert_rule_test:
+      - eval_time: 38m
+        alertname: QuorateEventualHintsPending
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 holds 12 eventual elements for members that are away
+              description: These writes have fewer copies than N. Bring the members back, or remove them from the cluster.
+      - eval_time: 38m
+        alertname: QuorateEventualRepairLate
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 has not compared its eventual keys with some member for 1h 0m 0s
+              description: Replicas may differ, and the space of deleted keys does not come back. Look for a member that is down or cut off.

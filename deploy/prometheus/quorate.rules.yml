@@ -189,3 +189,17 @@ groups:
         annotations:
           summary: "Change feed {{ $labels.feed }} has stopped"
           description: "`quorate feed list` says why. Delete it, and create it again with --contents."
+      - alert: QuorateEventualHintsPending
+        expr: quorate_eventual_hints{job="quorate"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} holds {{ $value | humanize }} eventual elements for members that are away"
+          description: "These writes have fewer copies than N. Bring the members back, or remove them from the cluster."
+      - alert: QuorateEventualRepairLate
+        expr: quorate_eventual_repair_age_seconds{job="quorate"} > 1800
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not compared its eventual keys with some member for {{ $value | humanizeDuration }}"
+          description: "Replicas may differ, and the space of deleted keys does not come back. Look for a member that is down or cut off."
