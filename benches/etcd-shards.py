@@ -61,10 +61,10 @@ def busiest_us(binary: Path, cluster: QuorateCluster, value_bytes: int, seconds:
     What a node spends without load does not count. Nine nodes on few cores make few puts, so it would hide the work for them.
     """
     words = ["put", "--clients", CPU_CLIENTS, "--conns", 18, "--keys", CPU_KEYS, "--value-size", value_bytes, "--warmup", 0.1]
-    idle = json.dumps({"create_request": {"key": base64.b64encode(b"idle").decode()}}).encode()
+    watch = json.dumps({"create_request": {"key": base64.b64encode(b"idle").decode()}}).encode()
     with contextlib.ExitStack() as stack:
         for endpoint in cluster.endpoints():
-            stack.enter_context(OPENER.open(f"http://{endpoint}/v3/watch", idle)).readline()
+            stack.enter_context(OPENER.open(f"http://{endpoint}/v3/watch", watch)).readline()
         first, idle = revision(cluster), Meter(cluster)
         time.sleep(IDLE_S)
         idle_rates, busy = [spent / idle.seconds() for spent in idle.spent()], Meter(cluster)
