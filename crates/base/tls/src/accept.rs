@@ -14,6 +14,7 @@ use crate::error::TlsError;
 use crate::key_files::{read_authorities, read_pair};
 use crate::options::{Authorities, Port};
 use crate::provider::provider_with;
+use crate::revoked::RevocationFile;
 use crate::stream::Stream;
 use crate::watched::Watched;
 use crate::{verify, x509};
@@ -33,6 +34,7 @@ pub fn looks_like_tls(beginning: &[u8]) -> bool {
 #[derive(Clone)]
 pub struct Acceptor {
     config: Arc<Watched<ServerConfig>>,
+    revoked: Option<Arc<RevocationFile>>,
 }
 
 impl std::fmt::Debug for Acceptor {
@@ -81,10 +83,10 @@ impl Acceptor {
         if let Authorities::File(path) = &port.authorities {
             files.push(path.clone());
         }
-        files.extend(port.allowed.revoked_in.clone());
+        let revoked = RevocationFile::open(port.allowed.revoked_in.as_deref())?;
         let port = port.clone();
         let config = Watched::new(files, Box::new(move || server_config(&port)))?;
-        Ok(Acceptor { config })
+        Ok(Acceptor { config, revoked })
     }
 
     /// Shakes hands.
@@ -102,7 +104,11 @@ impl Acceptor {
         let acceptor = TlsAcceptor::from(self.config.current().await);
         match acceptor.accept(tcp).await {
             Ok(stream) => {
-                let shown = stream.get_ref().1.peer_certificates().and_then(|shown| shown.first());
+                let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+                if let Some(revoked) = &self.revoked {
+                    revoked.check(chain).await.map_err(Refusal::Failed)?;
+                }
+                let shown = chain.first();
                 let common_name = shown.and_then(|certificate| x509::common_name(certificate));
                 let certificate =
                     shown.map(|certificate| Certificate(certificate.clone().into_owned()));
@@ -154,9 +160,6 @@ pub(crate) fn in_words(error: &io::Error) -> String {
         Some(Error::InvalidCertificate(
             rustls::CertificateError::Expired | rustls::CertificateError::ExpiredContext { .. },
         )) => "its certificate has expired; replace it",
-        Some(Error::InvalidCertificate(rustls::CertificateError::Revoked)) => {
-            "its certificate is in the revocation list; replace it"
-        }
         Some(Error::InvalidCertificate(
             rustls::CertificateError::NotValidForName
             | rustls::CertificateError::NotValidForNameContext { .. },

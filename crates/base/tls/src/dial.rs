@@ -13,6 +13,7 @@ use crate::error::TlsError;
 use crate::key_files::{read_authorities, read_pair};
 use crate::options::{Authorities, Caller};
 use crate::provider::provider;
+use crate::revoked::RevocationFile;
 use crate::stream::Stream;
 use crate::verify;
 use crate::watched::Watched;
@@ -21,6 +22,7 @@ use crate::watched::Watched;
 #[derive(Clone)]
 pub struct Dialer {
     config: Arc<Watched<ClientConfig>>,
+    revoked: Option<Arc<RevocationFile>>,
 }
 
 impl std::fmt::Debug for Dialer {
@@ -39,10 +41,10 @@ impl Dialer {
         if let Authorities::File(path) = &caller.authorities {
             files.push(path.clone());
         }
-        files.extend(caller.allowed.revoked_in.clone());
+        let revoked = RevocationFile::open(caller.allowed.revoked_in.as_deref())?;
         let caller = caller.clone();
         let config = Watched::new(files, Box::new(move || client_config(&caller)))?;
-        Ok(Dialer { config })
+        Ok(Dialer { config, revoked })
     }
 
     /// Shakes hands with `host`, a name or an address, which its certificate must be good for.
@@ -52,10 +54,14 @@ impl Dialer {
             io::Error::other(format!("{host} is no name that a certificate can have"))
         })?;
         let connector = TlsConnector::from(self.config.current().await);
-        match connector.connect(name, tcp).await {
-            Ok(stream) => Ok(Stream::Tls(Box::new(stream.into()))),
-            Err(error) => Err(io::Error::new(error.kind(), in_words(&error))),
+        let stream = connector.connect(name, tcp).await;
+        let stream = stream.map_err(|error| io::Error::new(error.kind(), in_words(&error)))?;
+        if let Some(revoked) = &self.revoked {
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            let checked = revoked.check(chain).await;
+            checked.map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
         }
+        Ok(Stream::Tls(Box::new(stream.into())))
     }
 }
 

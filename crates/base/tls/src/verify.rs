@@ -21,7 +21,6 @@ use crate::error::TlsError;
 use crate::legacy::{self, Purpose};
 use crate::options::Allowed;
 use crate::provider::provider;
-use crate::revoked::Revoked;
 use crate::x509;
 
 /// A client must show a certificate that one of `roots` has signed and that is allowed.
@@ -32,8 +31,7 @@ pub(crate) fn of_clients(
     let signed = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
         .build()
         .map_err(|error| TlsError::Setup(error.to_string()))?;
-    let revoked = Revoked::read(allowed.revoked_in.as_deref())?;
-    Ok(Arc::new(Clients { signed, roots, allowed, revoked, algorithms: algorithms() }))
+    Ok(Arc::new(Clients { signed, roots, allowed, algorithms: algorithms() }))
 }
 
 /// A server must show a certificate that one of `roots` has signed and that is allowed. Without roots anyone is.
@@ -46,8 +44,7 @@ pub(crate) fn of_servers(
     let signed = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider())
         .build()
         .map_err(|error| TlsError::Setup(error.to_string()))?;
-    let revoked = Revoked::read(allowed.revoked_in.as_deref())?;
-    Ok(Arc::new(Servers { signed, roots, allowed, revoked, algorithms }))
+    Ok(Arc::new(Servers { signed, roots, allowed, algorithms }))
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
@@ -76,15 +73,6 @@ impl Allowed {
     }
 }
 
-fn check_chain(
-    revoked: &Revoked,
-    certificate: &CertificateDer<'_>,
-    intermediates: &[CertificateDer<'_>],
-) -> Result<(), Error> {
-    let is_revoked = revoked.has(certificate) || intermediates.iter().any(|it| revoked.has(it));
-    if is_revoked { Err(CertificateError::Revoked.into()) } else { Ok(()) }
-}
-
 /// Whether a certificate names a host: by its name, or by its address.
 pub(crate) fn is_good_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
@@ -104,7 +92,6 @@ struct Clients {
     signed: Arc<dyn ClientCertVerifier>,
     roots: Arc<RootCertStore>,
     allowed: Allowed,
-    revoked: Revoked,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -125,7 +112,6 @@ impl ClientCertVerifier for Clients {
             let is_good = legacy::is_good(certificate, roots, algorithms, Purpose::Client, now);
             if is_good { Ok(ClientCertVerified::assertion()) } else { Err(error) }
         })?;
-        check_chain(&self.revoked, certificate, intermediates)?;
         self.allowed.check(certificate).map(|()| verified)
     }
 
@@ -157,7 +143,6 @@ struct Servers {
     signed: Arc<WebPkiServerVerifier>,
     roots: Arc<RootCertStore>,
     allowed: Allowed,
-    revoked: Revoked,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -179,7 +164,6 @@ impl ServerCertVerifier for Servers {
             let parsed = ParsedCertificate::try_from(certificate)?;
             verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
         })?;
-        check_chain(&self.revoked, certificate, intermediates)?;
         self.allowed.check(certificate).map(|()| verified)
     }
 

@@ -6,7 +6,7 @@
 //! its key not yet.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -18,11 +18,11 @@ use crate::error::TlsError;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// What tells a file from the one that was there before; none where there is no file.
-type Stamp = Option<FileStamp>;
+pub(crate) type Stamp = Option<FileStamp>;
 
 /// The times alone would not do: they are coarse, and a file that is moved into place keeps its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct FileStamp {
+pub(crate) struct FileStamp {
     inode: u64,
     bytes: u64,
     modified: (i64, i64),
@@ -97,23 +97,24 @@ impl<T: Send + Sync + 'static> Watched<T> {
 }
 
 fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
-    let stamp = |path: &PathBuf| {
-        let metadata = std::fs::metadata(path).ok()?;
-        Some(FileStamp {
-            inode: metadata.ino(),
-            bytes: metadata.len(),
-            modified: (metadata.mtime(), metadata.mtime_nsec()),
-            changed: (metadata.ctime(), metadata.ctime_nsec()),
-        })
-    };
-    files.iter().map(stamp).collect()
+    files.iter().map(|path| stamp(path)).collect()
+}
+
+pub(crate) fn stamp(path: &Path) -> Stamp {
+    let metadata = std::fs::metadata(path).ok()?;
+    Some(FileStamp {
+        inode: metadata.ino(),
+        bytes: metadata.len(),
+        modified: (metadata.mtime(), metadata.mtime_nsec()),
+        changed: (metadata.ctime(), metadata.ctime_nsec()),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn of_file(path: &std::path::Path) -> Arc<Watched<String>> {
+    fn of_file(path: &Path) -> Arc<Watched<String>> {
         let path = path.to_owned();
         let make = {
             let path = path.clone();

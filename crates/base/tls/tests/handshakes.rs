@@ -56,6 +56,27 @@ impl Authority {
         files
     }
 
+    /// A list that revokes the certificate of this name.
+    fn revoking(&self, name: &str) -> rcgen::CertificateRevocationList {
+        let (at, serial_number) =
+            (rcgen::date_time_ymd(2020, 1, 1), name.as_bytes().to_vec().into());
+        let revoked = rcgen::RevokedCertParams {
+            serial_number,
+            revocation_time: at,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let params = rcgen::CertificateRevocationListParams {
+            this_update: at,
+            next_update: rcgen::date_time_ymd(2021, 1, 1),
+            crl_number: 1_u64.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![revoked],
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        params.signed_by(&self.issuer).unwrap()
+    }
+
     /// One that demands certificates.
     fn port(&self) -> Port {
         Port {
@@ -141,25 +162,7 @@ async fn a_port_that_demands_no_certificate_serves_anyone() {
 #[tokio::test]
 async fn a_revoked_certificate_is_refused_either_way() {
     let authority = Authority::new();
-    let list = |name: &str| {
-        let (at, serial_number) =
-            (rcgen::date_time_ymd(2020, 1, 1), name.as_bytes().to_vec().into());
-        let revoked = rcgen::RevokedCertParams {
-            serial_number,
-            revocation_time: at,
-            reason_code: None,
-            invalidity_date: None,
-        };
-        let params = rcgen::CertificateRevocationListParams {
-            this_update: at,
-            next_update: rcgen::date_time_ymd(2021, 1, 1),
-            crl_number: 1_u64.into(),
-            issuing_distribution_point: None,
-            revoked_certs: vec![revoked],
-            key_identifier_method: rcgen::KeyIdMethod::Sha256,
-        };
-        params.signed_by(&authority.issuer).unwrap()
-    };
+    let list = |name| authority.revoking(name);
     let file = authority.file("revoked");
     let allowed = Allowed { revoked_in: Some(file.clone()), ..Allowed::default() };
     let port = Port { allowed: allowed.clone(), ..authority.port() };
@@ -178,6 +181,35 @@ async fn a_revoked_certificate_is_refused_either_way() {
         fs::write(&file, no_list).unwrap();
         assert!(matches!(Acceptor::new(&port), Err(TlsError::Damaged { .. })));
     }
+}
+
+#[tokio::test]
+async fn the_next_connection_obeys_a_changed_revocation_list_and_none_passes_a_broken_one() {
+    let authority = Authority::new();
+    let file = authority.file("revoked");
+    let revoke = |name| fs::write(&file, authority.revoking(name).der()).unwrap();
+    revoke("nobody");
+    let allowed = Allowed { revoked_in: Some(file.clone()), ..Allowed::default() };
+    let port = Port { allowed: allowed.clone(), ..authority.port() };
+    let acceptor = Acceptor::new(&port).unwrap();
+    let dialer = Dialer::new(&Caller { allowed, ..authority.caller(Some("eve")) }).unwrap();
+    let passes = async || {
+        let (dialled, accepted) = pipe().await;
+        let (accepted, dialled) =
+            tokio::join!(acceptor.accept(accepted), dialer.connect("127.0.0.1", dialled));
+        (accepted.is_ok(), dialled.is_ok())
+    };
+    assert_eq!(passes().await, (true, true));
+    fs::write(&file, "half a list").unwrap();
+    assert_eq!(passes().await, (false, false));
+    fs::remove_file(&file).unwrap();
+    assert_eq!(passes().await, (false, false));
+    revoke("nobody");
+    assert_eq!(passes().await, (true, true));
+    // The port's own key is being replaced too.
+    fs::write(&port.pair.key, "half a key").unwrap();
+    fs::write(&file, authority.revoking("eve").pem().unwrap()).unwrap();
+    assert_eq!(passes().await, (false, true));
 }
 
 #[tokio::test]
