@@ -74,8 +74,11 @@ pub(super) fn founders(
     let members = parse_members(settings)?;
     let own = own_member(&members, settings, &advertised)?;
     // Two members that were given one name by mistake would both run as the same member.
-    let known = if advertised.is_empty() { listens_at.len() } else { advertised.len() };
-    if own.peer_urls().count() > known.max(1) {
+    let has_all = match advertised.len() {
+        0 => own.peer_urls().all(|url| listens_at.contains(url)),
+        count => own.peer_urls().count() <= count,
+    };
+    if !own.other_peer_urls.is_empty() && !has_all {
         return Err(ConfigError::DuplicateName { name: own.name.clone() });
     }
     let (node, peer_url) = (own.id, own.peer_url.clone());

@@ -282,6 +282,19 @@ fn a_member_may_have_several_peer_urls_in_any_order() {
 }
 
 #[test]
+fn a_second_listener_does_not_make_another_members_url_the_own() {
+    let settings = |second: &str| Settings {
+        name: "n1".into(),
+        initial_cluster: strings(&["n1=http://10.0.0.1:2380", "n1=http://10.0.0.2:2380"]),
+        listen_peer_urls: strings(&["http://10.0.0.1:2380", second]),
+        ..Settings::default()
+    };
+    Config::from_settings(settings("http://10.0.0.2:2380")).unwrap();
+    let said = Config::from_settings(settings("http://127.0.0.1:2380")).unwrap_err().to_string();
+    assert_says(&said, &["--initial-cluster names n1 twice"]);
+}
+
+#[test]
 fn port_0_is_for_a_node_that_no_other_has_to_find() {
     let any = || strings(&["http://127.0.0.1:0"]);
     let lone =
