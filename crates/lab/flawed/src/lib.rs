@@ -1,6 +1,6 @@
-//! Raft once more, with a switch for its deliberate bugs: what the lab and the explorer run.
+//! Raft and eventual keys once more, with a switch for their deliberate bugs: what the lab and the explorer run.
 //!
-//! The database runs the Raft of `quorate-raft`, where the compiler has removed every deliberate bug. A reader of the lab
+//! The database runs `quorate-raft` and `quorate-eventual`, where the compiler has removed every deliberate bug. A reader
 //! wants to switch them on, in the same binary. So the same source is compiled a second time here, and asks
 //! [`LabMutants`](quorate_core::LabMutants).
 //!
@@ -10,3 +10,6 @@ use quorate_core::LabMutants as MutantSwitch;
 
 #[path = "../../../base/raft/src/lib.rs"]
 pub mod raft;
+
+#[path = "../../../base/eventual/src/lib.rs"]
+pub mod eventual;

@@ -51,6 +51,7 @@ pub const ALIASES: &[(&str, &[&str])] = &[
     ("cap_pacelc", &["CAP", "CAP theorem", "PACELC", "Brewer"]),
     ("multi_primary", &["multi-master", "multi-leader", "active-active"]),
     ("dynamo", &["Cassandra", "Riak", "sloppy quorum", "hinted handoff", "eventual consistency"]),
+    ("eventual_keys", &["tombstones", "read repair", "active-active Redis"]),
     ("session_guarantees", &["Bayou", "read your writes", "monotonic reads"]),
     ("two_phase_commit", &["2PC", "XA", "2-phase commit", "atomic commit"]),
     ("three_phase_commit", &["3PC", "3-phase commit", "atomic commit"]),

@@ -304,6 +304,29 @@ pub(super) const TOURS: &[Tour] = &[
         next: "Without stand-ins the write would have waited.",
     },
     Tour {
+        row: "eventual_keys",
+        scenario: "a_removal_during_a_partition",
+        title: "Why a tombstone waits for everyone",
+        place: 0,
+        captions: &[
+            at("A client adds i1", "The item is stored at the three homes of the cart."),
+            at(
+                "A client adds i2",
+                "n1 is cut off. One disk is enough here, so it takes the write.",
+            ),
+            at("A client removes i1", "The other side removes the first item. n1 still has it."),
+            at(
+                "enters epoch",
+                "An epoch ends only with all members, so the tombstone has waited for n1.",
+            ),
+            at(
+                "drops it",
+                "No node has the item any more, and no old message is taken. Now the tombstone can go.",
+            ),
+        ],
+        next: "Choose the bug “ignores silent members” and a longer cut: the item returns.",
+    },
+    Tour {
         row: "session_guarantees",
         scenario: "a_replica_that_lags",
         title: "You always see your own writes",

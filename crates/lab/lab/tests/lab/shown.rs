@@ -68,6 +68,7 @@ shown! {
     distributed_cache
     dynamo
     epaxos
+    eventual_keys
     fifo_broadcast
     flexible_paxos
     flp

@@ -5,6 +5,7 @@ mod cap_pacelc;
 mod chain_replication;
 mod clients;
 mod dynamo;
+mod eventual_keys;
 mod multi_primary;
 mod primary_backup;
 mod register_constructions;
@@ -24,6 +25,7 @@ pub(crate) const ROWS: &[&dyn Row] = &[
     &Adapter::of::<cap_pacelc::CapPacelc>(),
     &Adapter::of::<multi_primary::MultiPrimary>(),
     &Adapter::of::<dynamo::Dynamo>(),
+    &Adapter::of::<eventual_keys::EventualKeys>(),
     &Adapter::of::<session_guarantees::SessionGuarantees>(),
 ];
 
