@@ -12,6 +12,7 @@ use quorate_node::levels::LEVEL;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
 use crate::ensemble::{Ensemble, Tallies};
+use crate::eventual::{self, EventualClients};
 use crate::kafka::{self, files::Harm};
 use crate::levels::RollingUpgrade;
 use crate::losses::LostDisks;
@@ -34,6 +35,8 @@ pub(crate) enum Addition<'a> {
     Kafka(&'a kafka::Setting),
     /// Tasks, sagas and events.
     Tasks,
+    /// Eventual keys.
+    Eventual,
 }
 
 /// What a seed decides beside its plan.
@@ -229,12 +232,15 @@ pub(crate) fn run(
         );
     let parts = match addition {
         Addition::Kafka(kafka) => kafka.install(&mut testbed, parts),
+        Addition::Eventual => parts.with(EventualClients::new(plan, Default::default(), false)),
         Addition::None | Addition::Tasks => parts,
     };
     testbed.run(parts, &|config| {
         setting.configure(seed, mutants, config);
-        if let Addition::Kafka(kafka) = addition {
-            kafka.configure(config);
+        match addition {
+            Addition::Kafka(kafka) => kafka.configure(config),
+            Addition::Eventual => eventual::configure(seed, mutants, config),
+            Addition::None | Addition::Tasks => {}
         }
     })
 }

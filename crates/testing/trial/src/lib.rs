@@ -14,12 +14,14 @@
 //! | all keyspaces together | [`database`], `ensemble.rs`, `testbed.rs` | [`ranges`] and [`slots`], which also run alone |
 //! | the same with Kafka | [`kafka`] | `kafka/topics.rs`, `kafka/group.rs` |
 //! | the same with tasks and events | [`slots::services`] | `slots/services/actors.rs`, `slots/services/task_rules.rs` |
+//! | eventual keys | [`eventual`] | `eventual/clients.rs`, `eventual/history.rs` |
 //! | root alone | [`campaign`], [`workload`], `setting.rs` | `hunt.rs`, `churn.rs`, `engines.rs`, `watch_workload.rs` |
 //!
 //! All share `losses.rs`, `versions.rs`, `levels.rs` and `users.rs`. [`Suite`] says which of them a seed runs.
 
 pub mod campaign;
 pub mod database;
+pub mod eventual;
 pub mod kafka;
 pub mod ranges;
 pub mod scale;

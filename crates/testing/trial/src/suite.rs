@@ -9,7 +9,7 @@ use crate::campaign::{self, Suspect};
 use crate::database::Addition;
 use crate::ensemble::Tallies;
 use crate::slots::UNDECIDED;
-use crate::{database, kafka};
+use crate::{database, eventual, kafka};
 
 /// Separates this draw from all others of the seed.
 const PURPOSE: u64 = 0x0073_7569_7465;
@@ -28,6 +28,8 @@ pub enum Suite {
     Kafka,
     /// The same runs with tasks, sagas and events: see [`services`](crate::slots::services).
     Tasks,
+    /// Eventual keys, mostly beside root alone: see [`eventual`].
+    Eventual,
     /// Etcd's keyspace without shards, under faults that aim at Raft: see [`campaign`].
     Root,
 }
@@ -58,7 +60,9 @@ impl Suite {
     /// The frame of a seed's plan, with the command that replays it.
     pub fn bounds(self, seed: u64) -> Bounds {
         let command = format!("{} --replay {{replay}}", self.command());
-        if self.is_database(seed) {
+        if self == Suite::Eventual {
+            eventual::bounds(seed, &command)
+        } else if self.is_database(seed) {
             database::bounds(seed, &command)
         } else {
             campaign::bounds(seed, &command)
@@ -72,6 +76,7 @@ impl Suite {
             Suite::Database => "quorate simulate --suite database",
             Suite::Kafka => "quorate simulate --suite kafka",
             Suite::Tasks => "quorate simulate --suite tasks",
+            Suite::Eventual => "quorate simulate --suite eventual",
             Suite::Root => "quorate simulate --suite root",
         }
     }
@@ -80,6 +85,7 @@ impl Suite {
     pub fn describe(self, seed: u64) -> String {
         match self {
             Suite::Kafka => kafka::describe(seed),
+            Suite::Eventual => eventual::describe(seed),
             Suite::Tasks => database::describe(seed) + ", tasks and events",
             _ if self.is_database(seed) => database::describe(seed),
             _ => campaign::describe(seed),
@@ -98,15 +104,17 @@ impl Suite {
             undecided,
             tallies,
         };
-        if self.is_database(plan.replay.seed) {
+        if self == Suite::Eventual || self.is_database(plan.replay.seed) {
             let Outcome { result, trace, workload: mut tallies } = match self {
                 Suite::Kafka => kafka::run(Mutants::NONE, plan, is_traced),
+                Suite::Eventual => eventual::run(Mutants::NONE, plan, is_traced),
                 Suite::Tasks => database::run(Mutants::NONE, plan, is_traced, Addition::Tasks),
                 _ => database::run(Mutants::NONE, plan, is_traced, Addition::None),
             };
             let undecided = tallies.remove(UNDECIDED).unwrap_or_default().min(1);
-            // One history for each keyspace.
-            return Outcome { result, trace, workload: coverage(2, undecided, tallies) };
+            // One history for each linearizable keyspace.
+            let histories = if self.is_database(plan.replay.seed) { 2 } else { 0 };
+            return Outcome { result, trace, workload: coverage(histories, undecided, tallies) };
         }
         let run = if is_traced { campaign::run_traced } else { campaign::judge };
         let Outcome { result, trace, workload: trial } = run(Suspect::default(), plan);
@@ -122,6 +130,7 @@ impl Suite {
         match self {
             Suite::All => Rng::for_purpose(seed, PURPOSE).below(SEEDS_PER_DATABASE_RUN) == 0,
             Suite::Database | Suite::Kafka | Suite::Tasks => true,
+            Suite::Eventual => eventual::is_whole(seed),
             Suite::Root => false,
         }
     }
@@ -136,8 +145,9 @@ impl FromStr for Suite {
             "database" => Ok(Suite::Database),
             "kafka" => Ok(Suite::Kafka),
             "tasks" => Ok(Suite::Tasks),
+            "eventual" => Ok(Suite::Eventual),
             "root" => Ok(Suite::Root),
-            _ => Err("write all, database, kafka, tasks or root"),
+            _ => Err("write all, database, kafka, tasks, eventual or root"),
         }
     }
 }

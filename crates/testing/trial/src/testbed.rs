@@ -69,6 +69,11 @@ impl Testbed {
         self.disks.values().for_each(|disks| disks.slow_down(ticks));
     }
 
+    /// Handles on the engines of each node.
+    pub(crate) fn engine_disks(&self) -> BTreeMap<NodeId, Disks> {
+        self.disks.clone()
+    }
+
     /// Gives each node a disk for Kafka's partitions, and returns handles on them.
     pub(crate) fn add_partition_disks(&mut self) -> BTreeMap<NodeId, MemoryVfs> {
         self.partition_disks = self.disks.keys().map(|node| (*node, MemoryVfs::new())).collect();

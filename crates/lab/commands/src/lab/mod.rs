@@ -9,6 +9,7 @@ mod maelstrom;
 mod mutants;
 mod node;
 mod plot;
+mod price;
 pub(crate) mod run;
 pub(crate) mod serve;
 mod tla;
@@ -39,6 +40,7 @@ enum LabCommand {
     Hunt(hunt::HuntArgs),
     Mutants(mutants::MutantsArgs),
     Plot(plot::PlotArgs),
+    Price(price::PriceArgs),
     Serve(serve::ServeArgs),
     Export(serve::export::ExportArgs),
     Maelstrom(Box<maelstrom::MaelstromArgs>),
@@ -55,6 +57,7 @@ pub fn lab(args: LabArgs) -> Result<(), CommandError> {
         LabCommand::Hunt(args) => hunt::run(&args),
         LabCommand::Mutants(args) => mutants::run(&args),
         LabCommand::Plot(args) => plot::run(&args),
+        LabCommand::Price(args) => price::run(&args),
         LabCommand::Serve(args) => serve::run(&args),
         LabCommand::Export(args) => serve::export::run(&args),
         LabCommand::Maelstrom(args) => maelstrom::run(*args),

@@ -14,9 +14,10 @@
 //! | [`RANGES`] | `RANGES_REPLAY` | `RANGES_SEEDS` |
 //! | [`DATABASE`] | `DATABASE_REPLAY` | `DATABASE_SEEDS` |
 //!
-//! `kafka.rs` and `services.rs` have more, whose variables are named in the same way.
+//! `eventual.rs`, `kafka.rs` and `services.rs` have more, whose variables are named in the same way.
 
 mod contention;
+mod eventual;
 mod kafka;
 mod services;
 

@@ -1,0 +1,63 @@
+//! Eventual keys in the whole node. `quorate-eventual` has a scenario for each of its mutants; those here show that each rule of
+//! the random runs can fail.
+
+use std::time::Duration;
+
+use quorate_trial::eventual::price::{Network, measure};
+use quorate_trial::eventual::{bounds, judge};
+
+use super::Trial;
+
+const EVENTUAL: Trial = Trial {
+    prefix: "EVENTUAL",
+    arguments: "--test slots eventual::keys",
+    seeds: 16,
+    bounds,
+    judge,
+};
+
+/// So many seeds are searched for a mutant.
+const SEEDS_MAX: u64 = 200;
+
+#[test]
+fn keys_keep_their_guarantees() {
+    let Some(tallies) = EVENTUAL.stand() else { return };
+    // The other tallies are of the few runs with all keyspaces.
+    for (name, count) in tallies {
+        assert!(
+            count > 0 || !(name.contains("eventual") || name.ends_with("ed under faults")),
+            "no run saw any {name}"
+        );
+    }
+}
+
+/// A test for each mutant, with words of the rule that it must break.
+macro_rules! caught {
+    ($($mutant:ident by $words:literal;)+) => {$(
+        #[test]
+        fn $mutant() {
+            EVENTUAL.catch_by_rule(stringify!($mutant), $words, SEEDS_MAX);
+        }
+    )+};
+}
+
+caught! {
+    one_disk_is_enough by "fewer than W disks";
+    counts_on_from_read by "is lost";
+    drops_tombstones_early by "has returned";
+    skips_anti_entropy by "the homes differ";
+}
+
+#[test]
+fn only_eventual_keys_stay_writable_on_both_sides_and_they_pay_with_stale_reads() {
+    let network = Network { delay: Duration::ZERO, is_split: true };
+    let prices = measure(&[None, Some([3, 2, 2])], network, 40, 0).expect("it can be measured");
+    let [linearizable, eventual] = &prices[..] else { panic!("two choices have two prices") };
+    assert!(linearizable.writes.succeeded[0] < linearizable.writes.sent[0], "{linearizable:?}");
+    assert!(
+        linearizable.reads.mean().is_some() && linearizable.stale_reads == 0,
+        "{linearizable:?}"
+    );
+    assert_eq!(eventual.writes.succeeded, eventual.writes.sent);
+    assert!(eventual.stale_reads > 0);
+}
