@@ -15,6 +15,7 @@ mod cluster;
 mod consul;
 mod disk;
 mod dns;
+mod eventual;
 mod face;
 mod kafka;
 mod peer;
@@ -70,6 +71,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "kafka_frame", seeds: kafka::frames, run: kafka::frame, rounds: 20_000 },
     Target { name: "kafka_batch", seeds: kafka::batches, run: kafka::batch, rounds: 5_000 },
     Target { name: "dns", seeds: dns::queries, run: dns::query, rounds: 5_000 },
+    Target { name: "eventual", seeds: eventual::samples, run: eventual::decode, rounds: 5_000 },
 ];
 
 /// The target of this name.
