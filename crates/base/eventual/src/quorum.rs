@@ -100,7 +100,8 @@ impl<E: Engine> Eventual<E> {
         // The own engine answers immediately, and may be all that a write needs to read.
         if round.intent().is_some() && self.is_home(round.partition) && round.answers.is_empty() {
             self.ask(id, round, me, out);
-            if !round.repairs() && self.has_quorum(round) {
+            let is_enough = round.quorums.r == 1 && self.is_complete(me);
+            if is_enough && !round.repairs() && self.has_quorum(round) {
                 return;
             }
         }

@@ -7,10 +7,10 @@ use quorate_core::{Mutants, NodeId};
 use quorate_eventual::Command::{self, *};
 use quorate_eventual::Reply::{Done, Fields, Integer, Keys, Members, Value, Values};
 use quorate_eventual::{
-    COMMAND_ELEMENTS_MAX, Error, NAME_BYTES_MAX, Reply, Request, Type as Of, VALUE_BYTES_MAX,
+    Body, COMMAND_ELEMENTS_MAX, Error, NAME_BYTES_MAX, Reply, Request, Type as Of, VALUE_BYTES_MAX,
 };
 
-use crate::cluster::{Cluster, QUORUM, all, bytes};
+use crate::cluster::{Cluster, Disk, QUORUM, all, bytes};
 
 const NODE: NodeId = NodeId(1);
 
@@ -152,4 +152,23 @@ fn a_write_without_enough_nodes_does_not_happen() {
     let refusal = Error::Unavailable { needed: 2, answered: 1 };
     assert_eq!(cluster.ask(lone, "q:k", Increment(1)), Err(refusal));
     cluster.ends_with("q:k", None, "a refused write has happened");
+}
+
+#[test]
+fn a_write_that_needs_one_disk_still_reads_r_nodes() {
+    let mut cluster = Cluster::new(Mutants::NONE);
+    let [first, _, stale, ..] = cluster.order("o:k");
+    cluster.reconfigure(|topology| topology.prefixes[1].quorums.r = 3);
+    cluster.hold(move |_, to, body| to == stale && matches!(body, Body::Store(..)));
+    cluster.set(first, "o:k", "v");
+    assert_eq!(cluster.execute(stale, "o:k", Delete), Integer(1));
+}
+
+#[test]
+fn a_home_with_a_new_disk_does_not_answer_alone() {
+    let mut cluster = Cluster::new(Mutants::NONE);
+    let [first, wiped, ..] = cluster.order("o:k");
+    cluster.set(first, "o:k", "v");
+    cluster.replace_disk(wiped, Disk::default());
+    assert_eq!(cluster.execute(wiped, "o:k", Delete), Integer(1));
 }
