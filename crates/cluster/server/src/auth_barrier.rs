@@ -3,9 +3,14 @@
 //! [`AuthCache`]: crate::auth_cache::AuthCache
 
 use std::future::pending;
+use std::sync::Arc;
 
 use quorate_api_etcd::AuthBarrier;
+use quorate_frontend::eventual::EventualClient;
 use quorate_frontend::node_client::NodeClient;
+use quorate_kv::auth::AuthCommand;
+use quorate_kv::auth::redis::RedisChange;
+use quorate_kv::request::Command;
 use quorate_node::recovery;
 use quorate_runtime::Handle;
 use quorate_runtime::handle::Question;
@@ -18,13 +23,18 @@ use crate::membership::MembershipService;
 pub(crate) fn start(
     membership: MembershipService,
     node: NodeClient,
+    eventual: Arc<EventualClient>,
     caches_users: bool,
 ) -> AuthBarrier {
     let (barrier, mut requests) = Handle::channel();
     tokio::spawn(async move {
         while let Some(Question { request: (), answer, .. }) = requests.recv().await {
             let (membership, node) = (membership.clone(), node.clone());
+            let admits_alone = eventual.active_count() > 0;
             tokio::spawn(async move {
+                if admits_alone {
+                    log_the_commit(&node).await;
+                }
                 if caches_users || may_others_cache(&node).await {
                     let lease = recovery::lease_over(membership.auth.election_timeout);
                     // After the timeout, the members that did not confirm have lost their old leases.
@@ -36,6 +46,13 @@ pub(crate) fn start(
         }
     });
     barrier
+}
+
+/// Appends an entry that the store refuses. A log learns only with its next entry that a change is committed: without one, a
+/// node that restarts alone would admit clients to eventual keys by the old users.
+async fn log_the_commit(node: &NodeClient) {
+    let refused = RedisChange { version: u64::MAX, ..RedisChange::default() };
+    drop(node.command(Command::Auth(AuthCommand::Redis(Box::new(refused)))).await);
 }
 
 /// Whether the cluster has a keyspace whose API keeps a copy of the users, though this node does not serve it.

@@ -335,7 +335,9 @@ async fn run(
     let membership =
         MembershipService::new(client.clone(), me, cluster, dialer, auth.clone(), surveyor);
     let caches_users = !ports.redis.is_empty() || !ports.kafka.is_empty();
-    let barrier = auth_barrier::start(membership.clone(), client.clone(), caches_users);
+    let eventual = crate::eventual::start(&client, &auth, &vitals);
+    let barrier =
+        auth_barrier::start(membership.clone(), client.clone(), eventual.clone(), caches_users);
     if caches_users {
         tokio::spawn(auth.clone().keep_fresh());
     }
@@ -346,7 +348,6 @@ async fn run(
     let manager = ServiceManager::start(&membership, &vitals, standalone.as_ref());
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
     let users = (auth.clone(), barrier.clone());
-    let eventual = crate::eventual::start(&client, &auth, &vitals);
     let acl = crate::redis_users::acl(
         &config,
         !ports.redis.is_empty(),
