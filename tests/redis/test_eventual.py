@@ -226,6 +226,24 @@ def test_a_lone_node_admits_clients_and_takes_writes_after_its_restart(cluster):
 
 
 @pytest.mark.full
+def test_a_lone_node_knows_the_last_change_of_the_clusters_users(cluster):
+    # Of two nodes, each has every committed entry.
+    nodes = cluster.start(2)
+    declare(cluster, "cart:", 2, 1, 1)
+    for words in (["user", "add", "root:secret"], ["user", "grant-role", "root", "root"], ["auth", "enable"]):
+        assert nodes[0].command(*words) is not None, words
+    for node in nodes:
+        node.kill()
+    for lone in nodes:
+        lone.start()
+        cluster.until("it listens", lambda lone=lone: ask(lone, "PING") is not None)
+        with closing(Connection(lone.redis_port, WITHIN_S)) as client:
+            assert is_error(client.ask("GET", "cart:k"), "NOAUTH") and is_error(client.ask("AUTH", "root", "guess"), "WRONGPASS")
+            assert client.pipeline([("AUTH", "root", "secret"), ("SET", "cart:k", "v")]) == [OK, OK]
+        lone.kill()
+
+
+@pytest.mark.full
 def test_a_kill_of_all_nodes_under_load_loses_no_acknowledged_increment(cluster):
     nodes = cluster.start(3)
     declare(cluster, "cart:", 3, 1, 1)
