@@ -60,6 +60,8 @@ async fn send(
     let CopiedPartition { topic, origin, index, start_offset, base_offset, end_offset, records } =
         wanted;
     cx.check(Operation::Write, Resource::Topic(&topic))?;
+    // A copy passes the closed topic, and deletes records. Only the right to change its configs allows as much.
+    cx.check(Operation::AlterConfigs, Resource::Topic(&topic))?;
     let (topic, shard) = partition(catalog, &topic, index)?;
     if topic.settings.get(FOLLOWS_CONFIG) != Some(&origin) {
         let why = "the topic does not follow this source";
