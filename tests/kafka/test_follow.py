@@ -126,6 +126,32 @@ def test_a_source_with_tls_and_a_login_is_followed_until_it_replaces_the_topic(c
     assert topic(cluster, new, "consume", "orders") == "a\nb\n"
 
 
+@pytest.mark.full
+def test_a_switch_leaves_out_no_records_and_a_producer_may_not_copy(cluster):
+    (_, old), (new,) = start_source(cluster), cluster.start_kafka(1, ("--bcrypt-cost", "4"))
+    source, here, origin = connect(cluster, old.kafka_port), connect(cluster, new.kafka_port), addresses([old])
+    for name in ("orders", "early"):
+        source.create_topic(name)
+        source.produce(name, batch(b"a", b"b"))
+    here.create_topic("early")
+    assert "topic early is open for producers" in topic(cluster, new, "switch", origin, code=1)
+
+    words = [origin, "--skip-topic", "early"]
+    for broker, offset in ((source, 1), (here, 2)):
+        await_coordinator(broker, "billing")
+        commit(broker, "billing", "orders", CommittedOffset=offset)
+    assert "would skip records" in topic(cluster, new, "switch", *words, code=1)
+
+    words += ["--skip-group", "billing", "--user"]
+    assert all(new.command("user", "add", f"{user}:{SECRET}") for user in ("root", "ann"))
+    assert new.command("user", "grant-role", "root", "root") and new.command("auth", "enable")
+    rights = ["--topic", "orders", "--allow", "read,write,describe-configs"]
+    run(cluster, "acl", "add", "ann", *rights, "--brokers", addresses([new]), "--user", f"root:{SECRET}")
+    refusal = topic(cluster, new, "switch", *words, f"ann:{SECRET}", code=1)
+    assert "partition 0 of topic orders: TOPIC_AUTHORIZATION_FAILED" in refusal
+    assert "switched 1 topic" in topic(cluster, new, "switch", *words, f"root:{SECRET}")
+
+
 def last_values(records):
     return {key: value for key, value in {it.key: it.value for it in records}.items() if value is not None}
 

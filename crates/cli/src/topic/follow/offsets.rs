@@ -67,7 +67,7 @@ impl Follower<'_> {
         name: &str,
         wanted: &Offsets,
     ) -> Result<(), Fault> {
-        self.commit(name, wanted, true).await?;
+        let has_members = !self.commit(name, wanted, true).await?;
         let request =
             OffsetFetchRequest { group_id: name.into(), topics: None, ..Default::default() };
         let answer = self.cluster.any(7, &request).await?;
@@ -78,6 +78,13 @@ impl Follower<'_> {
                 return Err(Fault::stop(&format!(
                     "group {name} has members here, so it cannot get its offset in {what}; \
                      stop them, or leave it out with --skip-group"
+                )));
+            }
+            // The source may have taken the offset back while no copier ran.
+            if here > *offset && !has_members {
+                return Err(Fault::stop(&format!(
+                    "group {name} has offset {here} in {what} here and {offset} at the source, so it would skip records; \
+                     take it back with `quorate group reset-offsets`, or keep it with --skip-group"
                 )));
             }
             if here > *offset {

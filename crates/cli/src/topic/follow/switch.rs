@@ -14,6 +14,8 @@ use crate::{counted, print};
 
 /// For how long the source must not change.
 const REST: Duration = Duration::from_secs(2);
+/// The leaders of its partitions are Kafka's coordinators of groups.
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The followed part of the source at one time.
 struct Source {
@@ -68,6 +70,7 @@ impl Follower<'_> {
         if self.partitions.is_empty() {
             return Err(CliError::NotDone("none of these topics follows the source".into()));
         }
+        self.patiently(async |it| it.check_open_topics().await).await?;
         self.copy_up_to(&before.ends).await?;
         sleep_until(rested).await;
         let after = self.patiently(async |it| it.survey().await).await?;
@@ -76,8 +79,9 @@ impl Follower<'_> {
         {
             return Err(still_written(place));
         }
-        for (name, group) in &after.groups {
-            if before.groups.get(name) != Some(group) {
+        // A list misses a group whose coordinator moves meanwhile.
+        for name in before.groups.keys().chain(after.groups.keys()) {
+            if before.groups.get(name) != after.groups.get(name) {
                 let why =
                     format!("group {name} still commits offsets at the source; stop its consumers");
                 return Err(CliError::NotDone(printable(&why)));
@@ -92,12 +96,40 @@ impl Follower<'_> {
     async fn survey(&mut self) -> Result<Source, Fault> {
         self.refresh().await?;
         let (ends, mut groups) = (self.source_ends().await?, BTreeMap::new());
+        self.check_coordinators().await?;
         self.read_groups(true, &mut groups).await?;
         match groups.iter().find(|(_, group)| group.has_members) {
             Some((name, _)) => Err(Fault::stop(&format!(
                 "group {name} has members at the source; stop them, or leave it out with --skip-group"
             ))),
             None => Ok(Source { ends, groups }),
+        }
+    }
+
+    /// Fails for an open topic that is no whole copy, such as one that a client has created here. An interrupted switch leaves
+    /// whole ones.
+    async fn check_open_topics(&mut self) -> Result<(), Fault> {
+        for name in &self.open {
+            let here = self.cluster.offsets(name, None, LATEST).await?;
+            if here != self.source.offsets(name, None, LATEST).await? {
+                return Err(Fault::stop(&format!(
+                    "topic {name} is open for producers here, and does not end where the source's does; \
+                     leave it out with --skip-topic, or delete it"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// No broker lists the groups of a coordinator that is down, and none reports an error for them.
+    async fn check_coordinators(&mut self) -> Result<(), Fault> {
+        let topics = self.source.metadata(Some(&[OFFSETS_TOPIC])).await?.topics;
+        match topics.iter().flat_map(|it| &it.partitions).find(|it| it.leader_id < 0) {
+            Some(it) => Err(Fault::Passing(format!(
+                "{} has no leader at the source, so some groups cannot be read",
+                describe(&(OFFSETS_TOPIC.into(), it.partition_index))
+            ))),
+            None => Ok(()),
         }
     }
 
