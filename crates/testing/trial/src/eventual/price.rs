@@ -30,10 +30,10 @@ pub const DEADLINE: Duration = Duration::from_secs(1);
 const MINORITY: [NodeId; 2] = [NodeId(1), NodeId(2)];
 const SHARDS: u32 = 10;
 const REPLICAS: u32 = 3;
-/// When the keyspaces exist, and the network is cut.
-const CUT_AT: Duration = Duration::from_secs(5);
+/// When the keyspaces exist, all homes count as complete, and the network is cut.
+const CUT_AT: Duration = Duration::from_secs(16);
 /// When clients begin. All nodes have noticed the cut by then.
-const BEGINS_AT: Duration = Duration::from_secs(9);
+const BEGINS_AT: Duration = Duration::from_secs(20);
 /// The time between two writes of any choices.
 const PAUSE: Duration = Duration::from_millis(12);
 
