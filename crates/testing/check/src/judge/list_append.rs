@@ -4,7 +4,8 @@
 //! [`dependencies`](crate::judge::dependencies):
 //! - `invented`: a read shows an element that no transaction appended to that key;
 //! - `repeated`: a read shows an element twice;
-//! - `incompatible-order`: two reads of a key, neither of which begins the other;
+//! - `incompatible-order`: two reads of a key, neither of which begins the other, or a read that lacks or reorders the
+//!   earlier appends of a transaction that it shows;
 //! - `internal`: a transaction doesn't read what it has itself appended at the list's end;
 //! - `future-read`: a transaction reads what it appends only later;
 //! - `lost-update` (from snapshot isolation on): two transactions read the same list, and both append to it;
@@ -21,7 +22,9 @@ use std::fmt;
 
 use crate::judge::dependencies::{Dependencies, Why};
 use crate::judge::findings::listed;
-use crate::judge::transaction::{Write, described, judge_updates, note, pictured, writes};
+use crate::judge::transaction::{
+    Write, committed, described, judge_updates, note, pictured, writes,
+};
 use crate::judge::{Consistency, Findings, Op};
 
 /// How many elements of a list are shown.
@@ -66,7 +69,7 @@ struct Reading<'h> {
 #[derive(Default)]
 struct Key<'h> {
     reads: Vec<Reading<'h>>,
-    /// The acknowledged appends: the transaction, and the element.
+    /// The committed appends: the transaction, and the element.
     appends: Vec<(usize, u64)>,
 }
 
@@ -90,6 +93,7 @@ pub fn judge(ops: &[ListOp], bar: Consistency) -> Findings {
     for index in 0..ops.len() {
         judge.transaction(index, &mut keys);
     }
+    judge.appends(&mut keys);
     for (key, known) in keys {
         judge.key(key, &known);
     }
@@ -99,8 +103,14 @@ pub fn judge(ops: &[ListOp], bar: Consistency) -> Findings {
     found
 }
 
+impl<'h> Key<'h> {
+    fn longest(&self) -> Option<&Reading<'h>> {
+        self.reads.iter().rev().max_by_key(|read| read.list.len())
+    }
+}
+
 impl<'h> Judge<'h> {
-    /// Checks one transaction against itself, and sorts its steps by key.
+    /// Checks one transaction against itself, and sorts its reads by key.
     fn transaction(&mut self, index: usize, keys: &mut BTreeMap<u64, Key<'h>>) {
         let op = &self.ops[index];
         let Some(micros) = op.answer() else { return };
@@ -113,10 +123,7 @@ impl<'h> Judge<'h> {
         let mut done: BTreeMap<u64, usize> = BTreeMap::new();
         for micro in micros {
             match micro {
-                Micro::Append(key, element) => {
-                    *done.entry(*key).or_default() += 1;
-                    keys.entry(*key).or_default().appends.push((index, *element));
-                }
+                Micro::Append(key, _) => *done.entry(*key).or_default() += 1,
                 Micro::Read(key, list) => {
                     let own = all.get(key).map_or(&[][..], Vec::as_slice);
                     let (before, after) = own.split_at(done.get(key).copied().unwrap_or(0));
@@ -136,11 +143,28 @@ impl<'h> Judge<'h> {
         }
     }
 
+    /// Sorts the appends of the committed transactions by key. Those to a key that was never read tell nothing.
+    fn appends(&self, keys: &mut BTreeMap<u64, Key<'h>>) {
+        let seen = keys.iter().flat_map(|(key, known)| {
+            let longest = known.longest().map_or(&[][..], |read| read.list);
+            longest.iter().map(move |element| (*key, *element))
+        });
+        let seen_writers = seen.filter_map(|write| Some(self.writes.get(&write)?.writer));
+        let committed = committed(self.ops, seen_writers, self.bar);
+        for (index, op) in self.ops.iter().enumerate().filter(|(index, _)| committed[*index]) {
+            for micro in &op.request {
+                if let Micro::Append(key, element) = micro
+                    && let Some(known) = keys.get_mut(key)
+                {
+                    known.appends.push((index, *element));
+                }
+            }
+        }
+    }
+
     /// The longest read of a key gives the order of its versions. Every other read has to be the beginning of it.
     fn key(&mut self, key: u64, known: &Key<'_>) {
-        let Some(longest) = known.reads.iter().rev().max_by_key(|read| read.list.len()) else {
-            return;
-        };
+        let Some(longest) = known.longest() else { return };
         self.elements(key, longest);
         let writer = |element: &u64| Some(self.writes.get(&(key, *element))?.writer);
         let writers: Vec<Option<usize>> = longest.list.iter().map(writer).collect();
@@ -173,7 +197,7 @@ impl<'h> Judge<'h> {
         for updaters in updaters.into_values() {
             judge_updates(self.ops, key, &Vec::from_iter(updaters), &mut self.found);
         }
-        // An acknowledged append that no read shows comes after all that was read. A transaction that has read less comes
+        // A committed append that no read shows comes after all that was read. A transaction that has read less comes
         // before one that is in the list, and so before this one too.
         let seen: HashSet<&u64> = longest.list.iter().collect();
         let unread = known.appends.iter().filter(|(_, element)| !seen.contains(element));
@@ -188,7 +212,9 @@ impl<'h> Judge<'h> {
     fn elements(&mut self, key: u64, read: &Reading<'_>) {
         let mut seen = BTreeSet::new();
         let repeated: Vec<_> = read.list.iter().filter(|element| !seen.insert(**element)).collect();
-        if !repeated.is_empty() {
+        if repeated.is_empty() {
+            self.order_within_writers(key, read);
+        } else {
             let what = format!("has twice in key {key}: {}", listed(repeated));
             self.wrong("repeated", read.reader, &what, None);
         }
@@ -210,9 +236,26 @@ impl<'h> Judge<'h> {
         }
     }
 
+    /// The graph has no edge from a transaction to itself, so it does not see the order of one transaction's appends.
+    fn order_within_writers(&mut self, key: u64, read: &Reading<'_>) {
+        let mut counts: HashMap<usize, u32> = HashMap::new();
+        for element in read.list {
+            let Some(&Write { writer, place, .. }) = self.writes.get(&(key, *element)) else {
+                continue;
+            };
+            let count = counts.entry(writer).or_default();
+            if place != *count {
+                let what =
+                    format!("reads {element} in key {key}, but not after the earlier appends of");
+                return self.wrong("incompatible-order", read.reader, &what, Some(writer));
+            }
+            *count += 1;
+        }
+    }
+
     fn end_of(&mut self, key: u64, read: &Reading<'_>) {
         let Some(last) = read.list.last() else { return };
-        let Some(&Write { writer, is_last }) = self.writes.get(&(key, *last)) else { return };
+        let Some(&Write { writer, is_last, .. }) = self.writes.get(&(key, *last)) else { return };
         if !is_last && writer != read.reader && self.bar >= Consistency::ReadCommitted {
             let what = format!("reads key {key} up to {last}, in the middle of");
             self.wrong("G1b", read.reader, &what, Some(writer));
@@ -377,5 +420,19 @@ mod tests {
             txn(2, 5, 6, &[read(1, &[10])]),
         ];
         assert_eq!(anomalies(&gone), ["G-single-realtime"]);
+    }
+
+    #[test]
+    fn the_appends_of_one_transaction_come_whole_and_in_order() {
+        let then = |appends: &[Micro], reads: &[Micro]| {
+            let third = txn(2, 0, 9, &[Append(1, 30)]);
+            anomalies(&[unknown(1, appends.to_vec(), 0), third, txn(3, 0, 9, reads)])
+        };
+        let (one_key, two_keys) = ([Append(1, 10), Append(1, 11)], [Append(1, 10), Append(2, 20)]);
+        assert_eq!(then(&one_key, &[read(1, &[10, 11, 30])]), [""; 0]);
+        assert_eq!(then(&one_key, &[read(1, &[11, 10, 30])]), ["incompatible-order"]);
+        assert!(then(&one_key, &[read(1, &[10, 30])]).contains(&"G0"));
+        assert_eq!(then(&two_keys, &[read(1, &[]), read(2, &[])]), [""; 0]);
+        assert_eq!(then(&two_keys, &[read(1, &[10]), read(2, &[])]), ["G-single"]);
     }
 }

@@ -5,19 +5,22 @@
 //! other, and the initial "nothing" precedes all others. Looked for, besides the cycles of
 //! [`dependencies`](crate::judge::dependencies) among these:
 //! - `invented`: a read shows a value that no transaction wrote to that key;
-//! - `internal`: a transaction doesn't read what it has itself written last;
+//! - `internal`: a transaction doesn't read what it has itself written last, or (from snapshot isolation on) has read before;
 //! - `future-read`: a transaction reads what it writes only later;
 //! - `lost-update` (from snapshot isolation on): two transactions read the same value, and both write over it;
 //! - `G1a` (from read committed on): a read shows what a refused transaction wrote;
 //! - `G1b` (from read committed on): a read shows what its writer wrote over itself.
+//! - `G-single-realtime` (for strict serializability): a read shows a value, though a later write had ended before it began.
 //!
-//! Omitted: the order of writes without a read in between.
+//! Omitted: other cycles through the order of writes without a read in between.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
 use crate::judge::dependencies::{Dependencies, Why};
-use crate::judge::transaction::{Write, judge_updates, note, writes};
+use crate::judge::transaction::{
+    Write, committed, described, judge_updates, note, pictured, writes,
+};
 use crate::judge::{Consistency, Findings, Op};
 
 /// One step of a transaction.
@@ -42,26 +45,34 @@ impl fmt::Display for Micro {
 /// One transaction; the answer has its reads filled in.
 pub type RegisterOp = Op<Vec<Micro>, Vec<Micro>>;
 
+/// The transactions that have read each value of each key.
+type Readers = BTreeMap<(u64, Option<u64>), BTreeSet<usize>>;
+
 /// What is wrong with the history, for a database that promises `bar`.
 pub fn judge(ops: &[RegisterOp], bar: Consistency) -> Findings {
     let mut found = Findings::default();
     let writes = writes(ops, written);
-    let mut readers: BTreeMap<(u64, Option<u64>), BTreeSet<usize>> = BTreeMap::new();
-    // The acknowledged transactions that write each key.
-    let mut writers: HashMap<u64, BTreeSet<usize>> = HashMap::new();
+    let mut readers = Readers::new();
     for (index, op) in ops.iter().enumerate() {
-        for (key, value) in reads_of_others(op, &mut found) {
+        for (key, value) in reads_of_others(op, bar, &mut found) {
             judge_read(ops, &writes, (index, key, value), bar, &mut found);
             readers.entry((key, value)).or_default().insert(index);
         }
-        for (key, _) in op.answer().into_iter().flatten().filter_map(written) {
+    }
+    let seen_writers =
+        readers.keys().filter_map(|(key, value)| Some(writes.get(&(*key, (*value)?))?.writer));
+    let committed = committed(ops, seen_writers, bar);
+    // The committed transactions that write each key.
+    let mut writers: HashMap<u64, BTreeSet<usize>> = HashMap::new();
+    for (index, op) in ops.iter().enumerate().filter(|(index, _)| committed[*index]) {
+        for (key, _) in op.request.iter().filter_map(written) {
             writers.entry(key).or_default().insert(index);
         }
     }
     let mut graph = Dependencies::new(ops.len());
-    for ((key, value), readers) in readers {
+    for (&(key, value), readers) in &readers {
         let writers = writers.entry(key).or_default();
-        let readers = Vec::from_iter(readers);
+        let readers = Vec::from_iter(readers.iter().copied());
         let updaters = Vec::from_iter(readers.iter().copied().filter(|it| writers.contains(it)));
         if bar >= Consistency::SnapshotIsolation {
             judge_updates(ops, key, &updaters, &mut found);
@@ -78,7 +89,48 @@ pub fn judge(ops: &[RegisterOp], bar: Consistency) -> Findings {
         graph.add_overwrites(&readers, &overwriters, key);
     }
     graph.judge(ops, bar, &mut found);
+    if bar == Consistency::StrictSerializable && found.wrong.is_empty() {
+        judge_stale_reads(ops, &writes, &readers, &writers, &mut found);
+    }
     found
+}
+
+/// Real time orders blind writes too: one that begins after a value was acknowledged or read overwrites that value.
+fn judge_stale_reads(
+    ops: &[RegisterOp],
+    writes: &HashMap<(u64, u64), Write>,
+    readers: &Readers,
+    writers: &HashMap<u64, BTreeSet<usize>>,
+    found: &mut Findings,
+) {
+    let ended = |index: &usize| Some((ops[*index].answered_at()?, *index));
+    // For each key the beginnings of its writers in order, each with the writer that ends first from there on.
+    let mut later = HashMap::new();
+    for (key, writers) in writers {
+        let mut spans =
+            Vec::from_iter(writers.iter().filter_map(|it| Some((ops[*it].invoked, ended(it)?))));
+        spans.sort_unstable();
+        for at in (1..spans.len()).rev() {
+            spans[at - 1].1 = spans[at - 1].1.min(spans[at].1);
+        }
+        later.insert(*key, spans);
+    }
+    for (&(key, value), readers) in readers {
+        let Some(write) = value.and_then(|value| writes.get(&(key, value))) else { continue };
+        let known = readers.iter().chain([&write.writer]).filter_map(ended).min();
+        let (Some((known_at, witness)), Some(spans)) = (known, later.get(&key)) else { continue };
+        let next = spans.get(spans.partition_point(|(began, _)| *began <= known_at));
+        let Some(&(_, (overwritten_at, overwriter))) = next else { continue };
+        for reader in readers.iter().filter(|it| ops[**it].invoked > overwritten_at) {
+            let shown = [&ops[witness], &ops[overwriter], &ops[*reader]];
+            let [first, second, third] = shown.map(described);
+            let what = format!(
+                "each of these had ended before the next began, but the last has the value of the first in key {key}:\
+                 \n  {first}\n  {second}\n  {third}"
+            );
+            found.shown("G-single-realtime", what, pictured(&shown));
+        }
+    }
 }
 
 fn written(micro: &Micro) -> Option<(u64, u64)> {
@@ -88,9 +140,14 @@ fn written(micro: &Micro) -> Option<(u64, u64)> {
     }
 }
 
-/// What a transaction read that it had not written before. Checks that it reads what it had written.
-fn reads_of_others(op: &RegisterOp, found: &mut Findings) -> Vec<(u64, Option<u64>)> {
+/// What a transaction read that it had not written before. Checks that it reads what it had written or read.
+fn reads_of_others(
+    op: &RegisterOp,
+    bar: Consistency,
+    found: &mut Findings,
+) -> Vec<(u64, Option<u64>)> {
     let mut own: BTreeMap<u64, u64> = BTreeMap::new();
+    let mut first_reads = BTreeMap::new();
     let mut others = Vec::new();
     for micro in op.answer().into_iter().flatten() {
         match micro {
@@ -98,7 +155,19 @@ fn reads_of_others(op: &RegisterOp, found: &mut Findings) -> Vec<(u64, Option<u6
                 own.insert(*key, *value);
             }
             Micro::Read(key, value) => match own.get(key) {
-                None => others.push((*key, *value)),
+                None => {
+                    let first = *first_reads.entry(*key).or_insert(*value);
+                    if first != *value && bar >= Consistency::SnapshotIsolation {
+                        note(
+                            found,
+                            "internal",
+                            op,
+                            &format!("reads two values of key {key}"),
+                            None,
+                        );
+                    }
+                    others.push((*key, *value));
+                }
                 Some(written) if Some(*written) == *value => {}
                 Some(_) => {
                     let what = format!("doesn't read its own write to key {key}");
@@ -122,7 +191,7 @@ fn judge_read(
         let what = format!("reads {value} in key {key}{rest}");
         note(found, anomaly, &ops[index], &what, writer.map(|it| &ops[it]));
     };
-    let Some(&Write { writer, is_last }) = writes.get(&(key, value)) else {
+    let Some(&Write { writer, is_last, .. }) = writes.get(&(key, value)) else {
         return wrong("invented", ", which no transaction wrote", None);
     };
     if writer == index {
@@ -213,5 +282,27 @@ mod tests {
         let stale = [txn(1, 0, 1, &[Write(1, 10)]), txn(2, 5, 6, &[Read(1, None)])];
         assert_eq!(anomalies(&stale, Consistency::Serializable), [""; 0]);
         assert_eq!(anomalies(&stale, Consistency::StrictSerializable), ["G-single-realtime"]);
+    }
+
+    #[test]
+    fn blind_writes_hide_no_stale_read_and_no_read_that_changes() {
+        let then = |second_from_ms, reads: &[Micro], bar| {
+            let writes =
+                [txn(1, 0, 1, &[Write(1, 10)]), txn(2, second_from_ms, 3, &[Write(1, 11)])];
+            anomalies(&[&writes[..], &[txn(3, 5, 6, reads)]].concat(), bar)
+        };
+        let (stale, both) = ([Read(1, Some(10))], [Read(1, Some(10)), Read(1, Some(11))]);
+        assert_eq!(then(2, &stale, Consistency::StrictSerializable), ["G-single-realtime"]);
+        assert_eq!(then(1, &stale, Consistency::StrictSerializable), [""; 0]);
+        assert_eq!(then(2, &stale, Consistency::Serializable), [""; 0]);
+        assert_eq!(then(2, &both, Consistency::SnapshotIsolation), ["internal"]);
+        assert_eq!(then(2, &both, Consistency::ReadCommitted), [""; 0]);
+    }
+
+    #[test]
+    fn a_transaction_in_doubt_leaves_all_its_writes_or_none() {
+        let doubtful = unknown(1, vec![Write(1, 10), Write(2, 20)], 0);
+        let ops = [doubtful, txn(2, 5, 6, &[Read(1, Some(10)), Read(2, None)])];
+        assert_eq!(anomalies(&ops, Consistency::SnapshotIsolation), ["G-single"]);
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::fmt::Display;
 
-use crate::judge::{Bar, Findings, Op, Outcome, Picture};
+use crate::judge::{Bar, Consistency, Findings, Op, Outcome, Picture};
 
 /// A transaction of such steps; the answer has its reads filled in.
 pub(crate) type TransactionOp<M> = Op<Vec<M>, Vec<M>>;
@@ -15,6 +15,8 @@ pub(crate) struct Write {
     pub(crate) writer: usize,
     /// Whether it is the transaction's last to that key: all that others may see.
     pub(crate) is_last: bool,
+    /// How many writes to that key the transaction has made before it.
+    pub(crate) place: u32,
 }
 
 /// The writes of a history by key and value. `written` gives these for a step that writes.
@@ -24,13 +26,33 @@ pub(crate) fn writes<M>(
 ) -> HashMap<(u64, u64), Write> {
     let mut writes = HashMap::new();
     for (writer, op) in ops.iter().enumerate() {
-        let mut last = HashMap::new();
+        let mut counts: HashMap<u64, u32> = HashMap::new();
+        for (key, _) in op.request.iter().filter_map(&written) {
+            *counts.entry(key).or_default() += 1;
+        }
+        let mut left = counts.clone();
         for (key, value) in op.request.iter().rev().filter_map(&written) {
-            let is_last = last.insert(key, value).is_none();
-            writes.insert((key, value), Write { writer, is_last });
+            let place = *left.entry(key).and_modify(|it| *it -= 1).or_default();
+            writes
+                .insert((key, value), Write { writer, is_last: place + 1 == counts[&key], place });
         }
     }
     writes
+}
+
+/// Whether each transaction has committed: it was acknowledged, or it is in doubt and one of `seen_writers`.
+///
+/// So a transaction in doubt cannot leave only some of its writes. Under read uncommitted, a read proves no commit.
+pub(crate) fn committed<M>(
+    ops: &[TransactionOp<M>],
+    seen_writers: impl Iterator<Item = usize>,
+    bar: Consistency,
+) -> Vec<bool> {
+    let mut committed = Vec::from_iter(ops.iter().map(|op| op.answer().is_some()));
+    if bar >= Consistency::ReadCommitted {
+        seen_writers.for_each(|writer| committed[writer] = ops[writer].is_possible());
+    }
+    committed
 }
 
 /// Notes a lost update if several transactions have read one version of `key`, and then written the key.
