@@ -104,6 +104,7 @@ struct Event {
     function: String,
     value: Value,
     at_ns: u64,
+    has_time: bool,
     is_final: bool,
 }
 
@@ -179,9 +180,14 @@ impl<R: BufRead> Events<R> {
             _ => return Err(expected("a type of invoke, ok, fail or info", &map["type"])),
         };
         let time = match &map["time"] {
-            Value::Null => 0,
-            time => time.as_u64().ok_or_else(|| expected("a time in whole nanoseconds", time))?,
+            Value::Null => None,
+            // Jepsen's mark for an event without a time.
+            time if time.as_i64() == Some(-1) => None,
+            time => {
+                Some(time.as_u64().ok_or_else(|| expected("a time in whole nanoseconds", time))?)
+            }
         };
+        let (has_time, time) = (time.is_some(), time.unwrap_or(0));
         self.has_times |= time > 0;
         // The order of the file counts, whatever the times say.
         let next = self.last_ns.checked_add(1).ok_or("expected a time below 2⁶⁴ − 1")?;
@@ -204,7 +210,7 @@ impl<R: BufRead> Events<R> {
         let node = map["node"].as_str().and_then(|it| it.strip_prefix('n')?.parse::<u16>().ok());
         let node = node.and_then(|number| number.checked_sub(1)).map(NodeIndex);
         let is_final = map["final"] == true;
-        Ok(Some(Event { line, process, node, ending, function, value, at_ns, is_final }))
+        Ok(Some(Event { line, process, node, ending, function, value, at_ns, has_time, is_final }))
     }
 
     /// Pairs all events, and has `judge` look at the operations.

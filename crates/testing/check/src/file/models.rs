@@ -104,6 +104,8 @@ impl Kind {
             "txn" if has_step("append") => Kind::ListAppend,
             "txn" if has_step("w") => Kind::RwRegister,
             "transfer" => Kind::Bank,
+            // A register that was never written holds no map.
+            "read" if event.value.is_object() => Kind::Bank,
             "acquire" | "release" => Kind::Lock,
             "enqueue" | "dequeue" | "drain" => Kind::Queue,
             "send" | "poll" => Kind::Log,
@@ -296,9 +298,8 @@ impl Reading for Locks {
     fn request(&mut self, event: &Event, names: &mut Names) -> Result<LockRequest, String> {
         let name = if event.value.is_object() { &event.value["lock"] } else { &event.value };
         let lock = if name.is_null() { 0 } else { names.number(name) };
-        let ttl = event.value.get("ttl_ms").map(natural).transpose()?;
         match event.function.as_str() {
-            "acquire" => Ok(LockRequest::Acquire(lock, ttl.map(Duration::from_millis))),
+            "acquire" => Ok(LockRequest::Acquire(lock, time_to_live(event)?)),
             "release" => Ok(LockRequest::Release(lock)),
             _ => Err(function("acquire or release", event)),
         }
@@ -306,10 +307,13 @@ impl Reading for Locks {
 
     fn answer(
         &self,
-        _: &mut LockRequest,
+        request: &mut LockRequest,
         event: &Event,
         _: &mut Names,
     ) -> Result<Option<u64>, String> {
+        if let LockRequest::Acquire(_, ttl) = request {
+            *ttl = time_to_live(event)?.or(*ttl);
+        }
         event.value.get("token").map(natural).transpose()
     }
 }
@@ -426,12 +430,8 @@ impl Reading for Watches {
 }
 
 /// `quorate lab maelstrom` has another name for one anomaly.
-fn with_elle_names(mut findings: Findings) -> Findings {
-    let renamed = |name| if name == "repeated" { "duplicate-elements" } else { name };
-    findings.wrong.iter_mut().for_each(|it| it.anomaly = renamed(it.anomaly));
-    findings.counts =
-        findings.counts.into_iter().map(|(name, count)| (renamed(name), count)).collect();
-    findings
+fn with_elle_names(findings: Findings) -> Findings {
+    findings.renamed("repeated", "duplicate-elements")
 }
 
 /// A step of a transaction: its key, and the value if it writes.
@@ -480,6 +480,14 @@ fn answered_steps<'e>(
     match asked.eq(answered) {
         true => Ok(values),
         false => Err(expected("the steps of the invocation", &event.value)),
+    }
+}
+
+/// Without times no lock would expire, and its next holder would be called wrong.
+fn time_to_live(event: &Event) -> Result<Option<Duration>, String> {
+    match event.value.get("ttl_ms").map(natural).transpose()? {
+        Some(_) if !event.has_time => Err("expected a time, since the lock has ttl_ms".into()),
+        ttl_ms => Ok(ttl_ms.map(Duration::from_millis)),
     }
 }
 

@@ -122,6 +122,10 @@ impl<R: BufRead> Maps<R> {
                 Some(b'"') => self.string_key()?,
                 Some(_) => match self.value(depth + 1)? {
                     Some(Value::String(key)) => key,
+                    // Each level of such keys would double the backslashes of the text.
+                    Some(key) if has_map(&key) => {
+                        return self.error("expected a key without a map in it".into());
+                    }
                     Some(key) => key.to_string(),
                     None => continue,
                 },
@@ -161,9 +165,15 @@ impl<R: BufRead> Maps<R> {
         if !has_escapes {
             return Ok(text[1..text.len() - 1].into());
         }
-        // EDN has JSON's escapes, and also takes line breaks and tabs as they are.
-        let text = text.replace('\n', "\\n").replace('\t', "\\t").replace('\r', "\\r");
-        serde_json::from_str(&text)
+        // EDN has JSON's escapes, and also takes control characters as they are.
+        let mut json = String::with_capacity(text.len());
+        for character in text.chars() {
+            match character < ' ' {
+                true => json += &format!("\\u{:04x}", u32::from(character)),
+                false => json.push(character),
+            }
+        }
+        serde_json::from_str(&json)
             .or_else(|_| self.error("expected valid escapes in the string".into()))
     }
 
@@ -245,6 +255,10 @@ fn atom(mut word: String) -> Value {
             Value::String(word)
         }
     }
+}
+
+fn has_map(value: &Value) -> bool {
+    value.is_object() || value.as_array().is_some_and(|items| items.iter().any(has_map))
 }
 
 fn is_blank(byte: u8) -> bool {

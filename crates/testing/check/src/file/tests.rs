@@ -39,6 +39,7 @@ fn edn_is_read_with_names_times_and_faults() {
         assert_eq!((kind, findings.anomalies()), (Kind::Register, vec!["not-linearizable"]));
         assert!(findings.wrong[0].what.contains(r#"("x", Write("a\n"))"#), "{}", findings.wrong[0]);
         assert_eq!(Vec::from_iter(timings.iter().map(|it| it.completed_ns)), [20, 40]);
+        assert!(findings.wrong[0].what.contains("in line 6"), "{}", findings.wrong[0]);
         assert_eq!((faults.len(), faults[0].name.as_str()), (1, "start-partition"));
     }
     assert_eq!(checked(&STALE_EDN.replace(":x nil", r#":x "a\n""#)).findings, Findings::default());
@@ -107,6 +108,16 @@ fn each_kind_is_told_by_its_operations_and_judged() {
 }
 
 #[test]
+fn odd_but_correct_histories_are_valid() {
+    let lease = "{:type :invoke :f :acquire :process 0 :time 0} {:type :ok :f :acquire :value {:ttl_ms 1} :process 0 :time 9}
+        {:type :invoke :f :acquire :process 1 :time 2000000} {:type :ok :f :acquire :process 1 :time 3000000}";
+    let untimed = "{:type :ok :f :write :value 1 :process 0 :time -1 :error \"\x1b[0m\\n\"}";
+    for text in [lease, untimed, &serial(&[("read", r#"{"0":5}"#)])] {
+        assert_eq!(checked(text).findings, Findings::default(), "{text}");
+    }
+}
+
+#[test]
 fn completions_alone_are_concurrent() {
     let text = "{:process 0 :type :ok :value [[:append :x 1] [:r :y [1]]]}
         {:process 1 :type :ok :value [[:append :y 1] [:r :x [1]]]}";
@@ -117,8 +128,24 @@ fn completions_alone_are_concurrent() {
 
 #[test]
 fn what_shows_nothing_is_undecided() {
-    let unread = serial(&[("send", r#"{"log":0,"message":7,"offset":0}"#)]);
-    for text in ["", "{:type :invoke :f :write :value 1 :process 0}", &unread] {
+    let sends = [
+        ("send", r#"{"log":0,"message":7,"offset":0}"#),
+        ("send", r#"{"log":0,"message":8,"offset":1}"#),
+    ];
+    let unread = serial(&sends);
+    let half_read =
+        serial(&[sends[0], sends[1], ("poll", r#"{"log":0,"from":0,"records":[[0,7]]}"#)]);
+    let sent_later = serial(&[("poll", r#"{"log":0,"from":0,"records":[]}"#), sends[0]]);
+    let put_later =
+        serial(&[("changes", "[]"), ("put", r#"{"keys":["a"],"value":"1","revision":2}"#)]);
+    for text in [
+        "",
+        "{:type :invoke :f :write :value 1 :process 0}",
+        &unread,
+        &half_read,
+        &sent_later,
+        &put_later,
+    ] {
         let found = checked(text).findings;
         assert!(found.wrong.is_empty() && found.undecided.is_some(), "{text}: {found:?}");
     }
@@ -142,6 +169,12 @@ fn a_malformed_file_gets_the_line_and_what_was_expected() {
         (write, "{:type :ok :f :read :process 0}", "expected the completion of write"),
         (write, "{:type :invoke :f :add :process 1}", "expected the function read, write or cas"),
         (write, &format!("{{:value {}", "[".repeat(100_000)), "at most 64 levels"),
+        (
+            write,
+            &format!("{}\"a\"{}", "{[".repeat(31), "] 1}".repeat(31)),
+            "expected a key without a map",
+        ),
+        ("", "{:type :invoke :f :acquire :value {:ttl_ms 5} :process 0}", "expected a time, since"),
         (&append(0), &append(1), "written once, but line 1 has 1 too"),
         (&append(0), "{:type :ok :value [] :process 0}", "expected the steps of the invocation"),
     ] {

@@ -20,18 +20,17 @@ pub fn judge(ops: &[BankOp]) -> Findings {
         found.undecided = Some("no read of the accounts was answered".into());
         return found;
     };
-    let total = sum(first.1);
+    let (total, first_words) = (sum(first.1), in_words(first.1));
+    let context = Bar { is_suspect: false, ..bar(first) };
     for (op, balances) in reads {
         if sum(balances) != total {
             let what = format!(
-                "{} and read {}; but {} and read {}",
+                "{} and read {}; but {} and read {first_words}",
                 op.place(),
                 in_words(balances),
                 first.0.place(),
-                in_words(first.1)
             );
-            let context = Bar { is_suspect: false, ..bar(first) };
-            found.shown("wrong-total", what, Picture::of([context, bar((op, balances))]));
+            found.shown("wrong-total", what, Picture::of([context.clone(), bar((op, balances))]));
         }
         if let Some((account, balance)) = balances.iter().find(|(_, balance)| *balance < 0) {
             let what = format!("{} and read {balance} in account {account}", op.place());

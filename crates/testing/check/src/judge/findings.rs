@@ -124,6 +124,16 @@ impl Findings {
         })
     }
 
+    /// The same findings, with another name for one anomaly.
+    #[must_use]
+    pub fn renamed(mut self, old: &str, new: &'static str) -> Self {
+        self.wrong.iter_mut().filter(|it| it.anomaly == old).for_each(|it| it.anomaly = new);
+        if let Some(count) = self.counts.remove(old) {
+            *self.counts.entry(new).or_default() += count;
+        }
+        self
+    }
+
     fn add(&mut self, finding: Finding) {
         let count = self.counts.entry(finding.anomaly).or_default();
         *count += 1;

@@ -114,23 +114,27 @@ pub fn judge(ops: &[KafkaOp]) -> Findings {
     found
 }
 
-/// As [`judge`], but if a log has no final poll, its lost messages are undecided.
+/// As [`judge`], but lost messages are undecided unless each log was read to its end after its last acknowledged message.
+///
+/// Only an empty poll shows the end: a run may have stopped between two final polls.
 pub fn judge_if_read_to_the_end(ops: &[KafkaOp]) -> Findings {
     let mut found = judge(ops);
-    let mut read = BTreeSet::new();
+    let mut ends: BTreeMap<&String, _> = BTreeMap::new();
     for op in ops.iter().filter(|op| op.is_final) {
         if let Some(KafkaAnswer::Polled(polled)) = op.answer() {
-            read.extend(polled.keys());
+            ends.extend(polled.iter().filter(|it| it.1.is_empty()).map(|it| (it.0, op.invoked)));
         }
     }
-    let unread = ops.iter().find_map(|op| match &op.request {
-        KafkaRequest::Send { key, .. } if !read.contains(key) => Some(key),
-        _ => None,
-    });
-    if unread.is_some() {
+    let is_unread = |op: &KafkaOp| match &op.request {
+        KafkaRequest::Send { key, .. } => op.answered_at() > ends.get(key).copied(),
+        _ => false,
+    };
+    if ops.iter().any(is_unread) && found.counts.remove("lost").is_some() {
         found.wrong.retain(|finding| finding.anomaly != "lost");
-        found.counts.remove("lost");
-        found.undecided = Some("a log has no final poll, so lost messages cannot be told".into());
+        found.undecided = Some(
+            "a log has no empty final poll after its last message, so lost messages cannot be told"
+                .into(),
+        );
     }
     found
 }

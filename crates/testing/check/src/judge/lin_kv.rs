@@ -39,7 +39,7 @@ pub fn judge(ops: &[KvOp]) -> Findings {
 /// As [`judge`], with other limits.
 pub fn judge_within(ops: &[KvOp], limits: &Limits<'_>) -> Findings {
     let mut found = Findings::default();
-    let mut history = History::new();
+    let (mut history, mut ids) = (History::new(), Vec::new());
     for op in ops {
         let (key, input) = op.request;
         let (input, output) = match op.answer() {
@@ -48,6 +48,7 @@ pub fn judge_within(ops: &[KvOp], limits: &Limits<'_>) -> Findings {
             None => (input, None),
         };
         let id = history.invoke(ClientId(op.client.0), (key, input), nanos(op.invoked));
+        ids.push(id);
         match (output, op.answered_at(), &op.outcome) {
             (Some(output), Some(at), _) => history.complete(id, output, nanos(at)),
             (_, _, Outcome::Refused) => history.refused(id),
@@ -57,7 +58,15 @@ pub fn judge_within(ops: &[KvOp], limits: &Limits<'_>) -> Findings {
     match check_limited(&PerKey::<u64, _>::new(Register), &history, limits) {
         Verdict::Linearizable { .. } => {}
         Verdict::Violation(counterexample) => {
-            let what = format!("no order explains this:\n{counterexample}");
+            let mut what = format!("no order explains this:\n{counterexample}");
+            let lines = counterexample.rows.iter().filter_map(|row| {
+                let line = ops[ids.binary_search(&row.op).ok()?].line?;
+                Some(format!("{} in line {line}", row.op))
+            });
+            let lines = Vec::from_iter(lines);
+            if !lines.is_empty() {
+                what += &format!("invoked: {}\n", lines.join(", "));
+            }
             found.shown("not-linearizable", what, picture(&counterexample));
         }
         Verdict::Undecided { steps } => {

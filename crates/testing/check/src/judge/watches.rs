@@ -29,8 +29,8 @@ pub type WatchOp = Op<(), WatchAnswer>;
 /// What is wrong with the history.
 pub fn judge(ops: &[WatchOp]) -> Findings {
     let mut found = Findings::default();
-    let Some(changes) = ops.iter().rev().find_map(|op| match op.answer() {
-        Some(WatchAnswer::Changes(changes)) => Some(changes),
+    let Some((read_at, changes)) = ops.iter().rev().find_map(|op| match op.answer() {
+        Some(WatchAnswer::Changes(changes)) => Some((op.invoked, changes)),
         _ => None,
     }) else {
         found.undecided = Some("the list of all changes was not read".into());
@@ -41,6 +41,14 @@ pub fn judge(ops: &[WatchOp]) -> Findings {
     let stored: HashSet<_> =
         changes.iter().map(|it| (it.revision.0, &it.key, it.value.as_ref())).collect();
     for op in ops {
+        // The list may lack what was written or watched after its read began.
+        let is_late = op.answered_at() > Some(read_at);
+        let mut note = |anomaly, what, bar| match is_late {
+            true => {
+                found.undecided = Some("the list of all changes was not read at the end".into())
+            }
+            false => found.shown(anomaly, what, Picture::of([bar])),
+        };
         match op.answer() {
             Some(WatchAnswer::Written(revision, pairs)) => {
                 for (key, value) in pairs {
@@ -48,11 +56,7 @@ pub fn judge(ops: &[WatchOp]) -> Findings {
                         let write = format!("{} at revision {}", key.escape_ascii(), revision.0);
                         let what =
                             format!("{} and wrote {write}, which the store lacks", op.place());
-                        found.shown(
-                            "lost",
-                            what,
-                            Picture::of([Bar::of(op, format!("put {write}"))]),
-                        );
+                        note("lost", what, Bar::of(op, format!("put {write}")));
                     }
                 }
             }
@@ -63,7 +67,18 @@ pub fn judge(ops: &[WatchOp]) -> Findings {
                 if let Err(broken) = watch::check(&past, &asked, responses, None) {
                     let text = format!("watch from revision {}: {}", start.0, broken.message);
                     let what = format!("{} for a {text}", op.place());
-                    found.shown(name(broken.property), what, Picture::of([Bar::of(op, text)]));
+                    let is_beyond = |response: &Response| {
+                        matches!(response,
+                        Response::Changes(told) if told.iter().any(|it| it.change.revision > past.newest()))
+                    };
+                    match responses.iter().any(is_beyond) {
+                        true => note(name(broken.property), what, Bar::of(op, text)),
+                        false => found.shown(
+                            name(broken.property),
+                            what,
+                            Picture::of([Bar::of(op, text)]),
+                        ),
+                    }
                 }
             }
             _ => {}
