@@ -53,6 +53,8 @@ pub struct Report {
     pub nodes: u16,
     /// Whether it held.
     pub verdict: Verdict,
+    /// How often the judge has found each anomaly. The verdict has only the first findings of each.
+    pub counts: BTreeMap<&'static str, usize>,
     /// The outcomes of the requests, by type.
     pub kinds: BTreeMap<String, Kind>,
     /// How often each error was given, by its code, with the first text.
@@ -158,7 +160,7 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.verdict {
             Verdict::Held => writeln!(f, "{}: everything that it promises HELD.", self.workload)?,
-            Verdict::Broken(findings) => write_findings(f, self.workload, findings)?,
+            Verdict::Broken(findings) => write_findings(f, self, findings)?,
             Verdict::Fault(fault) => {
                 writeln!(
                     f,
@@ -216,21 +218,22 @@ impl fmt::Display for Report {
 
 fn write_findings(
     f: &mut fmt::Formatter<'_>,
-    workload: Workload,
+    report: &Report,
     findings: &[Finding],
 ) -> fmt::Result {
-    writeln!(f, "{workload}: it did NOT hold.")?;
+    writeln!(f, "{}: it did NOT hold.", report.workload)?;
     let mut by_name: BTreeMap<&str, Vec<&Finding>> = BTreeMap::new();
     for finding in findings {
         by_name.entry(finding.anomaly).or_default().push(finding);
     }
-    for (_, findings) in by_name {
+    for (name, findings) in by_name {
         writeln!(f)?;
         for finding in findings.iter().take(SHOWN_MAX) {
             writeln!(f, "{}", finding.to_string().trim_end())?;
         }
-        if findings.len() > SHOWN_MAX {
-            writeln!(f, "... and {} more", findings.len() - SHOWN_MAX)?;
+        let count = findings.len().max(report.counts.get(name).copied().unwrap_or(0));
+        if count > SHOWN_MAX {
+            writeln!(f, "... and {} more", count - SHOWN_MAX)?;
         }
     }
     Ok(())

@@ -186,7 +186,9 @@ impl<'r, S: Script> Run<'r, S> {
 
     fn play(mut self) -> Report {
         let began = self.nodes.now();
-        let verdict = match self.play_to_end() {
+        let ended = self.play_to_end();
+        let counts = ended.as_ref().map(|found| found.counts.clone()).unwrap_or_default();
+        let verdict = match ended {
             Ok(found) => self.verdict(found),
             Err(fault) => Verdict::Fault(fault),
         };
@@ -195,6 +197,7 @@ impl<'r, S: Script> Run<'r, S> {
             seed: self.options.seed,
             nodes: self.options.nodes,
             verdict,
+            counts,
             kinds: self.kinds,
             refusals: self.refusals,
             tally: self.network.tally(),

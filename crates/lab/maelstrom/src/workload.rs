@@ -98,7 +98,7 @@ impl FromStr for Workload {
 }
 
 /// The one with that name; the error names the nearest.
-pub(crate) fn by_name<T: Copy + Display>(all: &[T], what: &str, name: &str) -> Result<T, String> {
+pub fn by_name<T: Copy + Display>(all: &[T], what: &str, name: &str) -> Result<T, String> {
     if let Some(found) = all.iter().find(|one| one.to_string() == name) {
         return Ok(*found);
     }

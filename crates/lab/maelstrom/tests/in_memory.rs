@@ -297,6 +297,12 @@ fn nodes_that_tell_each_other_nothing_are_found_out_in_every_workload_that_needs
             workload.default_consistency().map(|_| Consistency::StrictSerializable);
         let report = run_with(&options, Flaw::Apart);
         assert!(anomalies(&report).contains(&expected), "{report}");
+        for count in report.counts.values().filter(|count| **count > 3) {
+            assert!(
+                report.to_string().contains(&format!("... and {} more", count - 3)),
+                "{report}"
+            );
+        }
     }
 }
 

@@ -88,7 +88,7 @@ pub(crate) struct MaelstromArgs {
 
     /// What transactions must keep to: read-uncommitted, read-committed, snapshot-isolation, serializable or
     /// strict-serializable [default: strict-serializable for lists, read-committed for registers]
-    #[arg(long, value_name = "LEVEL")]
+    #[arg(long, value_name = "LEVEL", value_parser = consistency)]
     consistency: Option<Consistency>,
 
     /// How long a client waits for an answer before it counts as in doubt
@@ -114,6 +114,10 @@ pub(crate) struct MaelstromArgs {
     /// Arguments for the program
     #[arg(last = true, value_name = "ARGUMENTS")]
     arguments: Vec<String>,
+}
+
+fn consistency(name: &str) -> Result<Consistency, String> {
+    quorate_maelstrom::workload::by_name(&Consistency::ALL, "consistency", name)
 }
 
 impl MaelstromArgs {

@@ -88,7 +88,7 @@ impl Script for ListAppend {
     }
 
     fn judge(ops: &[Op<Self::Request, Self::Answer>], options: &Options) -> Findings {
-        list_append::judge(ops, bar(options))
+        with_released_names(list_append::judge(ops, bar(options)), options)
     }
 }
 
@@ -136,8 +136,16 @@ impl Script for RwRegister {
     }
 
     fn judge(ops: &[Op<Self::Request, Self::Answer>], options: &Options) -> Findings {
-        rw_register::judge(ops, bar(options))
+        with_released_names(rw_register::judge(ops, bar(options)), options)
     }
+}
+
+/// From serializability on, this command reports every cycle with several overwrites as `G2-item`, as Adya does.
+fn with_released_names(found: Findings, options: &Options) -> Findings {
+    if bar(options) < Consistency::Serializable {
+        return found;
+    }
+    found.renamed("G-nonadjacent", "G2-item").renamed("G-nonadjacent-realtime", "G2-item-realtime")
 }
 
 fn bar(options: &Options) -> Consistency {
