@@ -99,6 +99,11 @@ def test_a_run_that_does_not_exist_is_refused_before_anything_is_made(binary, tm
     assert done.returncode == 2 and error in done.stderr and not any(tmp_path.iterdir())
 
 
+def test_a_run_without_a_write_is_undecided(binary, tmp_path):
+    done = torture(binary, tmp_path / "run", "--nodes 1 --shards 0 --faults none --seconds 0.000000001")
+    assert done.returncode == 3 and "an acknowledged write was not seen" in done.stdout
+
+
 def test_a_folder_that_exists_is_left_alone(binary, tmp_path):
     (tmp_path / "data").write_text("mine")
     done = torture(binary, tmp_path, "--seconds 1")

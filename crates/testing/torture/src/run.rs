@@ -75,23 +75,28 @@ pub async fn run(
     let mut nemesis = Nemesis::new(options, &mut fleet, &recorder);
     let ended = tokio::select! {
         ended = futures_util::future::try_join(nemesis.run(end), async {
-            join_all(clients).await;
-            Ok(())
-        }) => ended.map(drop),
-        ended = show_progress(&recorder) => ended,
+            Ok(join_all(clients).await.contains(&true))
+        }) => ended.map(|((), has_written)| has_written),
+        ended = show_progress(&recorder) => ended.map(|()| false),
     };
     let ended = match ended {
-        Ok(()) => {
+        Ok(true) => {
             tell("the faults have ended; reading what is left");
             read_the_rest(&shared, &mut first, options).await
         }
-        early => early,
+        // Reads of an empty store would pass every check.
+        Ok(false) => Err(TortureError::NotSeen {
+            what: "an acknowledged write".into(),
+            within: options.duration,
+            last: "see the errors in the history".into(),
+        }),
+        Err(early) => Err(early),
     };
     let trouble = fleet.check_processes().and(ended).err();
     recorder.finish().map(|()| trouble)
 }
 
-/// One client: it asks one thing at a time, at its share of the rate.
+/// One client: it asks one thing at a time, at its share of the rate. Returns whether any write was acknowledged.
 async fn work(
     mut script: Script<'_>,
     node: NodeIndex,
@@ -99,7 +104,8 @@ async fn work(
     recorder: &Recorder<'_>,
     options: &Options,
     end: Instant,
-) {
+) -> bool {
+    let mut has_written = false;
     let mut client = Client::new(endpoints, node, recorder);
     let interval = Duration::from_secs_f64(options.clients as f64 / f64::from(options.rate));
     while Instant::now() < end {
@@ -107,12 +113,14 @@ async fn work(
         if client.connect().await.is_ok() {
             let request = script.draw();
             let outcome = client.ask(&request, ANSWER_WITHIN, false).await;
+            has_written |= outcome.is_ok() && !request.is_read();
             script.learn(&request, outcome.as_ref());
         } else {
             sleep(RETRY_PAUSE).await;
         }
         sleep_until(next.min(end)).await;
     }
+    has_written
 }
 
 /// Asks until a node answers. A request that may have happened must be safe to repeat.
