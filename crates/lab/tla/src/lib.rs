@@ -30,7 +30,10 @@ const CALM: Duration = Duration::from_secs(1);
 /// Simulates the run of this seed, and returns the module `RaftRun`. The same arguments give the same text.
 ///
 /// The run has three to five nodes, the simulator's faults, wiped disks, changes of members and leader transfers.
-pub fn export(seed: u64, mutant: Option<&'static str>) -> String {
+///
+/// # Errors
+/// If the run ends early without a mutant, as after a failed assertion. The events up to there would be accepted.
+pub fn export(seed: u64, mutant: Option<&'static str>) -> Result<String, String> {
     let (nodes, voters) = [(3, 3), (4, 3), (5, 4), (5, 5)][(seed % 4) as usize];
     let mut bootstrap = Membership::of_voters((1..=nodes).map(NodeId));
     for Member { standing, .. } in bootstrap.members.values_mut().skip(voters) {
@@ -51,8 +54,14 @@ pub fn export(seed: u64, mutant: Option<&'static str>) -> String {
     let (configs, operator) = ((1..=nodes).map(config).collect(), Operator(recorder.clone()));
     let plan = Plan::draw(seed, &bounds);
     // The simulator has no verdict here. If a mutant ends the run early, the events up to there are exported.
-    Simulation::<Observed, _, _>::new(plan, configs, |_| RecordDisk::new(), operator).run();
-    module::render(&recorder.borrow(), &bootstrap, seed, mutant)
+    let outcome =
+        Simulation::<Observed, _, _>::new(plan, configs, |_| RecordDisk::new(), operator).run();
+    match (outcome.result, mutant) {
+        (Err(failure), None) => {
+            Err(format!("the run of seed {seed} has ended early: {}", failure.what))
+        }
+        _ => Ok(module::render(&recorder.borrow(), &bootstrap, seed, mutant)),
+    }
 }
 
 #[cfg(test)]
@@ -61,7 +70,7 @@ mod tests {
 
     #[test]
     fn a_few_runs_have_every_kind_of_event_and_repeat_exactly() {
-        let runs = String::from_iter((0..8).map(|seed| export(seed, None)));
+        let runs = String::from_iter((0..8).map(|seed| export(seed, None).unwrap()));
         let actions = "Sync Restart Wipe Campaign EnterTerm Vote Lead StepDown Propose Change Commit Learn Accept \
                        Request Grant Append Acknowledge";
         for action in actions.split(' ') {
@@ -69,6 +78,6 @@ mod tests {
         }
         assert!(runs.contains("outgoing |-> {<<"), "no run has a joint change");
         assert!(!runs.contains("\"Nothing\""), "the state of a node has changed without a record");
-        assert!(runs.starts_with(&export(0, None)));
+        assert!(runs.starts_with(&export(0, None).unwrap()));
     }
 }

@@ -19,7 +19,7 @@ pub(super) struct TlaArgs {
 }
 
 pub(super) fn run(args: &TlaArgs) -> Result<(), CommandError> {
-    print(&quorate_tla::export(args.seed, args.mutant))
+    print(&quorate_tla::export(args.seed, args.mutant).map_err(CommandError::NotDone)?)
 }
 
 fn mutant(name: &str) -> Result<&'static str, String> {
