@@ -164,7 +164,11 @@ impl<E: Engine> Ranges<E> {
     /// Step 2, at a tick.
     pub(crate) fn copy_halves(&mut self, cx: &mut Context<'_>) {
         let (directory, me) = (cx.host.directory().clone(), self.config.raft.me);
-        for shard in directory.ranges().iter().filter(|it| it.halves().is_some() && it.is_at(me)) {
+        // After a restart, the directory may still plan a split of which one half runs. That half would never be copied, and
+        // the other would wait for it.
+        let is_current = !self.shards.is_behind(cx.host);
+        let is_planned = |it: &&ShardEntry| is_current && it.halves().is_some() && it.is_at(me);
+        for shard in directory.ranges().iter().filter(is_planned) {
             let group = shard.group();
             if !self.splits.copies.contains_key(&group)
                 && let Some(parent) = self.shards.get_mut(group).filter(|it| has_state(it))

@@ -8,6 +8,7 @@ pub mod contention;
 pub mod costs;
 pub mod dead_shard;
 pub mod detours;
+pub mod half_split;
 mod judge;
 pub mod late_compaction;
 mod operator;

@@ -64,6 +64,11 @@ impl Testbed {
         Outages::new(self.plan.replay.seed, self.disks.clone())
     }
 
+    /// Handles on the engines of each node.
+    pub(crate) fn engines(&self) -> BTreeMap<NodeId, Disks> {
+        self.disks.clone()
+    }
+
     /// Has the copy for a new replica take so many ticks more.
     pub(crate) fn slow_down_copies(&self, ticks: u32) {
         self.disks.values().for_each(|disks| disks.slow_down(ticks));

@@ -387,6 +387,18 @@ fn writes_do_not_wait_for_the_copy_of_a_large_shard() {
 }
 
 #[test]
+fn a_split_ends_although_all_nodes_crash_when_only_one_half_runs() {
+    let failures = |mutants| -> Vec<String> {
+        let runs = (0..3).map(|seed| ranges::half_split::run(mutants, seed));
+        runs.filter_map(Result::err).map(|failure| failure.to_string()).collect()
+    };
+    let (sound, mutated) =
+        (failures(Mutants::NONE), failures(Mutants::only("follows_old_directories")));
+    assert!(sound.is_empty(), "{sound:?}");
+    assert!(mutated.iter().any(|it| it.contains("the split is not over")), "{mutated:?}");
+}
+
+#[test]
 fn every_mutant_of_ranges_is_caught() {
     RANGES.catch(quorate_node::ranges::MUTANTS, SEEDS_MAX);
     // Root's leader gives out the revisions, so these bugs of Raft are those of a sequencer.
