@@ -30,7 +30,7 @@ impl Written {
     }
 
     /// The written keys of a range, if the ledger can tell without the shards. It names the keys of recent commits, except those
-    /// that the deletion of a range or the end of a lease has found.
+    /// that were found in a range: by a deletion, or by the end of a lease.
     pub(crate) fn in_ledger(
         ledger: &Ledger,
         (from, upto): (Revision, Revision),
@@ -43,8 +43,7 @@ impl Written {
         let (span, mut keys, mut passed) = (Span::of(range), Vec::new(), 0);
         for (revision, commit) in ledger.commits_from(from).take_while(|(at, _)| *at <= upto) {
             let writes = || commit.writes.iter().map(|it| &it.span).filter(|it| it.meets(&span));
-            let is_vague =
-                commit.ending.is_some() || writes().any(|it| it.range().end != RangeEnd::Single);
+            let is_vague = writes().any(|it| it.range().end != RangeEnd::Single);
             if is_vague || passed >= portion.changes.max(1) {
                 return (revision > from)
                     .then_some(Written { keys, upto: Revision(revision.0 - 1) });
@@ -136,5 +135,50 @@ async fn whole_revision(
         }
         let next = task.ask(group, Kind::Changes(ChangesWanted { from, ..wanted.clone() })).await?;
         reply = next.filter(|next| source(next) == first).ok_or(StoreError::Conflict)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_kv::ledger::{Commit, LeaseEnd, LedgerCommand, Route, Write};
+    use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId};
+    use quorate_kv::store::Store;
+
+    use super::*;
+
+    fn between(start: &'static str, end: &'static str) -> KeyRange {
+        KeyRange { start: start.into(), end: RangeEnd::Before(end.into()) }
+    }
+
+    #[test]
+    fn the_ledger_names_the_keys_of_an_ended_lease_unless_its_commit_has_a_range_of_them()
+    -> Result<(), StoreError> {
+        let mut root = Store::in_memory();
+        let route =
+            Route { version: 1, directory: "some".into(), live: vec![1], ..Route::default() };
+        root.apply(&Command::Ledger(LedgerCommand::Route(route)))?;
+        for keys in [KeyRange::only(&"a".into()), between("m", "n")] {
+            root.apply(&Command::LeaseGrant(LeaseGrantRequest { id: LeaseId(1), ttl_seconds: 9 }))?;
+            let commit = Commit {
+                seen: root.revision().0,
+                auth_version: root.auth().version(),
+                shards: vec![1],
+                writes: vec![Write { span: Span::of(&keys), is_deletion: true, lease: None }],
+                ending: Some(LeaseEnd { lease: 1, witness: Some(keys.start), is_expiry: false }),
+                ..Commit::default()
+            };
+            root.apply(&Command::Ledger(LedgerCommand::Commit(Box::new(commit))))?;
+        }
+        let portion = Portion { changes: 10, bytes: 100 };
+        let written = |from, range| {
+            Written::in_ledger(root.ledger()?, (Revision(from), Revision(3)), portion, &range)
+        };
+        let first =
+            |upto| Some(Written { keys: vec![(Revision(2), "a".into())], upto: Revision(upto) });
+        assert_eq!(written(2, between("a", "b")), first(3));
+        assert_eq!(written(2, KeyRange::all()), first(2));
+        assert_eq!(written(3, KeyRange::all()), None, "only the shards know");
+        assert_eq!(written(1, KeyRange::all()), None, "it is not above the floor");
+        Ok(())
     }
 }
