@@ -46,8 +46,6 @@ pub(crate) fn shards_of(view: &View, lease: Option<LeaseId>) -> Vec<(GroupId, Ve
 #[derive(Clone, Copy)]
 enum Walk<'a> {
     All,
-    /// The first page of each shard.
-    Beginning,
     /// Enough to find one that a user lacks a permission for. Of those that are permitted without a gap, one is read.
     Judged(Option<&'a Principal>, Access),
 }
@@ -74,7 +72,6 @@ async fn bindings(
             bindings.extend(reply.items.into_iter().map(|it| (LeaseId(it.kv.lease), it.kv.key)));
             let Some(next) = reply.next else { break };
             let next = match (walk, last) {
-                (Walk::Beginning, _) => break,
                 (Walk::Judged(user, access), Some(last)) => {
                     match view.auth.first_denied(user, access, &last) {
                         Some(denied) if denied == last => return Ok(bindings),
@@ -124,9 +121,6 @@ pub(crate) async fn status(
     let is_restricted = view.auth.restricts(user);
     let bound = match (status.left_seconds, keys) {
         (Some(_), true) => bindings(task, view, Some(id), Walk::All).await?,
-        (Some(_), false) if is_restricted => {
-            bindings(task, view, Some(id), Walk::Beginning).await?
-        }
         _ => Vec::new(),
     };
     if view.auth.is_enabled() {
@@ -134,6 +128,6 @@ pub(crate) async fn status(
         Store::for_permissions(view.auth.clone(), judged)
             .authorize_query(user, &Query::LeaseStatus { id, keys })?;
     }
-    let keys = bound.into_iter().filter(|_| keys).map(|(_, key)| key).collect();
+    let keys = bound.into_iter().map(|(_, key)| key).collect();
     Ok(LeaseStatus { keys, ..status.clone() })
 }
