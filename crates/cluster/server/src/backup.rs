@@ -167,11 +167,16 @@ async fn take(views: &Views, surveyor: &Surveyor, scope: Scope) -> Result<Taken,
     }
     let (deadline, mut frozen_max) = (Instant::now() + CUT_WITHIN, FROZEN_AT_FIRST);
     loop {
-        let taken = match Freeze::prepare(node).await {
-            Ok(freeze) => {
+        // A member that is silent makes these steps slow or fail, so commits do not wait for them.
+        let prepared = async {
+            let (first, second) = tokio::try_join!(Offsets::prepare(views, vitals), open())?;
+            Ok((first, second, Freeze::prepare(node).await?))
+        };
+        let taken = match prepared.await {
+            Ok((first, second, freeze)) => {
                 let take = async {
-                    let offsets = Offsets::take(views, vitals).await?;
-                    let taken = cut(node, open().await?, freeze, offsets, frozen_max).await;
+                    let offsets = Offsets::take(views, vitals, first).await?;
+                    let taken = cut(node, second, freeze, offsets, frozen_max).await;
                     frozen_max = (frozen_max * 2).min(FROZEN_MAX);
                     taken
                 };

@@ -31,13 +31,31 @@ pub(super) struct Offsets {
 struct Terms(BTreeMap<u32, u64>);
 
 impl Offsets {
-    pub(super) async fn take(views: &Views, vitals: &Vitals) -> Result<Self, String> {
+    /// Opens the session for [`Offsets::take`], if there are coordinators. It fails if a shard has no majority.
+    pub(super) async fn prepare(views: &Views, vitals: &Vitals) -> Result<Option<Session>, String> {
         if views.node.catalog(true).await.map_err(text)?.coordinators.is_empty() {
-            return Ok(Offsets::default());
+            return Ok(None);
         }
         let root = views.node.backup().await.map_err(text)?;
         let directory = directory_of(&root)?;
-        let session = Session::open(views, root.compact_revision()).await?;
+        let (session, ..) = tokio::try_join!(
+            Session::open(views, root.compact_revision()),
+            Terms::ask(vitals, &directory, Kind::COORDINATORS),
+            Terms::ask(vitals, &directory, Kind::TOPIC),
+        )?;
+        Ok(Some(session))
+    }
+
+    pub(super) async fn take(
+        views: &Views,
+        vitals: &Vitals,
+        session: Option<Session>,
+    ) -> Result<Self, String> {
+        if views.node.catalog(true).await.map_err(text)?.coordinators.is_empty() {
+            return Ok(Offsets::default());
+        }
+        let session = session.ok_or("Kafka's coordinators have just been created")?;
+        let directory = directory_of(&views.node.backup().await.map_err(text)?)?;
         let terms = Terms::ask(vitals, &directory, Kind::COORDINATORS).await?;
         let is_wanted = |it: &View| terms.0.contains_key(&it.info.group) && terms.admits(&it.info);
         let (mut found, mut exports) = (Vec::<View>::new(), session.export(Selection::Leaders));
