@@ -45,6 +45,18 @@ def test_a_malformed_file_gets_its_line(binary):
     assert "line 3: expected `]`" in done.stderr
 
 
+def test_the_report_never_replaces_the_history(binary, tmp_path):
+    history, link = tmp_path / "history", tmp_path / "link"
+    history.write_text(serial(("write", 1)))
+    link.symlink_to(history)
+    for source, page in [(history, history), (history, link), ("-", history)]:
+        with history.open() as stdin:
+            command = [binary, "check", "history", source, "--html", page]
+            done = subprocess.run(command, stdin=stdin, capture_output=True, text=True, timeout=120)
+        assert done.returncode == 2 and "would replace the history" in done.stderr
+        assert history.read_text() == serial(("write", 1))
+
+
 def test_the_example_of_the_guide_prints_what_it_says(binary):
     history, output = re.findall(r"```(?:edn|text)\n(.*?)```", GUIDE.read_text(), re.DOTALL)[:2]
     assert check(binary, history).stdout == output

@@ -5,6 +5,7 @@ mod plot;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -79,6 +80,12 @@ pub(crate) struct Judged {
 
 /// Runs `quorate check history`.
 pub fn run(args: HistoryArgs) -> Result<ExitCode, CommandError> {
+    if let Some(page) = args.html.as_deref().filter(|page| is_the_history(page, &args.file)) {
+        return Err(CommandError::Misuse(format!(
+            "the report would replace the history {}; name another file with --html",
+            quoting::path(page)
+        )));
+    }
     let consistency = args.consistency.unwrap_or(Consistency::StrictSerializable);
     let checked = check(&args.file, args.model, consistency, args.seconds)?;
     let kind = checked.kind;
@@ -97,6 +104,14 @@ pub fn run(args: HistoryArgs) -> Result<ExitCode, CommandError> {
     print(&if args.json { judged.json() } else { judged.text() })?;
     args.html.map_or(Ok(()), |file| judged.write_page(&file))?;
     Ok(judged.exit_code())
+}
+
+/// Whether `page` is the file that the history is read from, under any name.
+fn is_the_history(page: &Path, history: &Path) -> bool {
+    let history = if history == Path::new("-") { Path::new("/dev/stdin") } else { history };
+    let identity =
+        |path: &Path| path.metadata().ok().filter(|it| it.is_file()).map(|it| (it.dev(), it.ino()));
+    identity(page).is_some_and(|page| Some(page) == identity(history))
 }
 
 /// Reads and judges a file.
