@@ -91,6 +91,7 @@ def test_an_interrupted_run_leaves_no_process_and_no_data(binary, tmp_path, how)
         (f"--system etcd --program {sys.executable} --faults wipe", "the fault wipe is only for Quorate"),
         ("--system valkey --program nowhere", "nowhere is no program"),
         ("--faults kill,flood", "`flood` is no fault"),
+        (f"--system etcd --program {sys.executable} --shards 3", "--shards is only for Quorate"),
         ("--nodes 3 --faults move", "needs four nodes"),
     ],
 )
@@ -108,6 +109,16 @@ def test_a_folder_that_exists_is_left_alone(binary, tmp_path):
     (tmp_path / "data").write_text("mine")
     done = torture(binary, tmp_path, "--seconds 1")
     assert done.returncode == 2 and "it exists" in done.stderr and (tmp_path / "data").read_text() == "mine"
+
+
+def test_a_program_that_ends_without_a_word_is_reported(binary, tmp_path):
+    done = torture(binary, tmp_path / "run", "--nodes 1 --faults none --program false")
+    assert done.returncode == 2 and "(the log is empty)" in done.stderr
+
+
+def test_a_short_run_names_the_faults_that_it_has_not_tried(binary, tmp_path):
+    done = torture(binary, tmp_path / "run", "--nodes 1 --shards 0 --faults kill,pause --seconds 0.1")
+    assert "too short for kill, pause" in done.stdout
 
 
 @pytest.mark.full

@@ -59,9 +59,9 @@ pub struct TortureArgs {
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u8).range(1..=9))]
     nodes: u8,
 
-    /// With how many shards Quorate begins; 0 keeps etcd's keys in one group, as `serve` does by default
-    #[arg(long, default_value_t = 2, value_parser = value_parser!(u8).range(..=64))]
-    shards: u8,
+    /// With how many shards Quorate begins; 0 keeps etcd's keys in one group, as `serve` does by default [default: 2]
+    #[arg(long, value_parser = value_parser!(u8).range(..=64))]
+    shards: Option<u8>,
 
     /// How many clients work at a time
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u8).range(1..=100))]
@@ -112,7 +112,7 @@ pub fn run(args: TortureArgs) -> Result<ExitCode, CommandError> {
     let place = quoting::path(&folder);
     let Some(ended) = ended else {
         tell(&format!(
-            "interrupted: the nodes are stopped and their data is removed; the history and the logs are in {place}"
+            "interrupted: the nodes are stopped and their data is removed; the logs and any history are in {place}"
         ));
         return Ok(ExitCode::from(INTERRUPTED));
     };
@@ -137,6 +137,9 @@ pub fn run(args: TortureArgs) -> Result<ExitCode, CommandError> {
 
 impl TortureArgs {
     fn options(&self) -> Result<Options, CommandError> {
+        if self.shards.is_some() && self.system != System::Quorate {
+            return Err(CommandError::Misuse("--shards is only for Quorate".into()));
+        }
         let api = self.api.unwrap_or(self.system.api());
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut options = Options {
@@ -150,7 +153,7 @@ impl TortureArgs {
             }),
             faults: Vec::new(),
             nodes: self.nodes.into(),
-            shards: self.shards.into(),
+            shards: self.shards.unwrap_or(2).into(),
             clients: self.clients.into(),
             rate: self.rate,
             duration: Duration::from_secs_f64(self.seconds),

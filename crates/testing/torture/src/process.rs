@@ -96,6 +96,9 @@ impl Process {
 pub(crate) fn last_lines(log: &Path) -> String {
     let bytes = std::fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
+    if text.trim().is_empty() {
+        return "(the log is empty)".into();
+    }
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
 }

@@ -42,9 +42,14 @@ impl<'a, 'f> Nemesis<'a, 'f> {
     /// Causes faults until `end`, each kind once before any comes again. It leaves a cluster that is ready.
     pub(super) async fn run(&mut self, end: Instant) -> Result<(), TortureError> {
         let mut left = Vec::new();
+        let mut untried = self.options.faults.clone();
         loop {
             self.wait(&CALM, end).await?;
             if Instant::now() >= end {
+                if !untried.is_empty() {
+                    let names = Vec::from_iter(untried.iter().map(ToString::to_string)).join(", ");
+                    self.recorder.tell(&format!("too short for {names}; raise --seconds"));
+                }
                 return Ok(());
             }
             if left.is_empty() {
@@ -52,6 +57,7 @@ impl<'a, 'f> Nemesis<'a, 'f> {
             }
             if !left.is_empty() {
                 let fault = left.swap_remove(self.rng.below(left.len() as u64) as usize);
+                untried.retain(|it| *it != fault);
                 self.cause(fault, end).await?;
                 self.fleet.wait_until_ready().await?;
             }
