@@ -25,6 +25,13 @@ VARIABLES value,     \* The key of each shard: the writers that it has applied.
 
 vars == <<value, part, seen, decision, verdicts>>
 
+\* A misspelt name would leave out nothing, and pass.
+ASSUME Without \in {"", "abort_ends_the_lock", "all_prepare_first",
+                    "asks_the_decider", "confirm_needs_the_lock",
+                    "decide_needs_the_lock",
+                    "forgets_only_when_all_have_applied",
+                    "prepare_needs_the_lock", "prepared_locks_stay"}
+
 Rule(name, condition) == Without = name \/ condition
 
 Transactions == Writers \cup Readers

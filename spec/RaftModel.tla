@@ -13,6 +13,15 @@ CONSTANTS TermsMax,
           VoterSets,    \* The sets of nodes that an operator may ask for as voters.
           FirstLeader   \* Nil, or the node whose first entry is committed everywhere at the start.
 
+\* A misspelt name would leave out nothing, and pass.
+ASSUME Without \in {"", "checks_the_previous_entry",
+                    "commits_before_it_changes", "commits_only_what_matches",
+                    "counts_only_named_incarnations", "joint_needs_both",
+                    "keeps_what_matches", "moves_one_vote",
+                    "one_change_at_a_time", "one_vote_a_term",
+                    "strangers_do_not_campaign", "votes_for_logs_as_new",
+                    "waits_for_the_disk"}
+
 \* Any set of voters, directly or through a joint membership; the end of a
 \* joint one; and a new incarnation in the place of an old one, without a vote.
 Memberships(n) ==

@@ -23,3 +23,11 @@ def tla():
 @pytest.mark.parametrize("part", [*sorted({file.stem for file in SPEC.glob("*.cfg")} - {"RaftTrace"}), "runs", "mutants"])
 def test_the_check_of_the_specification_passes(binary, tla, part):
     subprocess.run([sys.executable, SPEC / "check.py", "--tla", tla, "--quorate", binary, part], check=True)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("module", "model"), [("RaftModel", "RaftElections"), ("Commit", "Commit")])
+def test_a_misspelt_rule_is_refused(tla, module, model):
+    command = [tla, SPEC / f"{module}.tla", "--config", SPEC / f"{model}.cfg", "--constant", 'Without="no_such_rule"']
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode != 0 and "ASSUME" in done.stderr
