@@ -13,7 +13,8 @@ MARKUP = "</text><script>alert(1)</script>\x1b[2J"
 
 
 def check(binary, text, *flags):
-    return subprocess.run([binary, "check", "history", "-", *flags], input=text, capture_output=True, text=True, timeout=120)
+    command = [binary, "check", "history", "-", *flags]
+    return subprocess.run(command, input=text, capture_output=True, text=True, timeout=120, check=False)
 
 
 def serial(*operations):
@@ -52,7 +53,7 @@ def test_the_report_never_replaces_the_history(binary, tmp_path):
     for source, page in [(history, history), (history, link), ("-", history)]:
         with history.open() as stdin:
             command = [binary, "check", "history", source, "--html", page]
-            done = subprocess.run(command, stdin=stdin, capture_output=True, text=True, timeout=120)
+            done = subprocess.run(command, stdin=stdin, capture_output=True, text=True, timeout=120, check=False)
         assert done.returncode == 2 and "would replace the history" in done.stderr
         assert history.read_text() == serial(("write", 1))
 

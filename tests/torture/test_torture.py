@@ -26,7 +26,7 @@ SEEDS_MAX = 20
 
 def torture(binary, folder, flags, *more):
     command = [binary, "torture", "--out", folder, *flags.split(), *more]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=1800)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=1800, check=False)
     print(done.stdout, done.stderr)
     return done
 
