@@ -4,8 +4,11 @@ use bytes::Bytes;
 use quorate_engine::{Engine, Result, View};
 
 use super::address::Span;
-use super::element::Element;
-use super::store::{Editor, Index, decode_element};
+use super::clock::Stamp;
+use super::disk::{APPLIED, STANDING};
+use super::element::{Element, Epoch};
+use super::epochs::Standing;
+use super::store::{Editor, Index, Reader, decode_element};
 
 /// The elements in a view of a node's engine, with hints and tombstones: all, or those behind a [position](Element::position).
 pub fn export<'a, V: View>(
@@ -33,5 +36,12 @@ pub fn import<E: Engine>(
         Editor { engine, index: &mut index }.update(&element.address, |it| it.merge(&element))?;
         index.unlogged.clear();
     }
+    let applied = Reader { engine: &*engine, index: &mut index }.get::<(u64, Stamp)>(APPLIED)?;
+    let (sequence, newest) = applied.unwrap_or_default();
+    let applied = (sequence, newest.max(index.newest));
+    let mut editor = Editor { engine, index: &mut index };
+    editor.put(APPLIED, &applied);
+    // Epoch 0 means a new disk. If this one is restored again while the cluster runs, it must count as an old copy.
+    editor.put(STANDING, &Standing { epoch: Epoch(1), complete_from: Epoch(3), rollback: None });
     Ok(())
 }

@@ -9,7 +9,7 @@ use super::element::{Element, Epoch};
 use super::message::{Exchange, Refusal};
 use super::quorum::{Answer, Question, Round};
 use super::task::Task;
-use super::{Error, Eventual, Io, Reply, Response};
+use super::{Error, Eventual, Io, Quorums, Reply, Response};
 
 /// How many rounds one step begins beyond those that were due. A node that needs no peer would else read a large key in one step.
 const FURTHER_ROUNDS_MAX: usize = 8;
@@ -77,11 +77,13 @@ impl<E: Engine> Eventual<E> {
             }
         };
         open.has_written |= matches!(question, Question::Store(_));
+        // A cluster that was restored or has shrunk to fewer than R members still gives its data out. W is a promise, and stays.
+        let members = self.ring.first(open.task.partition(), prefix.quorums.r).len();
         let round = Round {
             request: Some(id),
             question,
             partition: open.task.partition(),
-            quorums: prefix.quorums,
+            quorums: Quorums { r: members.max(1) as u8, ..prefix.quorums },
             epoch,
             began_at: self.ticks,
             answers: BTreeMap::new(),

@@ -13,7 +13,7 @@ use super::epochs::Standing;
 use super::store::{Editor, Index, Reader, damage};
 
 /// The sequence number of the last record, and the newest stamp.
-const APPLIED: &[u8] = b"ma";
+pub(super) const APPLIED: &[u8] = b"ma";
 pub(super) const STANDING: &[u8] = b"me";
 pub(super) const TOPOLOGY: &[u8] = b"mt";
 

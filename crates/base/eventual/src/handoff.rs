@@ -91,7 +91,7 @@ impl<E: Engine> Eventual<E> {
             let digest = self.disk.index.roots[&partition].digest;
             let is_due = self.handoffs.attempts.get(&partition).is_none_or(|last| {
                 let waited = self.ticks - last.at;
-                match (last.is_taken, targets.len() == homes.len()) {
+                match (last.is_taken, self.may_drop_hints(partition, &targets)) {
                     _ if last.targets != targets => true,
                     (false, _) => waited >= interval,
                     (true, true) => waited > 0,
@@ -106,6 +106,11 @@ impl<E: Engine> Eventual<E> {
                 self.hand_off(partition, targets, partition.span(), out);
             }
         }
+    }
+
+    /// With fewer homes than all, a write could end up on fewer than W disks.
+    fn may_drop_hints(&self, partition: Partition, targets: &[NodeId]) -> bool {
+        targets.len() == self.homes_of(partition).len() && !self.is_in_backup
     }
 
     fn hand_off(
@@ -153,8 +158,7 @@ impl<E: Engine> Eventual<E> {
             self.handoffs.jobs.insert(id, job);
             return;
         }
-        // With fewer homes than all, a write could end up on fewer than W disks.
-        if job.targets.len() == self.homes_of(job.partition).len() || is_hasty {
+        if self.may_drop_hints(job.partition, &job.targets) || is_hasty {
             for sent in &job.delivery.elements {
                 if self.disk.is_record_due() {
                     self.commit(out);

@@ -50,7 +50,7 @@ pub use codec::Malformed;
 pub use config::{Config, Member, Prefix, PrefixId, Quorums, Topology};
 pub use disk::{Durable, Log, Record};
 pub use element::Element;
-pub use machine::{Eventual, Timer};
+pub use machine::{Eventual, Space, Timer};
 pub use message::{Body, Delivery, Message, Purpose, Refusal};
 pub use request::{
     COMMAND_BYTES_MAX, COMMAND_ELEMENTS_MAX, Command, Counters, Error, NAME_BYTES_MAX,

@@ -35,6 +35,17 @@ pub enum Timer {
     Work,
 }
 
+/// How much a node may still store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Space {
+    /// Everything.
+    Free,
+    /// Removals, and what other nodes have taken already. Without those no epoch would end, and no tombstone would be dropped.
+    OverQuota,
+    /// Only removals.
+    DiskFull,
+}
+
 /// The eventual keys of one node. It does nothing until it has a topology with a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Eventual<E = MemoryEngine> {
@@ -68,7 +79,8 @@ pub struct Eventual<E = MemoryEngine> {
     /// The newest stamp on the disk when the node started.
     pub(super) newest_at_start: Stamp,
     pub(super) hint_bytes: u64,
-    pub(super) is_full: bool,
+    pub(super) space: Space,
+    pub(super) is_in_backup: bool,
     pub(super) requests: Requests,
     pub(super) handoffs: Handoffs,
     pub(super) cleanup: Cleanup,
@@ -100,9 +112,20 @@ impl<E: Engine> Eventual<E> {
         self.clock.wall = Some(now);
     }
 
-    /// While this is set, the node stores only removals.
-    pub fn set_full(&mut self, is_full: bool) {
-        self.is_full = is_full;
+    /// Tells how much the node may still store.
+    pub fn set_space(&mut self, space: Space) {
+        self.space = space;
+    }
+
+    /// While this is set, the node deletes no hint. A backup sets it on all nodes before it takes the first view: otherwise a
+    /// hint could move from a node whose view is taken late to the homes whose views were taken early, and be in none.
+    pub fn set_in_backup(&mut self, is_in_backup: bool) {
+        self.is_in_backup = is_in_backup;
+    }
+
+    /// Whether the engine is an old copy that may still have deleted values. An [export](super::export) would bring them back.
+    pub fn is_old_copy(&self) -> bool {
+        self.standing.rollback.is_some()
     }
 
     /// The number of the first record in the log that the engine may still lose.
@@ -238,6 +261,14 @@ impl<E: Engine> Eventual<E> {
                 self.configure(topology, out);
                 return out.reply(id, Ok(Reply::Done));
             }
+            Request::SetSpace(space) => {
+                self.set_space(space);
+                return out.reply(id, Ok(Reply::Done));
+            }
+            Request::SetInBackup(is_in_backup) => {
+                self.set_in_backup(is_in_backup);
+                return out.reply(id, Ok(Reply::Done));
+            }
             Request::Key { key, command, now } => {
                 self.note_time(now);
                 let prefix = self.topology.prefix_of(&key).ok_or(Error::NoPrefix);
@@ -353,7 +384,8 @@ impl<E: Engine> Protocol for Eventual<E> {
             undelivered: BTreeSet::new(),
             newest_at_start: Stamp::default(),
             hint_bytes: 0,
-            is_full: false,
+            space: Space::Free,
+            is_in_backup: false,
             requests: Requests::default(),
             handoffs: Handoffs::default(),
             cleanup: Cleanup::default(),

@@ -11,7 +11,7 @@ use super::address::Partition;
 use super::element::Element;
 use super::message::{Delivery, Intent, Page, Purpose, Read, Refusal};
 use super::tree::Branch;
-use super::{Eventual, Io};
+use super::{Eventual, Io, Space};
 
 /// The most digests in one message.
 pub(super) const DIGESTS_MAX: usize = 256;
@@ -83,7 +83,8 @@ impl<E: Engine> Eventual<E> {
             {
                 return Err(Refusal::OutOfStep);
             }
-            self.check_room(partition, element.is_live())?;
+            let is_limited = is_write || self.space == Space::DiskFull;
+            self.check_room(partition, is_limited && element.is_live())?;
         }
         let horizon = self.horizon();
         let merged = delivery.elements.iter().try_for_each(|element| {
@@ -122,7 +123,7 @@ impl<E: Engine> Eventual<E> {
     }
 
     fn check_room(&mut self, partition: Partition, grows: bool) -> Result<(), Refusal> {
-        if grows && self.is_full {
+        if grows && self.space != Space::Free {
             return Err(Refusal::Full);
         }
         let has_room = self.hint_bytes < self.config.hint_bytes_max;

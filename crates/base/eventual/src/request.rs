@@ -42,6 +42,10 @@ pub enum Request {
     },
     /// Calls [`Eventual::configure`](super::Eventual::configure): [`Reply::Done`].
     Configure(Topology),
+    /// As [`Eventual::set_space`](super::Eventual::set_space).
+    SetSpace(super::Space),
+    /// As [`Eventual::set_in_backup`](super::Eventual::set_in_backup).
+    SetInBackup(bool),
 }
 
 /// What is done with one key.

@@ -171,8 +171,8 @@ impl EventualClient {
     ///
     /// # Errors
     /// If the node has stopped.
-    pub async fn stats(&self, is_full: bool) -> Result<Option<machine::Stats>, Error> {
-        match self.send(EventualRequest::Stats { is_full }).await? {
+    pub async fn stats(&self, space: machine::Space) -> Result<Option<machine::Stats>, Error> {
+        match self.send(EventualRequest::Stats { space }).await? {
             Ok(EventualResponse::Stats(stats)) => Ok(stats),
             other => unreachable!("the node was asked for its figures, and answered {other:?}"),
         }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use quorate_core::{RequestId, UnixMillis};
 use quorate_engine::Engine;
 pub use quorate_eventual as machine;
-use quorate_eventual::{Eventual, Request, Response, Stats};
+use quorate_eventual::{Eventual, Request, Response, Space, Stats};
 pub use quorate_multiraft::EVENTUAL;
 use quorate_multiraft::directory::{Directory, EventualPrefix, EventualRefusal};
 use quorate_multiraft::{Context, Host, ROOT};
@@ -42,8 +42,8 @@ pub enum EventualRequest {
     },
     /// Give the machine's [`EventualResponse::Stats`].
     Stats {
-        /// Whether the disk or the quota is used up, so that the node is to take no more data.
-        is_full: bool,
+        /// Whether the disk or the quota is used up.
+        space: Space,
     },
 }
 
@@ -111,10 +111,10 @@ impl<E: Engine> Models<E> {
                 self.eventual.watchers.push((id, known));
                 None
             }
-            EventualRequest::Stats { is_full } => {
+            EventualRequest::Stats { space } => {
                 let machine = self.eventual.machine.as_mut();
                 Some(EventualResponse::Stats(machine.map(|machine| {
-                    machine.set_full(is_full);
+                    machine.set_space(space);
                     machine.stats()
                 })))
             }

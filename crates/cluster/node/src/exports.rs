@@ -29,8 +29,8 @@ pub enum BackupRequest {
     Export(Selection),
     /// To the first loop: take a view of its eventual keys. The answer is [`NodeResponse::Exports`].
     ExportEventual,
-    /// To the first loop: compact no shard of etcd's keyspace beyond this revision, if there is one. The answer is an empty
-    /// [`NodeResponse::Exports`].
+    /// To the first loop: compact no shard of etcd's keyspace beyond this revision, and delete no hint of eventual keys, if
+    /// there is one. The answer is an empty [`NodeResponse::Exports`].
     KeepHistory(Option<Revision>),
     /// To every loop: take views of its replicas of etcd's shards. The answer is [`NodeResponse::Sources`].
     Sources,
@@ -62,6 +62,7 @@ impl<E: Engine> Models<E> {
                 NodeResponse::Exports(self.eventual.export().into_iter().collect())
             }
             BackupRequest::KeepHistory(revision) => {
+                self.eventual.set_in_backup(revision.is_some());
                 self.ranges.keep_history(revision);
                 NodeResponse::Exports(Vec::new())
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_frontend::eventual::EventualClient;
+use quorate_frontend::eventual::machine::Space;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::{KeyspaceSize, Vitals};
 use quorate_node::directory::SLOT_KEYSPACE;
@@ -48,7 +49,12 @@ async fn check(client: Arc<EventualClient>, vitals: Vitals) -> Result<(), Error>
         let is_exceeded =
             |it: &KeyspaceSize| it.quota_bytes.is_some_and(|quota| it.used_bytes > quota);
         let is_over_quota = vitals.keyspaces.borrow().get(SLOT_KEYSPACE).is_some_and(is_exceeded);
-        vitals.eventual.send_replace(client.stats(is_over_quota || client.is_disk_full()).await?);
+        let space = match (client.is_disk_full(), is_over_quota) {
+            (true, _) => Space::DiskFull,
+            (false, true) => Space::OverQuota,
+            (false, false) => Space::Free,
+        };
+        vitals.eventual.send_replace(client.stats(space).await?);
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }

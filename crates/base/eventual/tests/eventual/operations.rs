@@ -2,7 +2,7 @@
 
 use quorate_core::{Mutants, NodeId};
 use quorate_engine::{Engine, MemoryDisk, MemoryEngine};
-use quorate_eventual::{Command, Member, Reply, import};
+use quorate_eventual::{Command, Error, Member, Reply, Request, Space, import};
 
 use crate::cluster::{Cluster, Disk};
 
@@ -23,6 +23,28 @@ fn assert_whole(cluster: &mut Cluster) {
     for number in 0..KEYS {
         assert_eq!(cluster.get(FIRST, &format!("q:{number}")).as_deref(), Some("1"));
     }
+}
+
+/// A disk with the exports of all nodes.
+fn backup_of(cluster: &Cluster) -> Disk {
+    let disk = Disk::default();
+    let mut engine = MemoryEngine::open(disk.engine.clone());
+    for node in cluster.ids() {
+        import(&mut engine, cluster.elements(node)).expect("memory can be read");
+    }
+    engine.flush();
+    engine.poll().expect("memory can be written");
+    disk
+}
+
+/// A new cluster whose first node starts from a backup.
+fn restored(backup: &Disk) -> Cluster {
+    let mut cluster = Cluster::new(Mutants::NONE);
+    for node in cluster.ids() {
+        cluster.replace_disk(node, if node == FIRST { backup.copy() } else { Disk::default() });
+    }
+    cluster.run();
+    cluster
 }
 
 #[test]
@@ -112,15 +134,60 @@ fn the_exports_of_all_nodes_restore_a_cluster() {
     old.set(FIRST, "q:gone", "v");
     old.split(&[old.order("q:gone")[0]]);
     old.execute(old.order("q:gone")[1], "q:gone", Command::Delete);
-    let disk = Disk::default();
-    let mut engine = MemoryEngine::open(disk.engine.clone());
-    for node in old.ids() {
-        import(&mut engine, old.elements(node)).expect("memory can be read");
-    }
-    engine.flush();
-    engine.poll().expect("memory can be written");
-    let mut new = Cluster::new(Mutants::NONE);
-    new.replace_disk(FIRST, disk);
+    let mut new = restored(&backup_of(&old));
     assert_whole(&mut new);
     assert_eq!(new.get(FIRST, "q:gone"), None);
+}
+
+#[test]
+fn a_node_that_is_restored_again_brings_no_deleted_key_back() {
+    let backup = backup_of(&filled());
+    let mut cluster = restored(&backup);
+    assert_whole(&mut cluster);
+    cluster.execute(FIRST, "q:1", Command::Delete);
+    cluster.converge();
+    cluster.replace_disk(FIRST, backup);
+    cluster.until("it is an old copy", |it| it.machine(FIRST).is_old_copy());
+    cluster.until("all are complete", |it| it.stats().all(|stats| stats.is_complete));
+    cluster.ends_with("q:1", None, "a deleted key returns");
+    cluster.ends_with("q:2", Some("1"), "a key is lost");
+}
+
+#[test]
+fn a_backup_has_a_hint_that_is_delivered_between_its_views() {
+    let mut cluster = Cluster::new(Mutants::NONE);
+    let [first, .., lone] = cluster.order("o:k");
+    cluster.split(&[lone]);
+    cluster.set(lone, "o:k", "v");
+    cluster.submit(lone, Request::SetInBackup(true));
+    assert!(cluster.elements(first).is_empty());
+    cluster.heal();
+    cluster.tick(20);
+    assert_eq!([first, lone].map(|it| cluster.elements(it).len()), [1, 1]);
+    cluster.submit(lone, Request::SetInBackup(false));
+    cluster.ends_with("o:k", Some("v"), "a write is lost");
+}
+
+#[test]
+fn fewer_members_than_r_give_their_data_out_and_take_no_write_on_fewer_than_w_disks() {
+    let backup = backup_of(&filled());
+    let mut cluster = Cluster::with(1, |_| {});
+    cluster.replace_disk(FIRST, backup);
+    assert_eq!(cluster.get(FIRST, "q:1").as_deref(), Some("1"));
+    let refused = Err(Error::Unavailable { needed: 2, answered: 1 });
+    assert_eq!(cluster.ask(FIRST, "q:1", Command::Increment(1)), refused);
+}
+
+#[test]
+fn a_stale_home_above_its_quota_does_not_keep_tombstones() {
+    let mut cluster = filled();
+    let [first, _, stale, ..] = cluster.order("q:missed");
+    cluster.submit(stale, Request::SetSpace(Space::OverQuota));
+    cluster.set(first, "q:missed", "v");
+    assert_eq!(cluster.ask(first, "q:1", Command::Delete), Ok(Reply::Integer(1)));
+    cluster.ends_with("q:missed", Some("v"), "a write is lost");
+    for node in cluster.ids() {
+        cluster.submit(node, Request::SetSpace(Space::OverQuota));
+    }
+    assert_eq!(cluster.ask(first, "q:2", Command::Increment(1)), Err(Error::Full));
 }

@@ -36,11 +36,17 @@ struct Position {
 }
 
 impl<E: Engine> EventualHost<E> {
-    /// None if the node has no engine, or cannot read it.
+    /// Keeps the hints while a backup runs.
+    pub(crate) fn set_in_backup(&mut self, is_in_backup: bool) {
+        self.machine.iter_mut().for_each(|machine| machine.set_in_backup(is_in_backup));
+    }
+
+    /// None if the node has no engine, or cannot read it. An old copy is given only offline, where it may be all that is left.
     pub(crate) fn export(&self) -> Option<Exported> {
         let engine = self
             .machine
             .as_ref()
+            .filter(|it| !(self.is_active && it.is_old_copy()))
             .filter(|it| !it.failure().is_some_and(EngineError::is_damage))?
             .engine();
         let bytes = engine.size().disk_bytes + engine.size().unflushed_bytes;

@@ -23,7 +23,7 @@ pub(crate) struct EventualHost<E: Engine> {
     pub(super) machine: Option<Eventual<E>>,
     pub(super) config: eventual::Config,
     /// False in the other event loops, and in a node that is offline.
-    is_active: bool,
+    pub(super) is_active: bool,
     volumes: Volumes<E>,
     /// The records that wait for an engine.
     log: Log,

@@ -2,6 +2,8 @@
 //!
 //! The views are of different moments. Each write that was acknowledged before the backup began is on W members.
 
+use quorate_core::NodeId;
+
 use super::session::Session;
 use super::views::Views;
 use super::{Manifest, Taken, directory_of};
@@ -27,6 +29,12 @@ pub(super) async fn add(
     if manifest.note_eventual_gaps(on_ring) && !takes_what_is_left {
         let gaps = manifest.notes.join("; ");
         return Err(format!("{gaps}; try again, or save what is left with --salvage"));
+    }
+    let draining = directory.placement().map_or(&[][..], |it| &it.draining);
+    let is_silent = |node: &NodeId| found.iter().all(|it| it.node() != *node);
+    if keys.off_ring().any(|node| draining.contains(&node.0) && is_silent(&node)) {
+        let note = "a draining member gave no eventual keys: those that it has not handed over may be missing";
+        manifest.notes.push(note.into());
     }
     manifest.states.extend(found.iter().map(|it| it.info));
     taken.views.extend(found);
