@@ -102,13 +102,19 @@ pub fn run(args: TortureArgs) -> Result<ExitCode, CommandError> {
     }
     // A closed output ends no run: the verdict is in the exit code and the report too.
     let tell = |line: &str| drop(print(&format!("{line}\n")));
-    let ended = waiting_runtime()?.block_on(async {
-        let mut stop = Stop::listen()?;
-        Ok::<_, CommandError>(tokio::select! {
+    let runtime = waiting_runtime()?;
+    let mut stop = runtime.block_on(async { Stop::listen() })?;
+    let ended = runtime.block_on(async {
+        tokio::select! {
             ended = quorate_torture::run::run(&options, &folder, &tell) => Some(ended),
             _ = stop.asked() => None,
-        })
-    })?;
+        }
+    });
+    // The signal handlers stay installed, and the check may take minutes. Nothing is left to clean up.
+    std::thread::spawn(move || {
+        runtime.block_on(stop.asked());
+        std::process::exit(INTERRUPTED.into())
+    });
     let place = quoting::path(&folder);
     let Some(ended) = ended else {
         tell(&format!(
