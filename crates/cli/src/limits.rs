@@ -149,7 +149,8 @@ The requests above are those of the etcd API. These pages have the other limits:
 
 | what | page |
 |---|---|
-| reads and writes of the etcd API with `--shards` | [etcd/shards.md](../etcd/shards.md#what-differs) |
+| reads and writes of the etcd API with `--shards` | [etcd/shards.md](../etcd/shards.md#what-differs), and its \
+[reservations](../etcd/shards.md#contention) |
 | placement, splits and backups of shards | [operate/shards.md](../operate/shards.md#limits) |
 | Redis: keys, values, requests, transactions, replies | [redis/start.md](../redis/start.md#limits) |
 | scripts and functions | [redis/scripts.md](../redis/scripts.md#limits) |
