@@ -1,5 +1,6 @@
 """Change feeds: a consumer rebuilds the keys from the topic, whatever happens to the cluster."""
 
+import json
 import random
 import threading
 from base64 import b64encode
@@ -19,6 +20,18 @@ SCRIPT = "redis.call('SET', KEYS[1], ARGV[1]); return redis.call('SADD', KEYS[2]
 def create(cluster, node, keyspace, prefix, topic, *flags, code=0):
     words = "feed", "create", "--keyspace", keyspace, "--prefix", prefix, "--topic", topic
     return run(cluster, *words, *flags, *at(node), code=code)
+
+
+def await_stop(cluster, node, topic, why):
+    def errors():
+        listed = run(cluster, "feed", "list", "--json", "--user", f"root:{SECRET}", *at(node)).stdout
+        return {it["topic"]: it["error"] or "" for it in json.loads(listed)}
+
+    cluster.until(f"the feed of {topic} has stopped", lambda: why in errors()[topic])
+
+
+def consume_as_root(cluster, node, topic):
+    return run(cluster, "topic", "consume", topic, "--user", f"root:{SECRET}", "-b", f"127.0.0.1:{node.kafka_port}").stdout
 
 
 def redis_writes(rng):
@@ -249,7 +262,8 @@ def test_a_feed_without_its_topic_holds_history_back_and_stops_at_its_bound(clus
         go_on(10)
         split(cluster, node)
         go_on(10)
-    revision = compact(cluster, node)
+    revision = etcd(cluster, node, "kv/range", key=b64("any"))["header"]["revision"]
+    assert "waits for a change feed" in run(cluster, "compact", revision, *at(node), code=1).stderr
     assert not is_gone(node, revision)
     cluster.until("the lag shows", lambda: node.metric("quorate_feed_lag") > 100)
     cluster.until("etcd's bound holds", lambda: feeds(node).get("bounded-e", {}).get("state") == "stopped")
@@ -297,6 +311,11 @@ def test_a_feed_needs_permission_to_read_the_prefix_and_to_write_the_topic(clust
     assert "permission denied" in create(cluster, node, "redis", "app:", "r", code=1).stderr
     assert "permission denied" in create(cluster, node, "redis", "app", "r", *reader, code=1).stderr
     create(cluster, node, "redis", "app:1", "r", *reader)
+    connection.ask_all([("ACL", "SETUSER", "reader", "resetpass", ">new"), ("SET", "app:1", "seen")])
+    assert len(records(cluster, node, "r")) == 1
+    connection.ask_all([("ACL", "SETUSER", "reader", "resetkeys"), ("SET", "app:1", "hidden")])
+    assert [it["value"] for it in records(cluster, node, "r")] == ["seen"]
+    assert "may no longer read" in feeds(node)["r"]["error"]
 
     commands = [f"user add root:{SECRET}", f"user add bob:{SECRET}", "user grant-role root root", "role add app"]
     for words in *commands, "role grant-permission app read app/ --prefix", "user grant-role bob app", "auth enable":
@@ -318,6 +337,17 @@ def test_a_feed_needs_permission_to_read_the_prefix_and_to_write_the_topic(clust
     create(cluster, node, "etcd", "", "f", "--contents", *root)
     assert '"topic":"r"' not in run(cluster, "feed", "list", "--json", *bob, *at(node)).stdout
     assert "WRITE" in run(cluster, "feed", "delete", "r", *bob, *at(node), code=1).stderr
+    acl("--allow", "write", "--topic", "g")
+    create(cluster, node, "etcd", "app/", "g", *bob)
+    acl("--deny", "write", "--topic", "g")
+    run(cluster, "put", "app/a", "seen", *root, *at(node))
+    await_stop(cluster, node, "g", "may no longer write")
+    cluster.until("the other feed goes on", lambda: "seen" in consume_as_root(cluster, node, "e"))
+    run(cluster, "user", "revoke-role", "bob", "app", *root, *at(node))
+    run(cluster, "put", "app/a", "hidden", *root, *at(node))
+    await_stop(cluster, node, "e", "may no longer read")
+    assert "hidden" not in consume_as_root(cluster, node, "e") and not consume_as_root(cluster, node, "g")
+    cluster.until("root's feed goes on", lambda: "hidden" in consume_as_root(cluster, node, "f"))
     run(cluster, "feed", "delete", "e", *bob, *at(node))
 
 
@@ -336,3 +366,8 @@ def test_the_redis_rules_of_a_user_of_the_cluster_count_for_its_feeds(cluster):
     assert "Redis user" in create(cluster, node, "redis", "", "refused", *bob, code=1).stderr
     create(cluster, node, "redis", "app:", "own", *bob)
     create(cluster, node, "redis", "", "refused", *root)
+    connection.ask("SET", "app:1", "new")
+    await_stop(cluster, node, "all", "may no longer read")
+    assert not consume_as_root(cluster, node, "all")
+    for topic in "own", "refused":
+        cluster.until("the other feeds go on", lambda topic=topic: "new" in consume_as_root(cluster, node, topic))

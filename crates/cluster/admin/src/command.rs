@@ -227,13 +227,14 @@ impl Command {
     }
 
     /// Executes a request as the user of `node`, and returns the encoded response. The caller must have checked
-    /// [`Command::open_to`]. `leader` passes changes of members on to root's leader.
+    /// [`Command::open_to`]. `leader` passes changes of members on to root's leader. `redis_user` has met
+    /// [`Command::redis_need`].
     ///
     /// # Errors
     /// See [`CommandError`].
     pub async fn execute(
         self,
-        node: &NodeClient,
+        (node, redis_user): (&NodeClient, Option<&str>),
         leader: &NodeClient,
         vitals: &Vitals,
         message: Bytes,
@@ -252,7 +253,7 @@ impl Command {
             Command::DataNodeAdd => run(message, |it| topology::add_data_node(leader, it)).await,
             Command::Health => run(message, |it| health::health(node, vitals, it)).await,
             Command::ShardRecover => run(message, |it| recovery::recover(node, vitals, it)).await,
-            Command::FeedCreate => run(message, |it| feeds::create(node, it)).await,
+            Command::FeedCreate => run(message, |it| feeds::create(node, redis_user, it)).await,
             Command::FeedList => run(message, |it| feeds::list(node, it)).await,
             Command::FeedDelete => run(message, |it| feeds::delete(node, it)).await,
             Command::PartitionList => run(message, |it| shards::partition_list(node, it)).await,

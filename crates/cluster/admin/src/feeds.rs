@@ -15,6 +15,7 @@ pub(crate) fn redis_prefix(message: Bytes) -> Option<Bytes> {
 
 pub(crate) async fn create(
     node: &NodeClient,
+    redis_user: Option<&str>,
     request: wire::CreateFeedRequest,
 ) -> Result<wire::CreateFeedResponse, FeedError> {
     if ![RANGE_KEYSPACE, SLOT_KEYSPACE].contains(&request.keyspace.as_str()) {
@@ -24,6 +25,7 @@ pub(crate) async fn create(
         topic: request.topic,
         partitions: Some(request.partitions).filter(|it| *it > 0),
         is_redis: request.keyspace == SLOT_KEYSPACE,
+        redis_user: redis_user.map(str::to_owned),
         prefix: request.prefix,
         has_contents: request.has_contents,
         backlog_max: Some(request.backlog_max).filter(|it| *it > 0),

@@ -8,8 +8,9 @@ use quorate_runtime::Handle;
 
 use crate::node_client::NodeClient;
 
-/// Checks a client of another API against the Redis users. An error says what to do.
-pub type RedisGuard = Handle<(RedisLogin, RedisNeed), Result<(), String>>;
+/// Checks a client of another API against the Redis users. The answer to [`RedisNeed::Prefix`] has the Redis user that has the
+/// permission, unless the cluster's user has it. An error says what to do.
+pub type RedisGuard = Handle<(RedisLogin, RedisNeed), Result<Option<String>, String>>;
 
 /// What such a client wants to do.
 #[derive(Debug)]

@@ -335,7 +335,7 @@ impl MembershipService {
         let root = Principal { user: ROOT.to_owned(), checked_at: None };
         let command = Command::Compact(CompactRequest { revision, physical: false });
         self.node.on_behalf_of(root).command(command).await?;
-        self.node.follow_compaction(revision, Duration::ZERO).await
+        self.node.follow_compaction(revision, Duration::ZERO).await.map(|_| ())
     }
 
     pub(crate) async fn status(&self) -> Result<Status, Error> {

@@ -355,7 +355,7 @@ async fn run(
         users.clone(),
     );
     let guard = crate::backup::Guard::new(acl.clone(), client.clone());
-    let redis_guard = guard.clone().serve_administration();
+    let (of_feeds, redis_guard) = (guard.of_feeds(), guard.clone().serve_administration());
     let backups =
         crate::backup::start(membership.views.clone(), membership.surveyor.clone(), guard);
     let maintenance =
@@ -375,7 +375,7 @@ async fn run(
         !config.zone.is_empty(),
     ));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
-    let feeds: Arc<dyn ApiMetrics> = Arc::new(quorate_feed::start(&client, me));
+    let feeds: Arc<dyn ApiMetrics> = Arc::new(quorate_feed::start(&client, me, of_feeds));
     let agent = Agent::start(&client, me, config.consul);
     let (face, services) =
         crate::consul::attach(face, &config, (agent.clone(), cluster), &auth, &stopped);

@@ -103,13 +103,13 @@ impl Face {
         self.verdict(to.check(&self.node).await)
     }
 
-    /// Refuses a call that lacks the Redis password, if one guards the data.
+    /// Refuses a call that lacks the Redis password, if one guards the data. Returns the Redis user that may read a prefix.
     pub(crate) async fn admit_to_redis_data(
         &self,
         metadata: &Metadata,
         need: RedisNeed,
-    ) -> Result<(), Error> {
-        let Some(guard) = &self.redis_guard else { return Ok(()) };
+    ) -> Result<Option<String>, Error> {
+        let Some(guard) = &self.redis_guard else { return Ok(None) };
         let verdict =
             guard.ask((metadata.redis_login(), need)).await.map_err(|_| NodeError::Stopped)?;
         verdict.map_err(Error::RedisGuard)

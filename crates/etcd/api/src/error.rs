@@ -31,6 +31,11 @@ pub enum Error {
     /// A command on a change feed was refused.
     #[error("{1}")]
     Feed(Code, String),
+    /// A compaction was accepted, and is not made yet. Success would promise that earlier revisions are gone.
+    #[error(
+        "the compaction waits for a change feed, and is made when that has caught up; see `quorate feed list`"
+    )]
+    CompactionDeferred,
     /// A sort order or target outside the closed set.
     #[error("etcdserver: invalid sort option")]
     InvalidSortOption,
@@ -164,6 +169,7 @@ impl Error {
             Error::PasswordTooLong => Code::InvalidArgument,
             Error::Password(_) => Code::Internal,
             Error::Feed(code, _) => *code,
+            Error::CompactionDeferred => Code::DeadlineExceeded,
             Error::RedisGuard(_) => Code::PermissionDenied,
             Error::CannotSign | Error::Backup(_) => Code::FailedPrecondition,
             Error::Framing(_)

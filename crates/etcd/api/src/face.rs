@@ -161,6 +161,8 @@ pub struct Face {
     clocks: Option<Clocks>,
     pub(crate) backups: Option<Backups>,
     pub(crate) redis_guard: Option<RedisGuard>,
+    /// The Redis user as which the guard has admitted the call to create a feed.
+    pub(crate) redis_user: Option<String>,
     pub(crate) auth_barrier: Option<AuthBarrier>,
     pub(crate) serves_kafka: bool,
     pub(crate) other_api: Option<Arc<dyn HttpApi>>,
@@ -232,6 +234,7 @@ impl Face {
             clocks: None,
             backups: None,
             redis_guard: None,
+            redis_user: None,
             auth_barrier: None,
             serves_kafka: false,
             other_api: None,
@@ -255,6 +258,11 @@ impl Face {
     /// The same, but a change of members or shards may need a Redis password.
     pub fn with_redis_guard(self, guard: RedisGuard) -> Self {
         Face { redis_guard: Some(guard), ..self }
+    }
+
+    /// The same, for one call that the guard has admitted as a Redis user.
+    pub(crate) fn as_redis_user(&self, name: String) -> Arc<Self> {
+        Arc::new(Face { redis_user: Some(name), ..self.clone() })
     }
 
     /// The same, but a change of users that affects open connections is answered only after the barrier.

@@ -314,10 +314,12 @@ async fn carry_out_guarded(
         Method::Admin(command) => command.redis_need(&face.node, &message),
         _ => Some(RedisNeed::Administration),
     };
-    if let Some(need) = need {
-        face.admit_to_redis_data(metadata, need).await?;
-    }
-    carry_out(face, method, message).await
+    let redis_user = match need {
+        Some(need) => face.admit_to_redis_data(metadata, need).await?,
+        None => None,
+    };
+    let face = redis_user.map_or_else(|| face.clone(), |name| face.as_redis_user(name));
+    carry_out(&face, method, message).await
 }
 
 /// Carries out what is called less often than reads and writes.
@@ -410,8 +412,8 @@ async fn carry_out_rare(
         }
         Method::Downgrade => unary(message, |request| face.downgrade(request)).await,
         Method::Admin(command) => {
-            let vitals = &face.admin.vitals;
-            frame_encoded(&command.execute(&face.node, &face.leading_node, vitals, message).await?)
+            let (caller, vitals) = ((&face.node, face.redis_user.as_deref()), &face.admin.vitals);
+            frame_encoded(&command.execute(caller, &face.leading_node, vitals, message).await?)
         }
     };
     Ok(Payload::unary(framed?))

@@ -95,7 +95,9 @@ impl Face {
         let revision = request.revision;
         match self.command(Command::Compact(request)).await? {
             (term, Response::Compact(compact)) => {
-                self.node.follow_compaction(revision, FEEDS_WITHIN).await?;
+                if !self.node.follow_compaction(revision, FEEDS_WITHIN).await? {
+                    return Err(Error::CompactionDeferred);
+                }
                 Ok(wire::CompactionResponse { header: self.header(compact.revision, term) })
             }
             (_, other) => unreachable!("the node answered a compaction with {other:?}"),

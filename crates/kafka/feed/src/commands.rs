@@ -6,11 +6,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_frontend::kafka::{NewTopic, TopicError, TopicRefusal};
 use quorate_frontend::node_client::NodeClient;
-use quorate_kv::auth::ROOT;
 use quorate_kv::auth::acl::{CLUSTER_NAME, Operation, ResourceType};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Query, RangeRequest};
-use quorate_kv::store::AuthTable;
 use quorate_node::directory::{
     Feed, FeedRefusal, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX, TOPIC_REPLICAS, is_topic_name,
 };
@@ -18,6 +16,7 @@ use quorate_node::error::Error;
 use quorate_redis::capture::Outbox;
 use tokio::time::timeout;
 
+use crate::access::may;
 use crate::delivery::Target;
 use crate::{Interruption, etcd, redis};
 
@@ -37,6 +36,8 @@ pub struct NewFeed {
     pub partitions: Option<u32>,
     /// Whether the keys are those of the Redis API. The caller has checked that the user may read those.
     pub is_redis: bool,
+    /// See [`Feed::redis_user`].
+    pub redis_user: Option<String>,
     /// What the keys begin with.
     pub prefix: Bytes,
     /// Whether the feed begins with the keys that exist.
@@ -137,7 +138,8 @@ impl From<TopicError> for FeedError {
 /// # Errors
 /// See [`FeedError`].
 pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
-    let NewFeed { topic, partitions, is_redis, prefix, has_contents, backlog_max } = new;
+    let NewFeed { topic, partitions, is_redis, redis_user, prefix, has_contents, backlog_max } =
+        new;
     let backlog_max =
         backlog_max.unwrap_or(if is_redis { BYTES_DEFAULT } else { REVISIONS_DEFAULT });
     if !is_topic_name(&topic) {
@@ -154,7 +156,7 @@ pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
         )));
     }
     let (catalog, users) = (node.catalog(true).await?, node.history(None).await?.auth);
-    if !may(&users, node, Operation::Write, (ResourceType::Topic, &topic)) {
+    if !may(&users, node.user(), Operation::Write, (ResourceType::Topic, &topic)) {
         return Err(FeedError::Denied("a feed needs an ACL that allows WRITE on its topic"));
     }
     if !is_redis {
@@ -177,12 +179,21 @@ pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
             "the topic exists, with {known} partitions; leave --partitions out"
         )));
     }
-    let may_create = may(&users, node, Operation::Create, (ResourceType::Topic, &topic))
-        || may(&users, node, Operation::Create, (ResourceType::Cluster, CLUSTER_NAME));
+    let may_create = may(&users, node.user(), Operation::Create, (ResourceType::Topic, &topic))
+        || may(&users, node.user(), Operation::Create, (ResourceType::Cluster, CLUSTER_NAME));
     let partitions = partitions.unwrap_or(1);
     let new =
         NewTopic { name: topic.clone(), partitions, replicas: TOPIC_REPLICAS, settings: [].into() };
-    let feed = Feed { is_redis, prefix, has_contents, backlog_max, ..Feed::default() };
+    let creator = node.user().filter(|_| users.is_enabled()).map(|it| it.user.clone());
+    let feed = Feed {
+        is_redis,
+        prefix,
+        has_contents,
+        backlog_max,
+        creator,
+        redis_user,
+        ..Feed::default()
+    };
     let id = match node.add_feed(&topic, &feed, may_create.then_some(&new)).await? {
         Ok(id) => id,
         Err(FeedRefusal::NoTopic) => {
@@ -202,7 +213,7 @@ pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
 /// See [`FeedError`].
 pub async fn delete(node: &NodeClient, topic: &str) -> Result<(), FeedError> {
     let (catalog, users) = (node.catalog(true).await?, node.history(None).await?.auth);
-    if !may(&users, node, Operation::Write, (ResourceType::Topic, topic)) {
+    if !may(&users, node.user(), Operation::Write, (ResourceType::Topic, topic)) {
         return Err(FeedError::Denied(
             "to delete a feed needs an ACL that allows WRITE on its topic",
         ));
@@ -226,7 +237,7 @@ pub async fn list(node: &NodeClient, topic: Option<&str>) -> Result<Vec<Status>,
     let mut feeds: Vec<_> = catalog.directory().feeds().collect();
     feeds.retain(|(name, _)| {
         topic.is_none_or(|it| it == *name)
-            && may(&users, node, Operation::Describe, (ResourceType::Topic, name))
+            && may(&users, node.user(), Operation::Describe, (ResourceType::Topic, name))
     });
     feeds.sort_by_key(|(name, _)| *name);
     Ok(inspect(node, feeds).await)
@@ -283,18 +294,4 @@ async fn lag(node: &NodeClient, feed: &Feed, start: i64) -> Result<Lag, Interrup
         lag.is_copying |= outbox.is_scanning();
     }
     Ok(lag)
-}
-
-/// Whether Kafka's ACLs allow an operation to the user of a node.
-fn may(
-    users: &AuthTable,
-    node: &NodeClient,
-    operation: Operation,
-    (kind, name): (ResourceType, &str),
-) -> bool {
-    !users.is_enabled()
-        || node.user().filter(|it| users.is_valid(it)).is_some_and(|user| {
-            users.has_role(user, ROOT)
-                || users.acls().of_user(&user.user).operations(kind, name).has(operation)
-        })
 }

@@ -22,7 +22,7 @@ use quorate_node::error::Error;
 use tokio::time::sleep;
 
 use crate::delivery::{Record, Target, Writer};
-use crate::{Interruption, json, off_loop};
+use crate::{Interruption, access, json, off_loop};
 
 const RECORDS: u32 = 0;
 const FLOOR: u32 = 1;
@@ -148,6 +148,9 @@ impl Relay<'_> {
     }
 
     async fn deliver(&mut self, records: &[Record], floor: &Bytes) -> Result<(), Interruption> {
+        if !records.is_empty() && self.feed.creator.is_some() {
+            access::check(self.node, self.feed, access::may_read_etcd).await?;
+        }
         let target = Target::of(self.node, self.feed.id).await?;
         self.records.write(&target, records).await?;
         self.floor.mark(&target, floor).await.map(|_| ())

@@ -6,6 +6,7 @@
 //! | `supervisor.rs` | runs the *relay* of each feed on the node that leads its first partition |
 //! | `etcd.rs`, `redis.rs` | the relays: they read changes from the history, or from the outboxes of shards |
 //! | `delivery.rs` | writes each record to its partition exactly once |
+//! | `access.rs` | stops a feed whose creator has lost a permission |
 //! | `json.rs` | the form of the records |
 //! | `survey.rs` | keeps the lag of all feeds, for metrics |
 //! | `duties.rs` | what root's leader does: it configures shards, releases history, and enforces etcd's bound |
@@ -15,6 +16,7 @@
 //!
 //! Open first: `delivery.rs`, `redis.rs`, `etcd.rs`.
 
+mod access;
 mod commands;
 mod delivery;
 mod duties;
@@ -29,6 +31,7 @@ use quorate_kv::auth::{Principal, ROOT};
 use quorate_node::Failure;
 use quorate_node::error::Error;
 
+pub use access::RedisCheck;
 pub use commands::{FeedError, Lag, NewFeed, Status, create, delete, list};
 pub use survey::Survey;
 
@@ -38,7 +41,7 @@ enum Interruption {
     /// It begins again after a pause.
     #[error("{0}")]
     Retry(String),
-    /// The feed stops for good, because it would skip changes.
+    /// The feed stops for good, because it would skip changes, or has lost a permission.
     #[error("{0}")]
     Stop(String),
     /// The feed was stopped or deleted.
@@ -59,14 +62,14 @@ impl From<Failure> for Interruption {
 }
 
 /// Runs this node's part in all feeds, until the node stops. Returns what it measures.
-pub fn start(node: &NodeClient, me: quorate_core::NodeId) -> Survey {
+pub fn start(node: &NodeClient, me: quorate_core::NodeId, redis_check: RedisCheck) -> Survey {
     let survey = Survey::default();
-    tokio::spawn(supervisor::run(as_root(node), me));
+    tokio::spawn(supervisor::run(as_root(node), me, redis_check));
     tokio::spawn(survey.clone().run(as_root(node)));
     survey
 }
 
-/// Permissions are checked when a feed is created. After that it belongs to the cluster.
+/// The relays check the permissions of a feed's creator themselves.
 fn as_root(node: &NodeClient) -> NodeClient {
     node.on_behalf_of(Principal { user: ROOT.to_owned(), checked_at: None })
 }

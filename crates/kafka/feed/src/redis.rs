@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::delivery::{Record, Target, Writer};
 use crate::supervisor::{RETRY_AFTER, log_retry};
-use crate::{Interruption, json, off_loop};
+use crate::{Interruption, RedisCheck, access, json, off_loop};
 
 const PAGE_BYTES: u64 = 1 << 20;
 /// How many shards of a feed have a page in memory at a time.
@@ -41,6 +41,7 @@ const TRIES_MAX: usize = 50;
 struct Relay<'a> {
     node: &'a NodeClient,
     feed: &'a Feed,
+    check: &'a RedisCheck,
     cleared: Mutex<BTreeSet<Slot>>,
     pages: Semaphore,
     log_throttle: LogThrottle,
@@ -54,9 +55,13 @@ enum Round {
 }
 
 /// Delivers until the feed must stop.
-pub(crate) async fn run(node: &NodeClient, feed: &Feed) -> Result<Infallible, Interruption> {
+pub(crate) async fn run(
+    node: &NodeClient,
+    feed: &Feed,
+    check: &RedisCheck,
+) -> Result<Infallible, Interruption> {
     let (cleared, pages) = (Mutex::default(), Semaphore::new(PAGES_MAX));
-    let relay = Relay { node, feed, cleared, pages, log_throttle: LogThrottle::default() };
+    let relay = Relay { node, feed, check, cleared, pages, log_throttle: LogThrottle::default() };
     let (mut known, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
         for slots in shards_of(node.catalog(false).await?.directory()) {
@@ -126,6 +131,7 @@ impl Relay<'_> {
         let (number, delivered) = (outbox.first, outbox.first + changes.len() as u64);
         if !changes.is_empty() {
             let records = off_loop(move || render(feed, number, changes)).await?;
+            access::check(self.node, self.feed, |users, feed| (self.check)(users, feed)).await?;
             writer.write(&Target::of(self.node, feed).await?, &records).await?;
         }
         if outbox.has_overflowed && delivered == outbox.next {

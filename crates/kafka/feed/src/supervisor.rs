@@ -11,7 +11,7 @@ use quorate_tls::LogThrottle;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::{Interruption, duties, etcd, redis};
+use crate::{Interruption, RedisCheck, duties, etcd, redis};
 
 /// The pause after a failure.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -20,7 +20,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 const CHECK_WITHOUT_FEEDS_EVERY: Duration = Duration::from_millis(500);
 
 /// Runs until the node stops.
-pub(crate) async fn run(node: NodeClient, me: NodeId) {
+pub(crate) async fn run(node: NodeClient, me: NodeId, redis_check: RedisCheck) {
     // A task ends when its set is dropped.
     let (mut relays, mut duties) = (BTreeMap::<u64, JoinSet<()>>::new(), JoinSet::new());
     loop {
@@ -43,7 +43,7 @@ pub(crate) async fn run(node: NodeClient, me: NodeId) {
         for (_, feed) in started {
             let tasks = relays.entry(feed.id).or_default();
             if tasks.is_empty() {
-                tasks.spawn(relay(node.clone(), feed.clone()));
+                tasks.spawn(relay(node.clone(), feed.clone(), redis_check.clone()));
             }
         }
         if node.status().await.is_ok_and(|status| status.leader == Some(me)) {
@@ -75,11 +75,11 @@ pub(crate) fn log_retry(throttle: &LogThrottle, feed: u64, why: &str) {
     }
 }
 
-async fn relay(node: NodeClient, feed: Feed) {
+async fn relay(node: NodeClient, feed: Feed, redis_check: RedisCheck) {
     let log_throttle = LogThrottle::default();
     loop {
         let Err(interruption) = match feed.is_redis {
-            true => redis::run(&node, &feed).await,
+            true => redis::run(&node, &feed, &redis_check).await,
             false => etcd::run(&node, &feed).await,
         };
         match interruption {

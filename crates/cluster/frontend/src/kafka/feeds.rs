@@ -65,7 +65,7 @@ impl NodeClient {
     }
 
     /// To be called after root has accepted a compaction. If a feed has put that off, it is noted for root's leader, and awaited
-    /// for at most `patience`.
+    /// for at most `patience`. Returns whether it is made.
     ///
     /// # Errors
     /// See [`NodeClient`].
@@ -73,15 +73,22 @@ impl NodeClient {
         &self,
         revision: Revision,
         patience: Duration,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         if self.status().await?.compact_revision >= revision {
-            return Ok(());
+            return Ok(true);
         }
         self.change_feeds(|directory| directory.defer_compaction(revision.0)).await?;
+        if self.catalog(true).await?.directory().deferred_compaction() < revision.0 {
+            // There was never a feed, so only this node's status is behind.
+            return Ok(true);
+        }
         let deadline = Instant::now() + patience;
-        while Instant::now() < deadline && self.status().await?.compact_revision < revision {
+        while self.status().await?.compact_revision < revision {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
             sleep(CHECK_EVERY).await;
         }
-        Ok(())
+        Ok(true)
     }
 }

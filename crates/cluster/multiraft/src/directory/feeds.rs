@@ -54,6 +54,12 @@ pub struct Feed {
     /// Why it has stopped for good, if it has.
     #[prost(string, optional, tag = "9")]
     pub error: Option<String>,
+    /// The user of the cluster whose permissions it needs. None if authentication was off when it was created.
+    #[prost(string, optional, tag = "10")]
+    pub creator: Option<String>,
+    /// The Redis user whose permission to read it needs, in place of that of the creator.
+    #[prost(string, optional, tag = "11")]
+    pub redis_user: Option<String>,
 }
 
 /// Why a feed was not added.

@@ -6,12 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api_redis::acl::{Acl, Purpose};
+use quorate_api_redis::acl::{Acl, Purpose, Reader};
+use quorate_feed::RedisCheck;
 use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed};
 use quorate_frontend::backups::{Order, Scope};
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
+use quorate_node::directory::Feed;
 use quorate_node::levels::REDIS_USERS;
 use quorate_runtime::handle::Question;
 use quorate_tls::LogThrottle;
@@ -46,7 +48,7 @@ impl Guard {
                 tokio::spawn(async move {
                     drop(answer.send(match need {
                         RedisNeed::Administration => {
-                            guard.admit(&login, Purpose::Administration).await
+                            guard.admit(&login, Purpose::Administration).await.map(|()| None)
                         }
                         RedisNeed::Prefix(prefix, user) => {
                             guard.admit_reader(&login, user.as_ref(), &prefix).await
@@ -56,6 +58,16 @@ impl Guard {
             }
         });
         handle
+    }
+
+    /// Checks whether the creator of a Redis feed may still read its keys.
+    pub(crate) fn of_feeds(&self) -> RedisCheck {
+        let acl = self.acl.clone();
+        Arc::new(move |table: &AuthTable, feed: &Feed| {
+            let named = feed.redis_user.clone().map(Reader::Redis);
+            let reader = named.or_else(|| feed.creator.clone().map(Reader::Cluster));
+            reader.is_none_or(|reader| acl.keeps_reader(table, reader, &feed.prefix))
+        })
     }
 
     /// To be called before the data of a backup is chosen, and again after.
@@ -71,7 +83,7 @@ impl Guard {
         login: &RedisLogin,
         user: Option<&Principal>,
         prefix: &[u8],
-    ) -> Result<(), String> {
+    ) -> Result<Option<String>, String> {
         if !self.acl.is_ready() {
             return Err(NOT_STORED.into());
         }
@@ -81,9 +93,11 @@ impl Guard {
         }
         let why = "permission denied: a feed needs a Redis user that may run DUMP on all keys with its prefix, in all databases; \
                    name one with --user, or with --redis-user and --redis-password";
-        let is_admitted =
-            self.acl.admits_reader(&table, (&login.user, login.password.as_bytes()), user, prefix);
-        is_admitted.then_some(()).ok_or_else(|| why.into())
+        let named = (login.user.as_str(), login.password.as_bytes());
+        match self.acl.admit_reader(&table, named, user, prefix).ok_or(why)? {
+            Reader::Cluster(_) => Ok(None),
+            Reader::Redis(name) => Ok(Some(name)),
+        }
     }
 
     async fn admit(&self, login: &RedisLogin, purpose: Purpose) -> Result<(), String> {

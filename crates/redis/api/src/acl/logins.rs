@@ -22,6 +22,15 @@ pub enum Purpose {
     Administration,
 }
 
+/// The user as which a client of the etcd API reads Redis keys.
+#[derive(Clone, Debug)]
+pub enum Reader {
+    /// One of the cluster's users.
+    Cluster(String),
+    /// A Redis user.
+    Redis(String),
+}
+
 impl Acl {
     /// A login, if a user that is on has this name and password. `source` is the client's host.
     pub(crate) async fn authenticate(
@@ -67,24 +76,44 @@ impl Acl {
         self.holds(table, &login) && self.rights_in(table, Some(&login)).is_none_or(suffice)
     }
 
-    /// Whether a client of the etcd API may read all keys with a prefix: as the Redis user that it names, or as `user`.
-    pub fn admits_reader(
+    /// The login with which a client of the etcd API may read all keys with a prefix: as `user`, or as the Redis user that it
+    /// names.
+    pub fn admit_reader(
         &self,
         table: &AuthTable,
         (name, password): (&str, &[u8]),
         user: Option<&Principal>,
         prefix: &[u8],
-    ) -> bool {
+    ) -> Option<Reader> {
         let named = redis_login(table, if name.is_empty() { DEFAULT } else { name }, password);
         let own = user.filter(|_| table.is_enabled()).map(|it| Login {
             user: it.user.clone(),
             revision: it.checked_at.unwrap_or(table.revision()),
             credential: Credential::Cluster,
         });
-        own.into_iter().chain([named]).any(|login| {
-            self.holds(table, &login)
-                && self.rights_in(table, Some(&login)).is_none_or(|it| it.may_read_prefix(prefix))
-        })
+        let may_read =
+            |login: &Login| self.holds(table, login) && self.reads_prefix(table, login, prefix);
+        let own = own.filter(may_read).map(|it| Reader::Cluster(it.user));
+        own.or_else(|| may_read(&named).then_some(Reader::Redis(named.user)))
+    }
+
+    /// Whether a reader that was admitted may still read all keys with a prefix. A new password changes nothing.
+    pub fn keeps_reader(&self, table: &AuthTable, reader: Reader, prefix: &[u8]) -> bool {
+        match reader {
+            Reader::Cluster(user) => {
+                let login =
+                    Login { user, revision: table.revision(), credential: Credential::Cluster };
+                !table.is_enabled()
+                    || (self.holds(table, &login) && self.reads_prefix(table, &login, prefix))
+            }
+            Reader::Redis(name) => self.account(table, &name).is_some_and(|it| {
+                it.user.is_on && it.rights.as_ref().is_none_or(|it| it.may_read_prefix(prefix))
+            }),
+        }
+    }
+
+    fn reads_prefix(&self, table: &AuthTable, login: &Login, prefix: &[u8]) -> bool {
+        self.rights_in(table, Some(login)).is_none_or(|it| it.may_read_prefix(prefix))
     }
 
     /// What a connection with a valid login, or without one, may do. None if it may do everything.

@@ -24,7 +24,7 @@ pub(crate) mod user;
 
 pub use accounts::{Acl, ChangeError, Changing, UserStore};
 pub use configured::Configured;
-pub use logins::Purpose;
+pub use logins::{Purpose, Reader};
 
 /// The user of a connection that has not logged in, and of `AUTH` without a name.
 pub(crate) const DEFAULT: &str = "default";

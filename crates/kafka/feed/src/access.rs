@@ -1,0 +1,79 @@
+//! A feed needs the permissions of its creator for as long as it runs. Otherwise a user that may read the topic would go on
+//! seeing keys after the permission for them was taken away.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_frontend::node_client::NodeClient;
+use quorate_kv::auth::acl::{Operation, ResourceType};
+use quorate_kv::auth::{Access, Principal, ROOT};
+use quorate_kv::request::{KeyRange, RangeEnd};
+use quorate_kv::store::AuthTable;
+use quorate_node::directory::Feed;
+
+use crate::{Interruption, etcd};
+
+/// Says whether the creator of a Redis feed may still read its keys.
+pub type RedisCheck = Arc<dyn Fn(&AuthTable, &Feed) -> bool + Send + Sync>;
+
+/// To be called between a read and the delivery of its records. `may_read` is asked with the newest users.
+pub(crate) async fn check(
+    node: &NodeClient,
+    feed: &Feed,
+    may_read: impl Fn(&AuthTable, &Feed) -> bool,
+) -> Result<(), Interruption> {
+    let known = node.history(None).await?.auth;
+    if feed.creator.is_none() && known.redis().users.is_empty() {
+        return Ok(());
+    }
+    // This node's copy may lack a change that was made before the records were written, or before the feed was created.
+    let (catalog, users) = (node.catalog(true).await?, node.history(None).await?.auth);
+    let topic = catalog.directory().feeds().find(|(_, it)| it.id == feed.id);
+    let (topic, _) = topic.ok_or(Interruption::Ended)?;
+    let lost = |user: Option<&String>, what: &str| {
+        let user = user.map_or("", String::as_str);
+        Err(Interruption::Stop(format!("its user {user:?} may no longer {what}")))
+    };
+    let may_write =
+        |user: Principal| may(&users, Some(&user), Operation::Write, (ResourceType::Topic, topic));
+    if !may_read(&users, feed) {
+        lost(feed.redis_user.as_ref().or(feed.creator.as_ref()), "read all keys with its prefix")
+    } else if !creator_of(feed).is_none_or(may_write) {
+        lost(feed.creator.as_ref(), "write its topic")
+    } else {
+        Ok(())
+    }
+}
+
+/// Whether the creator of an etcd feed may still read its keys.
+pub(crate) fn may_read_etcd(users: &AuthTable, feed: &Feed) -> bool {
+    let Some(creator) = creator_of(feed).filter(|_| users.is_enabled()) else { return true };
+    let KeyRange { mut start, end } = etcd::with_prefix(&feed.prefix);
+    let is_beyond = |key: &Bytes| matches!(&end, RangeEnd::Before(end) if key >= end);
+    loop {
+        match users.first_denied(Some(&creator), Access::Read, &start) {
+            Some(next) if next <= start => return false,
+            Some(next) if !is_beyond(&next) => start = next,
+            _ => return true,
+        }
+    }
+}
+
+/// Whether Kafka's ACLs allow an operation to a user.
+pub(crate) fn may(
+    users: &AuthTable,
+    user: Option<&Principal>,
+    operation: Operation,
+    (kind, name): (ResourceType, &str),
+) -> bool {
+    !users.is_enabled()
+        || user.filter(|it| users.is_valid(it)).is_some_and(|user| {
+            users.has_role(user, ROOT)
+                || users.acls().of_user(&user.user).operations(kind, name).has(operation)
+        })
+}
+
+/// No password is checked, so a new one changes nothing.
+fn creator_of(feed: &Feed) -> Option<Principal> {
+    feed.creator.clone().map(|user| Principal { user, checked_at: None })
+}
