@@ -34,6 +34,13 @@ pub(in crate::topic) async fn switch(
             "{error}\nNo topic was switched. Leave the clients at the source."
         ))
     })?;
+    let Some(source) = source else {
+        return Err(CliError::NotDone(
+            "none of these topics follows the source, so nothing was compared or changed. \
+             If an earlier `switch` has opened them, it had copied everything, and the clients belong here"
+                .into(),
+        ));
+    };
     let topics = follower.topics();
     for name in &topics {
         follower.patiently(async |it| it.release(name).await).await.map_err(|error| {
@@ -62,13 +69,13 @@ pub(in crate::topic) async fn switch(
 }
 
 impl Follower<'_> {
-    /// Copies the rest of a source that is at rest.
-    async fn complete(&mut self) -> Result<Source, CliError> {
+    /// Copies the rest of a source that is at rest. Returns none if no topic follows it.
+    async fn complete(&mut self) -> Result<Option<Source>, CliError> {
         self.patiently(async |it| it.check_names().await).await?;
         let before = self.patiently(async |it| it.survey().await).await?;
         let rested = Instant::now() + REST;
         if self.partitions.is_empty() {
-            return Err(CliError::NotDone("none of these topics follows the source".into()));
+            return Ok(None);
         }
         self.patiently(async |it| it.check_open_topics().await).await?;
         self.copy_up_to(&before.ends).await?;
@@ -90,7 +97,7 @@ impl Follower<'_> {
         for (name, group) in &after.groups {
             self.patiently(async |it| it.finish_offsets(name, &group.offsets).await).await?;
         }
-        Ok(after)
+        Ok(Some(after))
     }
 
     async fn survey(&mut self) -> Result<Source, Fault> {
