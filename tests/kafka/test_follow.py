@@ -82,6 +82,7 @@ def test_another_cluster_is_followed_through_a_kill_until_the_switch(cluster):
     source.ask("LeaveGroup", 2, GroupId="billing", MemberId=member["MemberId"])
     assert "switched 1 topic with the offsets of 1 group" in topic(cluster, new, "switch", *words)
     assert follower.process.wait(60) == 0
+    assert "Leave the clients at the source" not in topic(cluster, new, "switch", *words, code=1)
 
     consumed = [topic(cluster, node, "consume", "orders", "--offsets") for node in (old, new)]
     assert consumed == ["0\t1\tb\n0\t2\tc\n0\t3\td\n0\t4\te\n2\t0\tf\n"] * 2

@@ -83,13 +83,18 @@ impl LocalReplica {
         self.client.care(self.place, request).await.unwrap_or(Answer::Unusable)
     }
 
-    async fn reclaim(&self, effort: Effort) -> Result<(), EngineError> {
+    /// Waits until the data model has removed its garbage, for a limited time.
+    pub(crate) async fn await_collection(&self) {
         let began = Instant::now();
-        while effort == Effort::Full
-            && began.elapsed() < COLLECTED_WITHIN
-            && self.ask(Task::Collect).await == Answer::NotYet
+        while began.elapsed() < COLLECTED_WITHIN && self.ask(Task::Collect).await == Answer::NotYet
         {
             tokio::time::sleep(ASK_EVERY).await;
+        }
+    }
+
+    async fn reclaim(&self, effort: Effort) -> Result<(), EngineError> {
+        if effort == Effort::Full {
+            self.await_collection().await;
         }
         let Answer::Reclaiming(reclaim) = self.ask(Task::Reclaim(effort)).await else {
             return Ok(());

@@ -92,11 +92,14 @@ impl Face {
         /// How long the answer waits for change feeds that still need the history.
         const FEEDS_WITHIN: Duration = Duration::from_secs(2);
         let request = convert::compact_request(request);
-        let revision = request.revision;
+        let (revision, is_physical) = (request.revision, request.physical);
         match self.command(Command::Compact(request)).await? {
             (term, Response::Compact(compact)) => {
                 if !self.node.follow_compaction(revision, FEEDS_WITHIN).await? {
                     return Err(Error::CompactionDeferred);
+                }
+                if is_physical {
+                    self.node.finish_physical_compaction().await?;
                 }
                 Ok(wire::CompactionResponse { header: self.header(compact.revision, term) })
             }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_kv::request::Revision;
+use quorate_node::DEFAULT_GROUP;
 use quorate_node::directory::{Directory, Feed, FeedRefusal, NewTopic};
 use quorate_node::error::Error;
 use quorate_node::kafka::Cluster;
@@ -90,5 +91,19 @@ impl NodeClient {
             sleep(CHECK_EVERY).await;
         }
         Ok(true)
+    }
+
+    /// To be called after a physical compaction is made. Root has not waited for the garbage of one that a feed had put off.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn finish_physical_compaction(&self) -> Result<(), Error> {
+        if self.catalog(false).await?.directory().feeds_version() > 0 {
+            let replicas = self.replicas().await?;
+            if let Some(root) = replicas.iter().find(|it| it.info.group == DEFAULT_GROUP) {
+                root.await_collection().await;
+            }
+        }
+        Ok(())
     }
 }
