@@ -65,7 +65,7 @@ impl<E: Engine> Eventual<E> {
             if job.awaited.iter().all(|home| self.in_step(*home).is_some()) {
                 let waited = self.ticks - job.sent_at;
                 // Ever more rarely, so that a slow home is not flooded.
-                if waited % retry == 0 && (waited / retry).is_power_of_two() {
+                if waited.is_multiple_of(retry) && (waited / retry).is_power_of_two() {
                     self.send_page(id, &job, out);
                 }
                 if waited <= 16 * retry {

@@ -181,8 +181,8 @@ impl<'a> Follower<'a> {
     }
 
     fn report(&self, fault: Option<String>, refresh_fault: Option<&str>) -> String {
-        let lags = self.partitions.values().map(Partition::lag);
-        let lag = lags.fold(Some(0), |sum: Option<i64>, lag| Some(sum?.saturating_add(lag?)));
+        let mut lags = self.partitions.values().map(Partition::lag);
+        let lag = lags.try_fold(0, |sum: i64, lag| Some(sum.saturating_add(lag?)));
         let lag = match (fault, lag) {
             (Some(why), _) => format!("unknown ({why})"),
             (None, None) => "unknown (not all partitions have answered yet)".into(),

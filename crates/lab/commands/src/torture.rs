@@ -133,7 +133,7 @@ pub fn run(args: TortureArgs) -> Result<ExitCode, CommandError> {
     )?;
     trouble.into_iter().for_each(|trouble| note(&trouble, &mut checked));
     let Options { workload, nodes, system, api, .. } = options;
-    let title = format!("{workload} on {nodes} nodes of {system}, through the {api} API");
+    let title = format!("{workload} on {system}, through the {api} API, in a cluster of {nodes}");
     let (judged, report) =
         (Judged { title, command, consistency, checked }, folder.join("report.html"));
     judged.write_page(&report)?;

@@ -45,7 +45,7 @@ pub fn export(seed: u64, mutant: Option<&'static str>) -> Result<String, String>
         raft.bootstrap = bootstrap.clone().into();
         raft.election_timeout = Duration::from_millis(200);
         raft.heartbeat_interval = Duration::from_millis(40);
-        raft.is_thrifty = seed / 4 % 2 == 0;
+        raft.is_thrifty = (seed / 4).is_multiple_of(2);
         raft.mutants = mutant.map_or(LabMutants::NONE, LabMutants::only);
         Config { raft, recorder: recorder.clone() }
     };

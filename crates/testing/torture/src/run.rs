@@ -60,7 +60,7 @@ pub async fn run(
 ) -> Result<Option<TortureError>, TortureError> {
     let mut fleet = Fleet::start(options, folder).await?;
     let endpoints = fleet.endpoints();
-    tell(&format!("{} nodes of {} are ready", options.nodes, options.system));
+    tell(&format!("the cluster of {} is ready", options.system));
     let recorder = Recorder::create(&folder.join(HISTORY_FILE), tell)?;
     let shared = Shared::new(options);
     let mut first = Client::new(&endpoints, NodeIndex(0), &recorder);
