@@ -134,7 +134,7 @@ impl Log {
         let append_time_ms = if header.has_log_append_time() { header.max_timestamp } else { -1 };
         let appended = Appended { first_sequence, last_sequence, base_offset, append_time_ms };
         claim.into_iter().for_each(|claim| self.producers.record(claim, appended, stamp.time_ms));
-        self.producers.expire(stamp.time_ms, append.next_producer);
+        self.producers.expire(stamp.time_ms, append.next_producer, &self.transactions.by_producer);
         self.store(append.batch, &header, (append.segment_bytes, append.segment_ms), stamp, folder);
         Ok(self.reply(appended))
     }

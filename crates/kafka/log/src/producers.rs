@@ -158,14 +158,26 @@ impl Producers {
     }
 
     /// An id from `next_id` on was made up by its client, and must not excuse the producers that get lower ones later.
-    pub(crate) fn expire(&mut self, now_ms: u64, next_id: i64) {
+    ///
+    /// The producers in `open` have an open transaction. They stay, or a retry would be appended twice.
+    pub(crate) fn expire<T>(&mut self, now_ms: u64, next_id: i64, open: &BTreeMap<i64, T>) {
+        let mut spared = Vec::new();
         while let Some(&(time_ms, id)) = self.by_time.first()
             && (now_ms.saturating_sub(time_ms) > EXPIRES_AFTER_MS
-                || self.by_id.len() > PRODUCERS_MAX)
+                || self.by_id.len() > PRODUCERS_MAX + open.len())
         {
             self.by_time.pop_first();
+            if open.contains_key(&id) {
+                spared.push(id);
+                continue;
+            }
             self.by_id.remove(&id);
             self.first_new_id = self.first_new_id.max(id.saturating_add(1).min(next_id));
+        }
+        // As the most recent ones, so that the next append does not pass them again.
+        for id in spared {
+            self.by_id.entry(id).and_modify(|it| it.last_time_ms = now_ms);
+            self.by_time.insert((now_ms, id));
         }
     }
 }
@@ -174,6 +186,7 @@ impl Producers {
 mod tests {
     use super::*;
 
+    const NONE_OPEN: BTreeMap<i64, ()> = BTreeMap::new();
     const OUT_OF_ORDER: Result<bool, Refusal> = Err(Refusal::OutOfOrderSequenceNumber);
 
     /// Sends a batch of two records. Returns whether it is new.
@@ -188,7 +201,7 @@ mod tests {
         let is_new = all.check(claim, Mutants::NONE)?.is_none();
         if is_new {
             all.record(claim, Appended { first_sequence, last_sequence, ..Appended::default() }, 0);
-            all.expire(0, 8);
+            all.expire(0, 8, &NONE_OPEN);
         }
         Ok(is_new)
     }
@@ -211,11 +224,19 @@ mod tests {
     fn an_expired_producer_goes_on_and_its_sequence_wraps() {
         let all = &mut Producers::default();
         assert_eq!([send(all, 7, 0, 0), send(all, 1 << 62, 0, 0)], [Ok(true); 2]);
-        all.expire(EXPIRES_AFTER_MS, 8);
+        all.expire(EXPIRES_AFTER_MS, 8, &NONE_OPEN);
         assert_eq!(send(all, 7, 0, i32::MAX), OUT_OF_ORDER);
-        all.expire(EXPIRES_AFTER_MS + 1, 8);
+        all.expire(EXPIRES_AFTER_MS + 1, 8, &NONE_OPEN);
         assert_eq!([send(all, 7, 0, i32::MAX), send(all, 7, 0, 1)], [Ok(true); 2]);
         assert_eq!(send(all, 8, 0, 2), OUT_OF_ORDER);
+    }
+
+    #[test]
+    fn a_producer_with_an_open_transaction_does_not_expire() {
+        let all = &mut Producers::default();
+        assert_eq!([send(all, 6, 0, 0), send(all, 7, 0, 0)], [Ok(true); 2]);
+        all.expire(EXPIRES_AFTER_MS + 1, 8, &BTreeMap::from([(6, ())]));
+        assert_eq!([send(all, 6, 0, 0), send(all, 7, 0, 0)], [Ok(false), Ok(true)]);
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(crate) struct Open {
 
 #[derive(Clone, Default)]
 pub(crate) struct Transactions {
-    by_producer: BTreeMap<i64, Open>,
+    pub(crate) by_producer: BTreeMap<i64, Open>,
     first_offsets: BTreeSet<i64>,
 }
 
@@ -121,7 +121,7 @@ impl Log {
             None => self.producers.ended(id).is_none_or(|it| it < ticket.number),
         };
         self.producers.end(ticket, stamp.time_ms);
-        self.producers.expire(stamp.time_ms, settle.next_producer);
+        self.producers.expire(stamp.time_ms, settle.next_producer, &open.by_producer);
         if !is_due {
             return Reply::Settled;
         }
