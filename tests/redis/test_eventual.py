@@ -94,6 +94,9 @@ def check_all_keys(cluster, client):
     assert client.pipeline([("SADD", key, "v") for key in keys if key != b"e:only"]) == [1] * 90
     assert scan(client) == sorted(client.ask("KEYS", "*")) == keys and client.ask("DBSIZE") == 91
     assert scan(client, "MATCH", "e:1?") == sorted(client.ask("KEYS", "e:1?")) == [b"e:1%d" % it for it in range(10)]
+    assert scan(client, "MATCH", "e:*", "COUNT", 1) == [key for key in keys if key.startswith(b"e:")]
+    cursor, page = client.ask("SCAN", 0, "MATCH", "e:*", "COUNT", 100)
+    assert (cursor, len(page)) == (b"0", 31)
     assert scan(client, "TYPE", "string") == [b"e:only"]
     with closing(Connection(node.redis_port + 1)) as cluster_client:
         assert scan(cluster_client) == keys and cluster_client.ask("GET", "e:only") == b"v"

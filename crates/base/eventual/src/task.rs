@@ -9,7 +9,7 @@ use super::element::{Element, Epoch};
 use super::message::{Intent, Page, Read};
 use super::{
     COMMAND_BYTES_MAX, COMMAND_ELEMENTS_MAX, Command, Error, NAME_BYTES_MAX, PrefixId,
-    REPLY_BYTES_MAX, Reply, Type, VALUE_BYTES_MAX,
+    REPLY_BYTES_MAX, Reply, Request, Type, VALUE_BYTES_MAX,
 };
 
 /// After so many pages a scan replies with what it has.
@@ -256,6 +256,14 @@ impl KeyTask {
     }
 }
 
+impl Request {
+    /// The first cursor of the next partition. A [scan](Request::Scan) replies there at the latest, so a caller may scan several
+    /// partitions together.
+    pub fn next_partition(cursor: u32) -> Option<u32> {
+        (cursor | (u32::MAX >> 8)).checked_add(1)
+    }
+}
+
 impl ScanTask {
     pub(super) fn new(prefix: PrefixId, cursor: u32, count: u32) -> Self {
         let count = (count as usize).clamp(1, SCAN_KEYS_MAX);
@@ -278,15 +286,11 @@ impl ScanTask {
                 element.address.of()
             });
         }
-        let next_partition = self.partition().number.checked_add(1);
-        self.span = match (page.next.and_then(|it| self.span.clone().rest(&it)), next_partition) {
-            (Some(rest), _) => rest,
-            (None, Some(number)) => rest_of_partition(self.prefix, u32::from(number) << 24),
-            (None, None) => {
-                self.cursor = 0;
-                return true;
-            }
+        let Some(rest) = page.next.and_then(|it| self.span.clone().rest(&it)) else {
+            self.cursor = Request::next_partition(self.cursor).unwrap_or(0);
+            return true;
         };
+        self.span = rest;
         self.pages += 1;
         // A cursor is the hash of a key, so a reply cannot end within the key that it began with.
         let hash = (position_in(&self.span.start) >> 32) as u32;

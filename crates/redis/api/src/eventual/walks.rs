@@ -2,8 +2,11 @@
 //!
 //! A pattern that only eventual keys can match asks no shard, so it needs no majority.
 
+use std::iter::successors;
+
 use bytes::Bytes;
-use quorate_frontend::eventual::machine::{Command as OnKey, Reply as KeyReply};
+use futures_util::future::join_all;
+use quorate_frontend::eventual::machine::{Command as OnKey, Reply as KeyReply, Request};
 use quorate_rdb::Element;
 use quorate_redis::command::Kind;
 use quorate_redis::database::Database;
@@ -20,6 +23,10 @@ use crate::walk::{self, KEYS_BYTES_MAX, TOO_MANY_KEYS};
 pub(crate) const CURSORS_FROM: u64 = 1 << 52;
 /// How many keys are asked for at a time, at most.
 const PAGE_KEYS: u32 = 1000;
+/// After so many bytes of keys, a page takes no further partition.
+const PAGE_BYTES: usize = 1 << 20;
+/// How many partitions of a prefix are scanned together, at most.
+const PARTITIONS_TOGETHER: usize = 32;
 
 /// Which keys a walk wants.
 struct Filter<'a> {
@@ -184,17 +191,44 @@ impl EventualKeys {
         let Some(prefix) = self.next_prefix(wanted, filter) else { return Ok((Vec::new(), None)) };
         self.access.admit_eventual(false).map_err(Failure::Unavailable)?;
         let from = if prefix == wanted { cursor as u32 } else { 0 };
-        let KeyReply::Keys { keys, cursor } =
-            self.outcome(self.client.scan(prefix, from, count).await, false)?
-        else {
-            unreachable!("the reply to a scan has keys");
-        };
-        let keys = keys.into_iter().map(|(key, found)| (key, kind_of(found)));
+        let (keys, cursor) = self.scan_prefix(prefix, from, count).await?;
         let next = match cursor {
             0 => self.next_prefix(prefix + 1, filter).map(|next| cursor_of(next, 0)),
             cursor => Some(cursor_of(prefix, cursor)),
         };
-        Ok((keys.filter(|(key, kind)| filter.takes(key, *kind)).collect(), next))
+        Ok((keys.into_iter().filter(|(key, kind)| filter.takes(key, *kind)).collect(), next))
+    }
+
+    /// About so many keys of a prefix, and the next cursor within it. Each partition costs a round trip, even an empty one. So
+    /// while keys are few, more and more partitions are scanned together.
+    async fn scan_prefix(
+        &self,
+        prefix: u32,
+        mut cursor: u32,
+        count: u32,
+    ) -> Result<(Vec<(Bytes, Kind)>, u32), Failure> {
+        let (mut found, mut bytes, mut together) = (Vec::new(), 0, 1);
+        loop {
+            let starts: Vec<u32> = successors(Some(cursor), |it| Request::next_partition(*it))
+                .take(together)
+                .collect();
+            let scans: Vec<_> =
+                starts.iter().map(|start| self.client.scan(prefix, *start, count)).collect();
+            let answers = join_all(scans).await;
+            for (start, answer) in starts.into_iter().zip(answers) {
+                let KeyReply::Keys { keys, cursor: next } = self.outcome(answer, false)? else {
+                    unreachable!("the reply to a scan has keys");
+                };
+                bytes += keys.iter().map(|(key, _)| key.len()).sum::<usize>();
+                found.extend(keys.into_iter().map(|(key, of)| (key, kind_of(of))));
+                cursor = next;
+                let goes_on = Request::next_partition(start) == Some(next);
+                if !goes_on || found.len() >= count as usize || bytes >= PAGE_BYTES {
+                    return Ok((found, cursor));
+                }
+            }
+            together = PARTITIONS_TOGETHER.min(2 * together);
+        }
     }
 
     /// The lowest id from one on of a prefix that may have wanted keys.
