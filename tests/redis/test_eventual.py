@@ -26,7 +26,7 @@ REFUSED = {
     "the present value": "SET e:k v NX; SET e:k v GET; GETDEL e:k; APPEND e:k v; HSETNX e:h f v; SPOP e:s; RENAME other e:k",
     "on the time": "SET e:k v EX 5; SETEX e:k 5 v; EXPIRE e:k 5; HEXPIRE e:h 5 FIELDS 1 f",
     "only strings, counters": "LPUSH e:l v; BLPOP e:l 0; ZADD e:z 1 v; XADD e:x * f v; SETBIT e:k 1 1; LOCK.ACQUIRE e:k me 100",
-    "not built": "SINTER e:s other; GETRANGE e:k 0 1",
+    "not built": "SINTER e:s other; GETRANGE e:k 0 1; MEMORY USAGE e:k; OBJECT ENCODING e:k; HTTL e:h FIELDS 1 f",
     "two commands": "MSET e:k v other v",
     "a transaction needs": "WATCH other e:k",
     "a script needs": "EVAL return 1 e:k",
@@ -61,6 +61,7 @@ def check_declarations(cluster, client):
         (["e:", "-n1"], "cannot be changed"),
         (["e:x", "-n1"], "overlaps"),
         (["", "-n1"], "1 to 128 bytes"),
+        (["f:*", "-n1"], "no pattern"),
         (["f", "-w4"], "must be 1 to N"),
         (["f"], "number of members"),
     ]:

@@ -182,9 +182,8 @@ fn on_elements(kind: Kind, action: &Named) -> Option<(OnKey, Shape)> {
 fn why_refused(spec: &Spec, command: &Command) -> &'static str {
     let has_expiry = match command {
         Command::Set(set) => set.condition == SetCondition::Always && !set.gives_old,
-        _ => ["expire", "persist", "ttl", "getex", "setex"]
-            .iter()
-            .any(|word| spec.name.contains(word)),
+        _ if spec.is(Flag::ReadOnly) => false,
+        _ => ["expire", "persist", "getex", "setex"].iter().any(|word| spec.name.contains(word)),
     };
     match spec.category {
         Category::Scripting => SCRIPT,
@@ -195,6 +194,7 @@ fn why_refused(spec: &Spec, command: &Command) -> &'static str {
         | Category::Set
         | Category::String => match spec.name {
             _ if spec.is(Flag::ReadOnly) => NOT_BUILT,
+            "memory" | "object" => "it is not built for them",
             "incrbyfloat" | "hincrbyfloat" => {
                 "only integers merge exactly; count in a smaller unit"
             }

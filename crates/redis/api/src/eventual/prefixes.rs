@@ -26,6 +26,7 @@ use crate::walk;
 
 const NOT_EMPTY: &str =
     "ERR the prefix has keys in some database; only an empty prefix can be declared eventual";
+const PATTERN: &str = "ERR a prefix is no pattern; leave out the * at its end";
 const NOT_SERVED: &str = "ERR this server has no eventual keys";
 /// How long the first member leaves a declaration to the node that began it. Each further member waits so much longer.
 const TAKEN_OVER_AFTER: Duration = Duration::from_secs(5);
@@ -180,6 +181,10 @@ fn unfinished(error: impl ToString) -> Value {
 /// N is 3 by default, and R and W are a majority of N.
 fn parse(request: &[Bytes]) -> Parsed<EventualPrefix> {
     let (options, []) = request[2..].as_chunks::<2>() else { return Err(SYNTAX) };
+    // A declaration cannot be undone, and `cart:*` would overlap the `cart:` that was meant.
+    if request[1].ends_with(b"*") {
+        return Err(PATTERN.into());
+    }
     let mut numbers = [None; 3];
     for [name, number] in options {
         let place = [b"n", b"r", b"w"].iter().position(|known| name.eq_ignore_ascii_case(*known));
