@@ -28,6 +28,7 @@ def test_a_backup_under_load_has_all_earlier_writes_and_names_what_it_may_lack(c
         await_progress()
         before = counts[-1]
         assert "warning" not in run(cluster, "snapshot", "save", backup, *at(first)).stderr
+    assert 'eventual: the keys under "cart:"' in run(cluster, "snapshot", "status", backup).stdout
     third.kill()
     done = run(cluster, "snapshot", "save", cluster.directory / "partial", *at(first))
     assert 'the last writes under "cart:" may be missing' in done.stdout + done.stderr

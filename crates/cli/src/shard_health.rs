@@ -6,6 +6,7 @@ use quorate_client::proto::etcdserverpb::{Member, MemberListRequest};
 use quorate_client::proto::shards::{KeyspaceHealth, ShardHealth};
 use quorate_client::{Client, ClientError};
 use quorate_node::directory::TOPIC_PREFIX;
+use quorate_node::health::EVENTUAL_KEYSPACE;
 use serde_json::{Value, json};
 
 use crate::quoting::printable;
@@ -17,6 +18,8 @@ const TOPICS_NAMED_MAX: usize = 5;
 
 const ADVICE: &str = "start the members that are down. If they are lost for good, see quorate shards recover --all; or quorate recover \
      --help if most members are";
+const EVENTUAL_ADVICE: &str = "an eventual prefix still serves if R and W members run; see quorate eventual list. If the cluster has \
+     fewer members, add some";
 const KAFKA_ADVICE: &str =
     "a partition needs a member that runs with --kafka: give that flag to one that has a replica";
 
@@ -58,6 +61,13 @@ impl ShardReport {
         }
         if shards().any(|it| !it.without_kafka.is_empty()) {
             lines.push(KAFKA_ADVICE.into());
+        }
+        if self
+            .keyspaces
+            .iter()
+            .any(|it| it.name == EVENTUAL_KEYSPACE && !it.unavailable.is_empty())
+        {
+            lines.push(EVENTUAL_ADVICE.into());
         }
         lines
     }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::quoting::printable;
 
-/// A line for each keyspace that has shards.
+/// A line for each keyspace that has shards, and one for eventual keys.
 pub(crate) fn keyspaces(manifest: &Manifest) -> Vec<String> {
     let keyspaces = manifest.keyspaces().into_iter();
     let others = keyspaces.map(|it| {
@@ -19,7 +19,13 @@ pub(crate) fn keyspaces(manifest: &Manifest) -> Vec<String> {
         )
     });
     let shards = manifest.etcd_shards();
-    (shards > 0).then(|| format!("etcd: {shards} shards")).into_iter().chain(others).collect()
+    let etcd = (shards > 0).then(|| format!("etcd: {shards} shards"));
+    let prefixes = Vec::from_iter(
+        manifest.eventual_prefixes().into_iter().map(|(prefix, _)| format!("\"{prefix}\"")),
+    );
+    let eventual = (!prefixes.is_empty())
+        .then(|| format!("eventual: the keys under {}, not counted", prefixes.join(", ")));
+    etcd.into_iter().chain(others).chain(eventual).collect()
 }
 
 /// What a keyspace counts. A compacted topic has fewer records than offsets.

@@ -86,6 +86,13 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), CliError> {
     let backup = BackupFile::check(&args.file, check)?;
     backup.warn();
     let Restored { config, info } = backup.restore(config, args.bump_revision, args.bump_tokens)?;
+    for (prefix, w) in backup.manifest().into_iter().flat_map(|it| it.eventual_prefixes()) {
+        if w as usize > config.members.len() {
+            eprintln!(
+                "warning: the eventual keys under \"{prefix}\" take no writes until the cluster has {w} members"
+            );
+        }
+    }
     let (cluster, node) = (config.cluster, config.node.0);
     let data_dir = &config.data_dir;
     if args.json {

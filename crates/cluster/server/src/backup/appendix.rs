@@ -94,6 +94,12 @@ struct Frames<R> {
 }
 
 impl Manifest {
+    /// Each eventual prefix as text, with its W.
+    pub fn eventual_prefixes(&self) -> Vec<(String, u32)> {
+        let active = self.directory.eventual().into_iter().flat_map(|it| it.active());
+        active.map(|it| (it.prefix.escape_ascii().to_string(), it.w)).collect()
+    }
+
     pub(crate) fn of(root: &Backup, states: &[StateInfo]) -> Self {
         Manifest {
             format: FORMAT,
