@@ -124,7 +124,7 @@ fn as_text<'a>(args: &PriceArgs, rows: impl Iterator<Item = (String, [&'a Price;
         [("N/R/W", Align::Left)].into_iter().chain(titles.map(|it| (it, Align::Right))),
     );
     format!(
-        "{}\nFive simulated nodes; linearizable keys have three replicas. A sync takes {:?} to {:?}. Each choice writes {} keys\n\
+        "{}\nFive simulated nodes; linearizable keys have five replicas. A sync takes {:?} to {:?}. Each choice writes {} keys\n\
          through any node, and reads each through any node as soon as it is acknowledged.\n\
          WRITE, READ    mean latency in ms, with 0 and {} ms one way between nodes\n\
          WRITES, READS  requests that succeed within {DEADLINE:?}, on the side of two nodes / of three\n\

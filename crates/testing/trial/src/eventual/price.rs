@@ -29,7 +29,8 @@ pub const DEADLINE: Duration = Duration::from_secs(1);
 /// The nodes on the small side of the partition.
 const MINORITY: [NodeId; 2] = [NodeId(1), NodeId(2)];
 const SHARDS: u32 = 10;
-const REPLICAS: u32 = 3;
+/// The server's default.
+const REPLICAS: u32 = 5;
 /// When the keyspaces exist, all homes count as complete, and the network is cut.
 const CUT_AT: Duration = Duration::from_secs(16);
 /// When clients begin. All nodes have noticed the cut by then.
@@ -37,7 +38,7 @@ const BEGINS_AT: Duration = Duration::from_secs(20);
 /// The time between two writes of any choices.
 const PAUSE: Duration = Duration::from_millis(12);
 
-/// N, R and W; none for linearizable keys with three replicas.
+/// N, R and W; none for linearizable keys with five replicas.
 pub type Choice = Option<[u32; 3]>;
 
 /// The network of a measurement.

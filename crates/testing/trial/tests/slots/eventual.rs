@@ -53,7 +53,7 @@ fn only_eventual_keys_stay_writable_on_both_sides_and_they_pay_with_stale_reads(
     let network = Network { delay: Duration::ZERO, is_split: true };
     let prices = measure(&[None, Some([3, 2, 2])], network, 40, 0).expect("it can be measured");
     let [linearizable, eventual] = &prices[..] else { panic!("two choices have two prices") };
-    assert!(linearizable.writes.succeeded[0] < linearizable.writes.sent[0], "{linearizable:?}");
+    assert_eq!(linearizable.writes.succeeded[0], 0, "{linearizable:?}");
     assert!(
         linearizable.reads.mean().is_some() && linearizable.stale_reads == 0,
         "{linearizable:?}"
