@@ -19,9 +19,9 @@ const FEED: u64 = 7;
 
 /// A consumer's copy of the collections in database 0: the items of a list, or the other elements by their names.
 #[derive(Default)]
-struct Consumer(BTreeMap<Bytes, Collection>);
+struct Consumer(BTreeMap<Bytes, Copied>);
 
-type Collection = (Vec<Bytes>, BTreeMap<Bytes, Vec<Reply>>);
+type Copied = (Vec<Bytes>, BTreeMap<Bytes, Vec<Reply>>);
 
 impl Consumer {
     fn take(&mut self, changes: &[Change]) {
