@@ -10,13 +10,16 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
 
 const CHUNK_BYTES: usize = 16 << 10;
 /// How many chunks of one connection may be delayed at a time.
 const CHUNKS_MAX: usize = 256;
+
+/// Callers are identified one at a time. Otherwise a slow machine gets a thread for each node that dials again.
+static IDENTIFYING: Mutex<()> = Mutex::const_new(());
 
 /// Gives the name of the caller that has connected from this address. It may block.
 pub type Identify = Arc<dyn Fn(SocketAddr) -> String + Send + Sync>;
@@ -121,9 +124,12 @@ async fn relay(
     caller.set_nodelay(true)?;
     called.set_nodelay(true)?;
     let name = match (identify, caller.peer_addr()?) {
-        (Some(identify), from) => spawn_blocking(move || identify(from)).await?,
+        (Some(identify), from) => {
+            let _turn = IDENTIFYING.lock().await;
+            spawn_blocking(move || identify(from)).await?
+        }
         (None, _) => {
-            let mut greeting = [0; 256];
+            let mut greeting = [0; 512];
             let length = caller.peek(&mut greeting).await?;
             String::from_utf8_lossy(&greeting[..length]).into_owned()
         }

@@ -33,7 +33,7 @@ async fn a_malformed_list_of_members_is_misuse_and_the_right_form_is_shown() {
     let stranger = serve("n2=http://127.0.0.1:2380");
     fails(stranger, MISUSED, &["--name n1", "no such member", "n2"]).await;
     let twice = serve("n1=http://127.0.0.1:2380,n1=http://127.0.0.1:2390");
-    fails(twice, MISUSED, &["names n1 twice", "rename or remove"]).await;
+    fails(twice, MISUSED, &["names n1 twice", "rename one"]).await;
 }
 
 #[tokio::test]

@@ -1,4 +1,5 @@
-//! Tells which node has opened a connection to a relay. All connections come from 127.0.0.1, so Linux has to say.
+//! Tells which node has opened a connection to a relay, for systems whose nodes do not say. All come from 127.0.0.1, so
+//! this asks Linux, which takes milliseconds.
 
 use std::collections::BTreeMap;
 use std::fs;

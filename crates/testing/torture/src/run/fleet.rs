@@ -160,7 +160,10 @@ impl<'a> Fleet<'a> {
     pub(super) fn cut_off(&self, side: &[NodeIndex]) {
         for node in self.all() {
             let across = self.all().filter(|other| side.contains(other) != side.contains(&node));
-            let names = Vec::from_iter(across.map(callers::name));
+            let names = Vec::from_iter(across.map(|other| match self.options.system.greets() {
+                true => self.address(other, Port::ToPeer).to_string(),
+                false => callers::name(other),
+            }));
             let names = Vec::from_iter(names.iter().map(String::as_str));
             self.relays(node).iter().for_each(|relay| relay.stall_callers(&names));
         }
@@ -229,7 +232,7 @@ impl Node {
         let identify: Identify = Arc::new(move |address| callers.identify(address));
         let relay = |from: Port, to: Port| {
             let (from, to) = (ports[from as usize].port, loopback(&ports[to as usize]));
-            let relay = Relay::start(from, to, Some(identify.clone()));
+            let relay = Relay::start(from, to, (!system.greets()).then(|| identify.clone()));
             relay.map_err(|_| TortureError::NoPorts { from, to: from })
         };
         let peer = if system == System::Valkey { Port::Redis } else { Port::Peer };

@@ -136,6 +136,11 @@ pub struct Options {
 }
 
 impl System {
+    /// Whether a node begins each connection to another with the address that it advertises.
+    pub(super) fn greets(self) -> bool {
+        matches!(self, System::Quorate | System::Etcd)
+    }
+
     /// The API that is used if none is named. Only Quorate has others.
     pub fn api(self) -> Api {
         match self {
@@ -178,7 +183,9 @@ impl Options {
         Some(match fault {
             Wipe | Split | Move | Member if self.system != System::Quorate => "is only for Quorate",
             Partition | Delay | Wipe | Member if self.nodes < 3 => "needs three nodes",
-            Partition if !cfg!(target_os = "linux") => "needs Linux, to tell whose a connection is",
+            Partition if !self.system.greets() && !cfg!(target_os = "linux") => {
+                "needs Linux, to tell whose a connection is"
+            }
             Clock if self.system == System::Etcd => {
                 "cannot reach etcd, which reads the clock without libc"
             }
