@@ -42,8 +42,9 @@ const SEEDS_MAX: u64 = 1_000;
 /// the test prints the new one.
 const CAUGHT_BY: &[(&str, u64)] = &[
     ("commits_by_revoked_permissions", 121),
-    ("drops_a_parent_early", 21),
+    ("drops_a_parent_early", 15),
     ("forgets_a_pending_compaction", 16),
+    ("forgets_unapplied_commits", 66),
     ("hides_a_gap", 42),
     ("keeps_its_prefix_after_a_missed_compaction", 34),
     ("leaves_a_gap_in_versions", 11),
