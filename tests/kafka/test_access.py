@@ -13,10 +13,10 @@ from kafka_connection import SECRET, WITHIN_S, Connection, produce_request
 from kafka_programs import HERE, java, kcat, python_clients
 from kafka_protocol import batch, specification
 from nodes import KAFKA_PORT_OFFSET
-from oracle_access import ALTER, CLUSTER, DENY, READ, TOPIC, acl, create, requests, upsertion
+from oracle_access import ALTER, CLUSTER, DENY, READ, TOPIC, acl, create, requests, transaction_requests, upsertion
 from restoring import at, restore, run
 
-TOPIC_REFUSED, GROUP_REFUSED, CLUSTER_REFUSED = 29, 30, 31
+TOPIC_REFUSED, GROUP_REFUSED, CLUSTER_REFUSED, TRANSACTION_REFUSED = 29, 30, 31, 53
 UNSUPPORTED_SASL_MECHANISM, ILLEGAL_SASL_STATE, SASL_AUTHENTICATION_FAILED = 33, 34, 58
 FLAGS = ("--bcrypt-cost", "4", "--audit", "--log-format", "json")
 ROOT = ("--user", f"root:{SECRET}")
@@ -78,7 +78,7 @@ def audited(node):
 
 def error_codes(reply):
     parts = reply.values() if isinstance(reply, dict) else reply if isinstance(reply, list) else []
-    codes = {reply.get("ErrorCode", 0)} if isinstance(reply, dict) else set()
+    codes = {reply.get("ErrorCode", 0), reply.get("PartitionErrorCode", 0)} if isinstance(reply, dict) else set()
     return codes.union(*map(error_codes, parts)) - {0}
 
 
@@ -145,7 +145,10 @@ def test_a_user_without_acls_can_do_nothing_and_sees_no_name(cluster):
     for api, fields in requests("payroll", root.topic_ids["payroll"]).items():
         reply = bob.ask(api, served.pop(specification(f"{api}Request")["apiKey"]), **fields)
         assert error_codes(reply) in ({TOPIC_REFUSED}, {GROUP_REFUSED}, {CLUSTER_REFUSED}), (api, reply)
-    open_to_all = "ApiVersions", "SaslHandshake", "SaslAuthenticate", "DescribeCluster", "ListGroups"
+    for api, fields in transaction_requests("payroll").items():
+        reply = bob.ask(api, served.pop(specification(f"{api}Request")["apiKey"]), **fields)
+        assert error_codes(reply) in ({TOPIC_REFUSED}, {TRANSACTION_REFUSED}), (api, reply)
+    open_to_all = "ApiVersions", "SaslHandshake", "SaslAuthenticate", "DescribeCluster", "ListGroups", "ListTransactions"
     assert set(served) == {specification(f"{api}Request")["apiKey"] for api in open_to_all}
     assert not bob.ask("ListGroups", 5)["Groups"] and not bob.ask("Metadata", 12, Topics=None)["Topics"]
     assert ("DeleteTopics", "bob", "payroll", "TOPIC_AUTHORIZATION_FAILED") in audited(node)
