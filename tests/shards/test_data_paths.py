@@ -24,7 +24,18 @@ def start(cluster):
     await_ranges(cluster, nodes[0], 2, 1)
     cluster.until("the balancer is off", lambda: nodes[0].command("shards", "placement", "--balancer", "off") is not None)
     await_ranges(cluster, nodes[0], 2, 1)
-    return sorted(nodes, key=lambda node: node.member_id() not in map(int, ranges(nodes[0])[0]["members"]))
+    owner, other = sorted(nodes, key=lambda node: node.member_id() not in map(int, ranges(nodes[0])[0]["members"]))
+
+    def is_left_out():
+        before = received(other)
+        for _ in range(4):
+            put(cluster, owner, "/probe", os.urandom(MIB // 16))
+        # This read reaches the other node behind what the shard has sent it.
+        etcd(cluster, other, "kv/range", key=b64("/probe"), keys_only=True)
+        return received(other) - before < MIB // 16
+
+    cluster.until("the leader sends no more entries to the replica that it has removed", is_left_out)
+    return owner, other
 
 
 def put(cluster, node, key, value):
