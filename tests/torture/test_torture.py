@@ -15,7 +15,7 @@ from servers import valkey_program
 # Each deliberate bug, a run in which it shows, and the anomalies that it may show as.
 MUTANTS = {
     "reads_without_waiting": ("--shards 0 --faults delay,pause", "not-linearizable"),
-    "serves_stale_reads": ("--shards 0 --faults partition,pause", "not-linearizable"),
+    "reads_before_it_is_settled": ("--workload register --faults delay,pause", "not-linearizable"),
     "commits_despite_conflicts": ("--workload bank --faults delay", "wrong-total"),
     "reads_at_an_old_revision": ("--workload list-append --faults partition,delay", "-realtime"),
     "leases_end_without_being_over": ("--shards 0 --workload lock --faults none", "two-holders"),

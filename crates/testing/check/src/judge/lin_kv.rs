@@ -5,6 +5,8 @@
 //!
 //! A compare-and-set that is answered with "there is no such key" has read the key, and found nothing.
 
+mod unanswered;
+
 use std::time::Duration;
 
 use crate::linear::Standing;
@@ -12,6 +14,7 @@ use crate::register::{PerKey, Register, RegisterInput, RegisterOutput};
 use crate::{ClientId, Counterexample, History, Limits, Verdict, check_limited};
 
 use crate::judge::{Bar, ClientNumber, Findings, Op, Outcome, Picture};
+use unanswered::{Evidence, Fate};
 
 /// How many steps are tried before the history counts as too hard.
 const STEPS_MAX: u64 = 10_000_000;
@@ -38,6 +41,10 @@ pub fn judge(ops: &[KvOp]) -> Findings {
 
 /// As [`judge`], with other limits.
 pub fn judge_within(ops: &[KvOp], limits: &Limits<'_>) -> Findings {
+    judge_by(ops, limits, &Evidence::of(ops))
+}
+
+fn judge_by(ops: &[KvOp], limits: &Limits<'_>, evidence: &Evidence) -> Findings {
     let mut found = Findings::default();
     let (mut history, mut ids) = (History::new(), Vec::new());
     for op in ops {
@@ -52,7 +59,11 @@ pub fn judge_within(ops: &[KvOp], limits: &Limits<'_>) -> Findings {
         match (output, op.answered_at(), &op.outcome) {
             (Some(output), Some(at), _) => history.complete(id, output, nanos(at)),
             (_, _, Outcome::Refused) => history.refused(id),
-            _ => history.unknown(id),
+            _ => match evidence.fate(op) {
+                Fate::Unneeded => history.refused(id),
+                Fate::Happened(output, by) => history.complete(id, output, nanos(by)),
+                Fate::Open => history.unknown(id),
+            },
         }
     }
     match check_limited(&PerKey::<u64, _>::new(Register), &history, limits) {
@@ -150,6 +161,47 @@ mod tests {
         assert_eq!(judge(&wrong).anomalies(), ["not-linearizable"]);
         let twice = [write(1, 1, 1, 5, 6), cas(2, 1, 2, swapped, 10), cas(3, 1, 3, swapped, 20)];
         assert_eq!(judge(&twice).anomalies(), ["not-linearizable"]);
+    }
+
+    #[test]
+    fn the_evidence_about_unanswered_writes_changes_no_verdict() {
+        let mut state = 1_u64;
+        let mut draw = |bound: u64| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (state >> 33) % bound
+        };
+        let mut valid = 0;
+        for _ in 0..20_000 {
+            let ops = Vec::from_iter((0..5).map(|_| {
+                let (from, old, new) = (draw(8), draw(4), 1 + draw(3));
+                let swapped = KvAnswer::Register(RegisterOutput::Swapped(draw(4) > 0));
+                let op = match draw(3) {
+                    0 => write(1, 1, new, from, from + draw(4)),
+                    1 => read(1, 1, (old > 0).then_some(old), from, from + draw(4)),
+                    _ => cas(1, old, new, swapped, from),
+                };
+                if draw(2) == 0 { unknown(1, op.request, from) } else { op }
+            }));
+            let plain = judge_by(&ops, &Limits::NONE, &Evidence::default()).anomalies();
+            assert_eq!(judge(&ops).anomalies(), plain, "{ops:?}");
+            valid += usize::from(plain.is_empty());
+        }
+        assert!((2_000..18_000).contains(&valid), "{valid}");
+    }
+
+    #[test]
+    fn unanswered_writes_of_new_values_cost_the_search_no_more_than_others() {
+        let step = |number: u64| {
+            let write = |value| unknown(1, (1, RegisterInput::Write(value)), 10 * number);
+            [
+                write(2 * number),
+                write(2 * number + 1),
+                read(2, 1, Some(2 * number), 10 * number + 1, 10 * number + 2),
+            ]
+        };
+        let ops = Vec::from_iter((0..1_000).flat_map(step));
+        let found = judge_within(&ops, &Limits { steps_max: 6_000, ..Limits::NONE });
+        assert_eq!(found, Findings::default());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The judge of writes and watches: every watch is held to the properties of [`watch`](crate::watch).
+//! The judge of writes and watches: every watch is held to the properties of [`watch`].
 //!
 //! The truth is the list of changes that a client has read from the store at the end, without a watch. Looked for:
 //! - `lost`: an acknowledged write that is not in that list at its revision;

@@ -280,9 +280,9 @@ impl<'h, M: Model> Search<'h, M> {
         self.steps
     }
 
-    /// How many positions are remembered.
+    /// How many positions are remembered. Each holds a number for every kind, so with many kinds it counts as several.
     pub(super) fn positions(&self) -> u64 {
-        self.positions
+        self.positions * (1 + self.kinds.len() as u64 / 64)
     }
 
     /// Begins, or goes on, until so many more steps were tried.
