@@ -230,6 +230,9 @@ pub(super) struct Search<'h, M: Model> {
     frames: Vec<Frame<M::State>>,
     /// The longest prefix that led nowhere, how many calls are in it, and what was to be next.
     furthest: Option<(usize, Vec<OpId>, Vec<OpId>)>,
+    /// For each of the first frames that have not changed since then, where it ends in that prefix. Only the rest is copied
+    /// again, or a long history would cost the square of its length.
+    unchanged_ends: Vec<usize>,
 }
 
 impl<'h, M: Model> Search<'h, M> {
@@ -272,6 +275,7 @@ impl<'h, M: Model> Search<'h, M> {
             has_begun: false,
             frames: Vec::new(),
             furthest: None,
+            unchanged_ends: Vec::new(),
         }
     }
 
@@ -352,8 +356,16 @@ impl<'h, M: Model> Search<'h, M> {
         if is_furthest {
             let top = &self.frames[depth - 1];
             let blocked = top.candidates.iter().map(|&call| self.calls[call].op).collect();
-            self.furthest = Some((depth, self.order(), blocked));
+            let mut prefix = self.furthest.take().map_or_else(Vec::new, |(_, prefix, _)| prefix);
+            prefix.truncate(self.unchanged_ends.last().copied().unwrap_or(0));
+            for index in self.unchanged_ends.len()..depth {
+                prefix.extend(self.placed_by(&self.frames[index]));
+                self.unchanged_ends.push(prefix.len());
+            }
+            self.furthest = Some((depth, prefix, blocked));
         }
+        // This frame goes, and the one below it may try another run.
+        self.unchanged_ends.truncate(depth.saturating_sub(2));
         if let Some(call) = self.frames.pop().and_then(|frame| frame.entered_by) {
             self.waiting.unlift(call);
         }
@@ -361,12 +373,12 @@ impl<'h, M: Model> Search<'h, M> {
 
     /// Everything placed, in order.
     fn order(&self) -> Vec<OpId> {
-        let mut order = Vec::new();
-        for frame in &self.frames {
-            order.extend(frame.entered_by.map(|call| self.calls[call].op));
-            order.extend(frame.run.opens.iter().map(|&open| self.opens[open].op));
-        }
-        order
+        self.frames.iter().flat_map(|frame| self.placed_by(frame)).collect()
+    }
+
+    fn placed_by(&self, frame: &Frame<M::State>) -> impl Iterator<Item = OpId> {
+        let call = frame.entered_by.map(|call| self.calls[call].op);
+        call.into_iter().chain(frame.run.opens.iter().map(|&open| self.opens[open].op))
     }
 
     /// The calls that may be next, by completion, and the earliest completion of all waiting.
