@@ -41,7 +41,7 @@ pub(super) fn commands(fleet: &Fleet<'_>, node: NodeIndex) -> Vec<Command> {
         System::Kafka => vec![kafka::command(fleet)],
     };
     let library = clock_library().filter(|_| fleet.options.faults.contains(&Fault::Clock));
-    for (command, library) in commands.iter_mut().zip(library) {
+    for (command, library) in commands.iter_mut().zip(library.iter().cycle()) {
         command.env("LD_PRELOAD", library).env_remove("FAKETIME");
         command.env("FAKETIME_TIMESTAMP_FILE", fleet.folder(node).join(CLOCK_FILE));
         command.env("FAKETIME_CACHE_DURATION", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
