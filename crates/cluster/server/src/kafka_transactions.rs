@@ -2,7 +2,7 @@
 //!
 //! It also runs without the Kafka API, because such a node may lead a coordinator for a while.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep};
 const LOOK_FOR_COORDINATORS_EVERY: Duration = Duration::from_secs(1);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 const DOUBT_EVERY: Duration = Duration::from_millis(DOUBT_AFTER_MS / 4);
-/// How many doubts are resolved at a time.
-const INQUIRIES_MAX: usize = 64;
+/// How many doubts are resolved at a time with one coordinator.
+const INQUIRIES_MAX: usize = 32;
 
 /// Starts the task, which ends when the node stops.
 pub(crate) fn start(client: &NodeClient) -> Arc<TransactionMetrics> {
@@ -28,12 +28,12 @@ pub(crate) fn start(client: &NodeClient) -> Arc<TransactionMetrics> {
 async fn run(client: NodeClient, metrics: Arc<TransactionMetrics>) {
     let (mut endings, mut in_flight) = (JoinSet::new(), BTreeSet::new());
     let (mut inquiries, mut doubt_at) = (JoinSet::new(), Instant::now());
+    let mut asked = BTreeSet::new();
     while client.catalog(false).await.is_ok_and(|it| it.coordinators.is_empty()) {
         sleep(LOOK_FOR_COORDINATORS_EVERY).await;
     }
     loop {
-        inquiries.try_join_next();
-        let with_doubts = inquiries.is_empty() && doubt_at <= Instant::now();
+        let with_doubts = doubt_at <= Instant::now();
         let Some(unfinished) = client.unfinished_transactions(with_doubts).await else { return };
         metrics.set(unfinished.census);
         for ending in
@@ -50,9 +50,23 @@ async fn run(client: NodeClient, metrics: Arc<TransactionMetrics>) {
         }
         if with_doubts {
             doubt_at = Instant::now() + DOUBT_EVERY;
-            inquiries.spawn(resolve(client.clone(), unfinished.doubts));
+        }
+        // A coordinator that does not answer holds up only its own transactions.
+        let mut by_coordinator = BTreeMap::<_, Vec<_>>::new();
+        for doubt in unfinished.doubts {
+            by_coordinator.entry(doubt.0.coordinator).or_default().push(doubt);
+        }
+        for (coordinator, doubts) in by_coordinator.into_iter().filter(|it| asked.insert(it.0)) {
+            let client = client.clone();
+            inquiries.spawn(async move {
+                resolve(client, doubts).await;
+                coordinator
+            });
         }
         sleep(ASK_EVERY).await;
+        while let Some(Ok(coordinator)) = inquiries.try_join_next() {
+            asked.remove(&coordinator);
+        }
         while let Some(Ok(ticket)) = endings.try_join_next() {
             in_flight.remove(&ticket);
         }

@@ -5,6 +5,7 @@ use std::ops::AddAssign;
 
 use quorate_engine::Engine;
 
+use super::transactor::Transactor;
 use super::{Ending, State, Ticket};
 use crate::Options;
 use crate::entry::Timeout;
@@ -72,12 +73,11 @@ impl Duties {
     ) -> Vec<(String, Timeout)> {
         let (ids, mut due) = (&store.ids, Vec::new());
         self.attended.retain(|id, _| ids.active.contains_key(id));
-        for (id, it) in ids.active.keys().filter_map(|id| Some((id, ids.all.get(id)?))) {
-            let is_over = it.changed_at_ms + u64::from(it.timeout_ms) <= now_ms;
-            let is_due = is_over && it.state() == State::Ongoing && due.len() < AT_ONCE_MAX;
-            if is_due && self.attend(id, State::Ongoing, it.verdict.ticket, now_ms) {
-                due.push((id.clone(), Timeout::Transaction(it.verdict.ticket)));
-            }
+        let timed_out_at = |it: &Transactor| {
+            (it.state() == State::Ongoing).then(|| it.changed_at_ms + u64::from(it.timeout_ms))
+        };
+        for (id, it) in self.take_turns(store, now_ms, timed_out_at) {
+            due.push((id.clone(), Timeout::Transaction(it.verdict.ticket)));
         }
         if self.next_sweep_ms <= now_ms && !(ids.all.is_empty() && store.stakes.is_empty()) {
             let retention_ms = options.transactional_id_retention.as_millis() as u64;
@@ -93,28 +93,48 @@ impl Duties {
 
     /// The transactions whose verdicts are to be spread. Each is given again after a while, until it is complete.
     pub(crate) fn endings<E: Engine>(&mut self, store: &Store<E>, now_ms: u64) -> Vec<Ending> {
-        let (ids, mut endings) = (&store.ids, Vec::new());
-        for (id, it) in ids.active.keys().filter_map(|id| Some((id, ids.all.get(id)?))) {
-            let is_forgotten = it.changed_at_ms <= self.began_ms
-                && store.mutants.has("new_coordinator_forgets_markers");
-            let is_late = it.is_ending() && it.changed_at_ms + ENDING_PATIENCE_MS <= now_ms;
-            let is_due = is_late && !is_forgotten && endings.len() < AT_ONCE_MAX;
-            if is_due && self.attend(id, it.state(), it.verdict.ticket, now_ms) {
-                endings.push(ids.ending(id, it));
-            }
-        }
-        endings
+        let (began_ms, forgets) =
+            (self.began_ms, store.mutants.has("new_coordinator_forgets_markers"));
+        let late_at = |it: &Transactor| {
+            let is_forgotten = forgets && it.changed_at_ms <= began_ms;
+            (it.is_ending() && !is_forgotten).then(|| it.changed_at_ms + ENDING_PATIENCE_MS)
+        };
+        let turns = self.take_turns(store, now_ms, late_at);
+        turns.into_iter().map(|(id, it)| store.ids.ending(id, it)).collect()
     }
 
-    /// Returns false if this was attended to a moment ago.
-    fn attend(&mut self, id: &str, state: State, ticket: Ticket, now_ms: u64) -> bool {
-        let is_recent =
-            |it: &(State, Ticket, u64)| (it.0, it.1) == (state, ticket) && now_ms < it.2;
-        let is_due = !self.attended.get(id).is_some_and(is_recent);
-        if is_due {
-            self.attended.insert(id.into(), (state, ticket, now_ms + RETRY_MS));
+    /// The transactions that are attended to now, of those whose time has come. `due_at` gives the time of a first attempt.
+    ///
+    /// The longest wait goes first. First attempts and repeated ones are each sure of half the turns, so transactions that are
+    /// stuck do not hold up the others.
+    fn take_turns<'a, E: Engine>(
+        &mut self,
+        store: &'a Store<E>,
+        now_ms: u64,
+        due_at: impl Fn(&Transactor) -> Option<u64>,
+    ) -> Vec<(&'a String, &'a Transactor)> {
+        let (ids, mut first, mut repeated) = (&store.ids, Vec::new(), Vec::new());
+        for (id, it) in ids.active.keys().filter_map(|id| Some((id, ids.all.get(id)?))) {
+            let Some(due_ms) = due_at(it).filter(|due_ms| *due_ms <= now_ms) else { continue };
+            let is_same =
+                |last: &&(State, Ticket, u64)| (last.0, last.1) == (it.state(), it.verdict.ticket);
+            match self.attended.get(id).filter(is_same) {
+                None => first.push((due_ms, id, it)),
+                Some((.., again_ms)) if *again_ms <= now_ms => repeated.push((*again_ms, id, it)),
+                Some(_) => {}
+            }
         }
-        is_due
+        first.sort_by_key(|it| it.0);
+        repeated.sort_by_key(|it| it.0);
+        first.truncate(AT_ONCE_MAX - repeated.len().min(AT_ONCE_MAX / 2));
+        let turns = first.into_iter().chain(repeated).take(AT_ONCE_MAX);
+        let mut turns = Vec::from_iter(turns.map(|(_, id, it)| (id, it)));
+        turns.sort_by_key(|it| it.0);
+        for (id, it) in &turns {
+            self.attended
+                .insert(id.to_string(), (it.state(), it.verdict.ticket, now_ms + RETRY_MS));
+        }
+        turns
     }
 }
 

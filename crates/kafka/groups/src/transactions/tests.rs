@@ -1,5 +1,7 @@
 //! The rules of transactions in one replica, without Raft.
 
+use std::collections::BTreeSet;
+
 use quorate_core::Mutants;
 use quorate_engine::MemoryEngine;
 use quorate_multiraft::Model;
@@ -9,6 +11,7 @@ use quorate_multiraft::model::Storage;
 use super::duties::Duties;
 use super::*;
 use crate::entry::{self, Entry};
+use crate::store::Store;
 use crate::{Command, Commit, Fetch, GroupState, Membership, Offset, Options, Refusal, Reply};
 
 const DONE: Reply = Reply::Done(());
@@ -164,6 +167,38 @@ fn a_transaction_times_out_and_then_its_id_expires() {
     assert_eq!(shard.init(Some(producer)), Reply::Producer(Producer { epoch: 1, ..producer }));
     shard.wait(week_ms);
     assert!(shard.state.store.ids.all.is_empty() && shard.state.store.stakes.is_empty());
+}
+
+#[test]
+fn each_of_many_stuck_transactions_gets_its_turn_and_a_new_one_does_not_wait() {
+    const STUCK: i64 = 3_000;
+    let (mut shard, options) = (Shard::new(), Options::default());
+    let (store, mut duties) = (&mut shard.state.store, Duties::start(0, &options));
+    let begin = |store: &mut Store<MemoryEngine>, number: i64| {
+        let id = format!("{number:04}");
+        let init = Init { timeout_ms: TIMEOUT_MS, expected: None, spare_id: number };
+        let Ok(Reply::Producer(producer)) = store.init_producer(&id, init) else {
+            panic!("it is refused")
+        };
+        let enlist = Enlist { producer, participants: Vec::new(), time_ms: 0 };
+        let Ok(Reply::Ticket(ticket)) = store.enlist(&id, enlist) else { panic!("it is refused") };
+        (id, ticket)
+    };
+    let stuck = Vec::from_iter((0..STUCK).map(|number| begin(store, number)));
+    let mut times = (u64::from(TIMEOUT_MS)..).step_by(200);
+    // No timeout is committed, and then no verdict arrives.
+    for _ in 0..2 {
+        let due = times.by_ref().take(24).flat_map(|now_ms| duties.due(store, now_ms, &options));
+        assert_eq!(BTreeSet::from_iter(due.map(|it| it.0)).len(), stuck.len());
+    }
+    stuck.iter().for_each(|(id, ticket)| store.time_out_transaction(id, *ticket));
+    for _ in 0..2 {
+        let endings = times.by_ref().take(24).flat_map(|now_ms| duties.endings(store, now_ms));
+        assert_eq!(BTreeSet::from_iter(endings.map(|it| it.id)).len(), stuck.len());
+    }
+    let (id, ticket) = begin(store, STUCK);
+    store.time_out_transaction(&id, ticket);
+    assert!(duties.endings(store, times.next().unwrap()).iter().any(|it| it.id == id));
 }
 
 #[test]
