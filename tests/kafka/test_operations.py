@@ -133,6 +133,7 @@ def test_a_backup_lacks_a_partition_only_if_it_is_salvaged_and_says_so(cluster):
     assert not backup.exists()
     saved = json.loads(run(cluster, "snapshot", "save", backup, "--salvage", "--json", *at(node)).stdout)
     assert any('partition 0 of "topic/single"' in warning for warning in saved["warnings"])
+    assert any("a Kafka transaction" in warning for warning in saved["warnings"])
     restore(cluster, backup, 3, node.arguments)
     kept.check()
     assert single.read(0) == []
@@ -149,7 +150,7 @@ def test_the_last_node_becomes_a_new_cluster_with_its_topics_and_offsets(cluster
     nodes[1].kill()
     node.kill()
     said = run(cluster, "recover", "--data-dir", node.flags["--data-dir"], "--yes").stdout
-    assert "topic/orders" in said and "is missing" not in said
+    assert "topic/orders" in said and "is missing" not in said and "a Kafka transaction" in said
     node.start()
     topic.check()
     topic.advance()

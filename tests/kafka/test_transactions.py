@@ -9,6 +9,8 @@ from kafka_connection import LATEST, SECRET, WITHIN_S, Connection
 from kafka_programs import java
 from kafka_protocol import crc32c
 from oracle_transactions import Producer
+from restoring import run
+from tracked_topic import Topic, first_shard, shards_in
 
 TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53
 
@@ -88,6 +90,64 @@ def test_a_transaction_that_its_coordinator_has_lost_is_aborted(cluster):
         recover = ("shards", "recover", old, "--yes", "--allow-empty")
         cluster.until("it is recovered", lambda: node.command(*recover) or str(coordinator()["id"]) != old)
         assert await_stable(cluster, producer) == ([{"ProducerId": producer.id, "FirstOffset": 0}], -1)
+
+
+@pytest.mark.full
+def test_a_transaction_whose_marker_was_lost_does_not_take_in_the_next(cluster):
+    [node] = cluster.start_kafka(1)
+    cluster.until("the balancer is off", lambda: node.command("shards", "placement", "--balancer", "off") is not None)
+    # The coordinators stay on the first node, and the partition is on the others.
+    broker = cluster.cleanup.enter_context(closing(Connection(node.kafka_port)))
+    producer = Producer(broker, "orders")
+    broker.ask("DeleteTopics", 5, TopicNames=["orders"], TimeoutMs=WITHIN_S * 1000)
+    survivor, *lost = others = [cluster.add_data_node() for _ in range(3)]
+    for other in others:
+        cluster.await_ready(other)
+    topic, ids = Topic(cluster, "orders", replicas=3), {it.member_id() for it in others}
+
+    def has_moved():
+        shard = first_shard(node, topic)
+        for target in ids - set(shard["members"]):
+            node.command("shards", "move", str(shard["id"]), "--from", f"{node.member_id():x}", "--to", f"{target:x}")
+        return set(shard["members"]) == ids and not shard["is_moving"]
+
+    def is_healthy():
+        found = [shards_in(node, state) for state in ("unavailable", "under_replicated")]
+        return None not in found and all(it["keyspace"] != "topic/orders" for shards in found for it in shards)
+
+    def at_leader(step):
+        def request(connection):
+            producer.broker = connection
+            return step()
+
+        answer, producer.broker = topic.at_leader(0, request), broker
+        return answer
+
+    cluster.until("the partition has left the first node", has_moved)
+    cluster.until("the partition has its replicas", is_healthy)
+    # With one replica gone, each acknowledged entry is on both others.
+    lost[0].kill()
+    at_leader(producer.write)
+    lost[0].start()
+    cluster.await_ready(lost[0])
+    cluster.until("the partition has its replicas", is_healthy)
+    survivor.kill()
+    assert producer.end(False)["ErrorCode"] == 0
+    for other in lost:
+        other.kill()
+    survivor.start()
+    recover, said = ("shards", "recover", "--all"), []
+    cluster.until("the survivor is found", lambda: said.append(node.command(*recover) or "") or "goes on from" in said[-1])
+    assert "a committed Kafka transaction may stay in only some" in said[-1] and "fencing tokens" not in said[-1]
+    # The next transaction is the id's newest before the partition can ask about the last.
+    producer.add(0)
+    old = first_shard(node, topic)["id"]
+    cluster.until("it is recovered", lambda: node.command(*recover, "--yes") and first_shard(node, topic)["id"] != old)
+    offset = at_leader(producer.produce)["BaseOffset"]
+    assert producer.end(True)["ErrorCode"] == 0
+    cluster.until("all have ended", lambda: (it := at_leader(producer.fetch))["LastStableOffset"] == it["HighWatermark"])
+    words = ("topic", "consume", "orders", "--offsets", "--brokers", f"127.0.0.1:{node.kafka_port}")
+    assert run(cluster, *words).stdout == f"0\t{offset}\ta\n"
 
 
 @pytest.mark.full

@@ -6,6 +6,7 @@ use quorate_client::proto::etcdserverpb::{Member, MemberListRequest};
 use quorate_client::proto::shards::{
     RangeRecovery, RecoverRequest, RecoverResponse, ShardRecovery,
 };
+use quorate_server::backup::{COORDINATOR_KEYSPACE, TOPIC_PREFIX};
 use serde_json::{Value, json};
 
 use crate::endpoints::EndpointArgs;
@@ -82,6 +83,7 @@ fn as_json(shard: &ShardRecovery) -> Value {
         "unapplied_entries": shard.unapplied_entries,
         "prepared_transactions": shard.prepared_transactions,
         "last_token": shard.last_token,
+        "warnings": kafka_warnings(shard),
         "range": shard.range.as_ref().map(|range| json!({
             "start": BASE64_STANDARD.encode(&range.start),
             "end": BASE64_STANDARD.encode(&range.end),
@@ -104,7 +106,14 @@ fn as_text(answer: &RecoverResponse, members: &[Member], is_done: bool) -> Strin
         "writes that only the lost replicas have are lost; a transaction across shards may keep only a part of its writes"
             .into(),
     );
-    if let Some(shard) = shards.iter().find(|it| it.range.is_none()) {
+    for warning in shards.iter().flat_map(|it| kafka_warnings(it)) {
+        if !lines.iter().any(|it| it == warning) {
+            lines.push((*warning).into());
+        }
+    }
+    if let Some(shard) =
+        shards.iter().find(|it| it.range.is_none() && kafka_warnings(it).is_empty())
+    {
         lines.push(format!("new fencing tokens of these shards are above {}", shard.last_token));
     }
     if shards.iter().any(|it| it.range.is_some()) {
@@ -121,6 +130,24 @@ fn as_text(answer: &RecoverResponse, members: &[Member], is_done: bool) -> Strin
         (false, true) => "nothing was changed; add --yes --allow-empty to recover".into(),
     });
     lines.iter().map(|line| printable(line) + "\n").collect()
+}
+
+/// What the recovery of a shard means for Kafka's clients.
+fn kafka_warnings(shard: &ShardRecovery) -> &'static [&'static str] {
+    const TORN: &str = "a committed Kafka transaction may stay in only some of its partitions, or without its group offsets; \
+                        compare the last records with what their producers have sent";
+    match shard.keyspace.as_str() {
+        _ if !shard.refusal.is_empty() => &[],
+        COORDINATOR_KEYSPACE => &[
+            TORN,
+            "Kafka groups may go back to earlier offsets; undecided transactions are aborted, so restart transactional producers",
+        ],
+        name if name.starts_with(TOPIC_PREFIX) => &[
+            TORN,
+            "the offsets of lost Kafka records are used again, so run quorate group reset-offsets for their readers",
+        ],
+        _ => &[],
+    }
 }
 
 fn describe(shard: &ShardRecovery, members: &[Member]) -> Vec<String> {

@@ -99,13 +99,13 @@ impl Partitions {
         last.map(|it| UnixMillis(it.span.last_time_ms))
     }
 
-    /// The transactions that have waited long for their marker, with the partitions that are led from here.
+    /// The transactions whose marker is in doubt, with the partitions that are led from here.
     pub fn doubts(&self) -> Vec<(GroupId, Ticket)> {
         let mut doubts = Vec::new();
         for (group, replica) in self.shards.iter().filter(|(_, it)| it.raft.is_leader()) {
-            let open = &replica.state.volume.log().transactions;
+            let log = replica.state.volume.log();
             doubts.extend(
-                self.now.into_iter().flat_map(|now| open.doubts(now.0)).map(|it| (group, it)),
+                self.now.into_iter().flat_map(|now| log.doubts(now.0)).map(|it| (group, it)),
             );
         }
         doubts
@@ -185,7 +185,7 @@ impl Partitions {
     /// A deposed leader may give an old ticket. The append is then refused.
     fn ticket(&self, group: GroupId, producer: Producer) -> Option<Ticket> {
         let replica = self.leader(group).filter(|it| it.has_caught_up())?;
-        replica.state.volume.log().transactions.ticket_of(producer)
+        replica.state.volume.log().ticket_of(producer)
     }
 
     /// Executes a command that the router has brought. A full disk takes markers too, or nothing could be trimmed.

@@ -46,19 +46,8 @@ impl Transactions {
         self.by_producer.values().copied().collect()
     }
 
-    /// The ticket of a producer's open transaction.
-    pub(crate) fn ticket_of(&self, producer: Producer) -> Option<Ticket> {
-        self.by_producer.get(&producer.id).map(|it| it.ticket).filter(|it| it.producer == producer)
-    }
-
     pub(crate) fn first_offset_of(&self, producer: i64) -> Option<i64> {
         self.by_producer.get(&producer).map(|it| it.first_offset)
-    }
-
-    /// The transactions that have waited long for their marker. After a restore, their times may lie ahead.
-    pub(crate) fn doubts(&self, now_ms: u64) -> impl Iterator<Item = Ticket> {
-        let all = self.by_producer.values();
-        all.filter(move |it| it.time_ms.abs_diff(now_ms) >= DOUBT_AFTER_MS).map(|it| it.ticket)
     }
 
     /// Notes a batch of a transaction.
@@ -74,6 +63,27 @@ impl Log {
     pub(crate) fn stable_offset(&self) -> i64 {
         let first = self.transactions.first_offsets.first();
         first.map_or(self.end_offset, |first| self.start_offset.max(*first).min(self.end_offset))
+    }
+
+    /// The ticket of a producer's open transaction, unless the producer may have gone on to another.
+    pub(crate) fn ticket_of(&self, producer: Producer) -> Option<Ticket> {
+        let open = self.transactions.by_producer.get(&producer.id);
+        open.filter(|it| it.ticket.producer == producer && !self.may_have_lost_marker(it))
+            .map(|it| it.ticket)
+    }
+
+    /// The transactions whose marker may never come by itself. A leader's time may lie behind that of the one before.
+    pub(crate) fn doubts(&self, now_ms: u64) -> impl Iterator<Item = Ticket> {
+        let is_in_doubt = move |it: &&Open| {
+            it.time_ms.abs_diff(now_ms) >= DOUBT_AFTER_MS || self.may_have_lost_marker(it)
+        };
+        self.transactions.by_producer.values().filter(is_in_doubt).map(|it| it.ticket)
+    }
+
+    /// Whether a transaction is from before a restore or a recovery. An older client keeps its epoch, so its next batch may
+    /// belong to another transaction, and must not share this one's verdict.
+    fn may_have_lost_marker(&self, open: &Open) -> bool {
+        self.epoch_at(open.first_offset).unwrap_or(0) < self.leader_epoch(0)
     }
 
     /// Fails unless a new batch belongs to the transaction that its producer has here, or may begin one.

@@ -154,6 +154,6 @@ impl<E: Engine> Store<E> {
 
     /// The transactions whose offsets have waited long for a verdict.
     pub(crate) fn doubts(&self, now_ms: u64) -> impl Iterator<Item = Ticket> {
-        now_ms.checked_sub(DOUBT_AFTER_MS).into_iter().flat_map(|it| self.stakes.open_since(it))
+        self.stakes.doubts(now_ms)
     }
 }

@@ -7,7 +7,7 @@ use prost::Message;
 use quorate_engine::{Engine, EngineError};
 
 use super::ids::EXPIRED_MAX;
-use super::{Stage, Ticket, Verdict};
+use super::{DOUBT_AFTER_MS, Stage, Ticket, Verdict};
 use crate::group::Group;
 use crate::limits::{OFFSETS_BYTES_MAX, STAGED_GROUPS_MAX, STAGING_PRODUCERS_MAX, ensure};
 use crate::offsets::{Changes, Record, offset_key, partition_in};
@@ -65,10 +65,13 @@ impl Stakes {
         self.all.is_empty()
     }
 
-    /// The transactions that have waited for their verdict since a time.
-    pub(super) fn open_since(&self, time_ms: u64) -> impl Iterator<Item = Ticket> {
-        let open = self.open.iter().filter_map(|id| self.all.get(id));
-        open.filter(move |it| it.changed_at_ms <= time_ms).map(|it| it.ticket)
+    /// The transactions whose verdict may never come by itself: it is long overdue, or that of a later one has come. Each of
+    /// those later verdicts renews the record's time.
+    pub(super) fn doubts(&self, now_ms: u64) -> impl Iterator<Item = Ticket> {
+        let is_in_doubt = move |it: &&Stake| {
+            it.changed_at_ms + DOUBT_AFTER_MS <= now_ms || it.ended > it.ticket.number
+        };
+        self.open.iter().filter_map(|id| self.all.get(id)).filter(is_in_doubt).map(|it| it.ticket)
     }
 
     /// The producers that may be forgotten at a time.

@@ -219,6 +219,23 @@ fn staged_offsets_count_at_the_commit_unless_a_later_one_has_come() {
 }
 
 #[test]
+fn offsets_that_have_lost_their_verdict_stay_in_doubt_while_their_producer_goes_on() {
+    let mut shard = Shard::new();
+    let producer = shard.producer();
+    let lost = shard.begin(producer);
+    assert_eq!(shard.stage(lost, 5), DONE);
+    assert_eq!(shard.state.store.doubts(shard.now_ms).count(), 0);
+    for number in 2..5 {
+        shard.now_ms += DOUBT_AFTER_MS - 1;
+        let later = Verdict { ticket: Ticket { number, ..lost }, commits: true };
+        assert_eq!(shard.ask(Command::Settle(later)), DONE);
+        assert_eq!(Vec::from_iter(shard.state.store.doubts(shard.now_ms)), [lost]);
+    }
+    assert_eq!(shard.ask(Command::Settle(Verdict { ticket: lost, commits: false })), DONE);
+    assert_eq!(shard.offset(), (None, true));
+}
+
+#[test]
 fn a_hold_puts_off_both_steps_of_a_commit_until_it_runs_out() {
     let mut shard = Shard::new();
     let producer = shard.producer();

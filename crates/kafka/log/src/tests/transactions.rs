@@ -61,6 +61,20 @@ fn a_verdict_writes_one_marker_and_voids_its_ticket() {
 }
 
 #[test]
+fn a_transaction_from_before_a_recovery_is_in_doubt_and_lends_no_ticket() {
+    let mut replica = Replica::open(&MemoryVfs::new());
+    let (old, new) = (ticket(1, 1), ticket(2, 1));
+    replica.write(old, 600).unwrap();
+    let log = replica.state.volume.log();
+    assert_eq!((log.ticket_of(old.producer), log.doubts(0).count()), (Some(old), 0));
+    replica.state.volume.change(|log, _| log.epoch_base = 1_000);
+    replica.write(new, 600).unwrap();
+    let log = replica.state.volume.log();
+    assert_eq!([log.ticket_of(old.producer), log.ticket_of(new.producer)], [None, Some(new)]);
+    assert_eq!(Vec::from_iter(log.doubts(0)), [old]);
+}
+
+#[test]
 fn aborted_transactions_are_found_after_a_restart_a_transfer_and_damage() {
     const COUNT: i64 = 1_500;
     const BYTES: u64 = 200 << 10;
