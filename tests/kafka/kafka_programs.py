@@ -68,7 +68,8 @@ def format_broker(directory: Path, ports: Sequence[int], index: int, more: Mappi
     }
     properties = directory / f"kafka-{index + 1}.properties"
     properties.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-    storage = java("kafka.tools.StorageTool", "format", "-t", "quorate-peer-000000001", "-c", str(properties))
+    words = ("format", "--ignore-formatted", "-t", "quorate-peer-000000001", "-c", str(properties))
+    storage = java("kafka.tools.StorageTool", *words)
     done = subprocess.run(storage, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         sys.exit(f"Kafka did not format its storage:\n{done.stdout}{done.stderr}")

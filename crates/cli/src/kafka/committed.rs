@@ -49,3 +49,23 @@ impl<'a> Committed<'a> {
         self.last.map_or(offset, |it| offset.max(it.last_offset().saturating_add(1)))
     }
 }
+
+/// The headers of the whole batches in a fetch.
+pub(crate) fn headers(data: &PartitionData) -> impl Iterator<Item = BatchHeader> {
+    batch::split(data.records.as_deref().unwrap_or_default()).flatten().map(|(header, _)| header)
+}
+
+/// An offset after the last record that compaction has removed from a fetch; none if it has all offsets from `offset` on.
+pub(crate) fn holes_end(data: &PartitionData, mut offset: i64) -> Option<i64> {
+    let mut end = None;
+    for header in headers(data) {
+        let next = header.last_offset().saturating_add(1);
+        if !header.is_control() && header.record_count <= header.last_offset_delta {
+            end = Some(next);
+        } else if header.base_offset > offset {
+            end = Some(header.base_offset);
+        }
+        offset = offset.max(next);
+    }
+    end
+}

@@ -6,12 +6,18 @@
 //! |---|---|
 //! | `follow/topics.rs` | creates the topics, and copies their configs |
 //! | `follow/records.rs` | copies the records |
+//! | `follow/compare.rs` | checks that the source has not lost what was copied, and has the same keys |
+//! | `follow/tombstones.rs` | decides when the copy may have missed a tombstone |
+//! | `follow/reader.rs` | reads a partition for these two |
 //! | `follow/offsets.rs` | copies the offsets of groups |
 //! | `follow/switch.rs` | checks that the source is at rest, and opens the topics |
 
+mod compare;
 mod offsets;
+mod reader;
 mod records;
 mod switch;
+mod tombstones;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,6 +99,8 @@ struct Follower<'a> {
     /// How many records this run has copied, and in how many rounds.
     records: u64,
     rounds: u64,
+    /// How many surveys of tombstones it has completed.
+    surveys: u64,
 }
 
 /// `quorate topic follow`
@@ -150,6 +158,7 @@ impl<'a> Follower<'a> {
             said: BTreeSet::new(),
             records: 0,
             rounds: 0,
+            surveys: 0,
         })
     }
 

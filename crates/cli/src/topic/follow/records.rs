@@ -1,6 +1,6 @@
 //! Copies records in rounds: one fetch from each broker of the source, and then one request to each broker here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_kafka_wire::batch::BatchHeader;
 use quorate_kafka_wire::messages::{
@@ -9,8 +9,10 @@ use quorate_kafka_wire::messages::{
 };
 use quorate_kafka_wire::{ErrorCode, Uuid};
 
+use super::reader::{Side, entries};
+use super::tombstones::{Compaction, Moment};
 use super::{Fault, Follower, Place, defer, describe};
-use crate::kafka::committed::{Committed, READ_COMMITTED};
+use crate::kafka::committed::{Committed, READ_COMMITTED, headers, holes_end};
 use crate::kafka::{EARLIEST, LATEST, TIMEOUT_MS};
 
 /// What a round fetches from all brokers together, and from one partition.
@@ -22,7 +24,7 @@ const REQUEST_BYTES_MAX: usize = 24 << 20;
 /// How long a round waits for records if no partition lags.
 const WAIT_MS: i32 = 200;
 /// The last version of Fetch that names topics. The next has their ids, so it cannot read a new topic of the same name.
-const BY_NAME_VERSION: i16 = 12;
+pub(super) const BY_NAME_VERSION: i16 = 12;
 
 /// A partition that is being copied.
 pub(super) struct Partition {
@@ -34,9 +36,12 @@ pub(super) struct Partition {
     pub(super) end: Option<i64>,
     /// The source's last stable offset and end, from its last answer.
     pub(super) source_ends: Option<(i64, i64)>,
+    pub(super) source_start: i64,
+    /// Whether the source was seen to have the last records of the copy, since it last may have lost any.
+    pub(super) is_checked: bool,
+    pub(super) compaction: Compaction,
     source_id: Uuid,
     origin: String,
-    source_start: i64,
     /// The start offset that the cluster was given last.
     start: i64,
     /// The source's leader epoch before the end, or -1. With it, the source tells if it has lost what was copied.
@@ -61,9 +66,11 @@ impl Partition {
             term: None,
             end: None,
             source_ends: None,
+            source_start: 0,
+            is_checked: false,
+            compaction: Compaction::default(),
             source_id,
             origin,
-            source_start: 0,
             start: 0,
             epoch: -1,
             served: 0,
@@ -73,6 +80,42 @@ impl Partition {
     /// How many offsets the source has beyond the copy.
     pub(super) fn lag(&self) -> Option<i64> {
         Some(self.source_ends?.1.saturating_sub(self.end?).max(0))
+    }
+
+    /// The partition here and at the source, if both have a leader.
+    pub(super) fn sides(&self, place: &Place) -> Option<[Side; 2]> {
+        let side = |topic_id, leader: &Option<String>, whose| {
+            Some(Side { place: place.clone(), topic_id, leader: leader.clone()?, whose })
+        };
+        Some([
+            side(self.term?.0, &self.leader, "here")?,
+            side(self.source_id, &self.source_leader, "at the source")?,
+        ])
+    }
+
+    /// Notes that the source's leader has failed or changed, so its log may be another now.
+    pub(super) fn doubt(&mut self) {
+        self.is_checked = false;
+        self.compaction.forget_survey(self.end.unwrap_or(0));
+    }
+
+    /// Notes an answer of the source. Returns whether the end of the copy must be checked before it is taken.
+    fn needs_check(&mut self, data: &PartitionData) -> bool {
+        if data.error_code.is_error() || data.diverging_epoch.end_offset >= 0 {
+            self.doubt();
+            return false;
+        }
+        let base = self.position().unwrap_or(0);
+        self.source_start = self.source_start.max(data.log_start_offset.min(base));
+        // Not every source answers with a diverging epoch. But the records after a loss have a new one.
+        let is_same = headers(data).last().is_none_or(|it| it.leader_epoch == self.epoch);
+        self.is_checked = (self.is_checked && is_same) || self.is_empty();
+        !self.is_checked
+    }
+
+    /// Whether the copy has no offset that the source still keeps.
+    fn is_empty(&self) -> bool {
+        self.end.unwrap_or(0) <= self.source_start
     }
 
     /// The first offset that is wanted.
@@ -117,23 +160,40 @@ impl Follower<'_> {
         let has_ids = self.partitions.values().all(|it| it.source_id != Uuid::ZERO);
         let ids = self.partitions.iter().map(|((name, _), it)| (it.source_id, name.clone()));
         let names = BTreeMap::from_iter(ids);
-        let fetches = self.fetches();
-        for answer in self.source.at_each(BY_NAME_VERSION + i16::from(has_ids), &fetches).await {
+        let (fetches, asked, mut fetched) = (self.fetches(), Moment::now(), Vec::new());
+        let answers = self.source.at_each(BY_NAME_VERSION + i16::from(has_ids), &fetches).await;
+        for (leader, answer) in fetches.keys().zip(answers) {
             let topics = answer.map_err(Fault::from).and_then(|it| {
                 Fault::check(it.error_code, None, "a fetch from the source").map(|()| it.responses)
             });
             let Ok(topics) = topics else {
+                let led = self
+                    .partitions
+                    .values_mut()
+                    .filter(|it| it.source_leader.as_ref() == Some(leader));
+                led.for_each(Partition::doubt);
                 defer(topics.map(drop), &mut deferred)?;
                 continue;
             };
             for topic in topics {
                 let by_id = names.get(&topic.topic_id).filter(|_| topic.topic.is_empty());
-                for data in &topic.partitions {
-                    let place = (by_id.unwrap_or(&topic.topic).clone(), data.partition_index);
-                    let piece = self.take(&place, data).await;
-                    defer(piece.map(|piece| pieces.extend(piece)), &mut deferred)?;
+                for data in topic.partitions {
+                    fetched.push((
+                        (by_id.unwrap_or(&topic.topic).clone(), data.partition_index),
+                        data,
+                    ));
                 }
             }
+        }
+        // The check comes after the fetch, or the source could lose records in between.
+        let unchecked = fetched.iter().filter(|(place, data)| {
+            self.partitions.get_mut(place).is_some_and(|it| it.needs_check(data))
+        });
+        let unchecked = Vec::from_iter(unchecked.map(|(place, _)| place.clone()));
+        defer(self.check_ends(&unchecked).await, &mut deferred)?;
+        for (place, data) in &fetched {
+            let piece = self.take(place, data, asked).await;
+            defer(piece.map(|piece| pieces.extend(piece)), &mut deferred)?;
         }
         defer(self.write(pieces).await, &mut deferred)?;
         deferred
@@ -178,7 +238,12 @@ impl Follower<'_> {
     }
 
     /// What a fetched partition has for the cluster.
-    async fn take(&mut self, place: &Place, data: &PartitionData) -> Result<Option<Piece>, Fault> {
+    async fn take(
+        &mut self,
+        place: &Place,
+        data: &PartitionData,
+        asked: Moment,
+    ) -> Result<Option<Piece>, Fault> {
         if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
             return self.find_start(place).await.map(|()| None);
         }
@@ -190,13 +255,25 @@ impl Follower<'_> {
         if data.diverging_epoch.end_offset >= 0 {
             return Err(lost(place, data.diverging_epoch.end_offset));
         }
+        if !partition.is_checked {
+            return Ok(None);
+        }
         partition.source_ends = Some((data.last_stable_offset, data.high_watermark));
         let base = piece.copied.base_offset;
-        partition.source_start = partition.source_start.max(data.log_start_offset.min(base));
-        piece.copied.start_offset = partition.source_start;
         let unreadable = |error| Fault::stop(&format!("{what}, from offset {base} on: {error}"));
         let committed = Committed::of(data).map_err(unreadable)?;
         piece.copied.end_offset = committed.next_offset(base);
+        partition.compaction.observe(base, data.last_stable_offset, asked);
+        if let Some(holes_end) = holes_end(data, base).filter(|_| !partition.is_empty()) {
+            let mut tombstones = BTreeSet::new();
+            for batch in &committed.batches {
+                let records = entries(batch, base).map_err(unreadable)?;
+                tombstones.extend(records.iter().filter(|it| it.is_tombstone).map(|it| it.offset));
+            }
+            if !partition.compaction.allows(base..piece.copied.end_offset, holes_end, &tombstones) {
+                return self.survey_tombstones(place).await.map(|()| None);
+            }
+        }
         piece.epoch = committed.last.map_or(piece.epoch, |it| it.leader_epoch);
         let mut records = Vec::new();
         for bytes in committed.batches {

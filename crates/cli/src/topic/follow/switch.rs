@@ -153,6 +153,7 @@ impl Follower<'_> {
     async fn copy_up_to(&mut self, ends: &BTreeMap<Place, i64>) -> Result<(), CliError> {
         let (mut retry, mut left_before) = (Retry::begin(), i128::MAX);
         loop {
+            let surveys = self.surveys;
             let mut fault = passing(self.copy_records().await)?;
             let (mut left, mut is_done) = (0, fault.is_none());
             for (place, goal) in ends {
@@ -178,7 +179,7 @@ impl Follower<'_> {
             if fault.is_some() {
                 fault = passing(self.refresh().await)?.or(fault);
             }
-            if left < left_before {
+            if left < left_before || self.surveys > surveys {
                 (retry, left_before) = (Retry::begin(), left);
             } else {
                 let why =

@@ -1,6 +1,7 @@
 //! Creates the followed topics, and keeps their partitions and configs like the source's.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -95,6 +96,9 @@ impl Follower<'_> {
             let (mut from, mut to) = (leaders(&source, their), leaders(&cluster, our));
             let epochs = our.partitions.iter().map(|it| (it.partition_index, it.leader_epoch));
             let epochs = BTreeMap::from_iter(epochs);
+            let value = |config| their_configs.get(name)?.get(config)?.value.as_deref();
+            let is_compacted = value("cleanup.policy").is_some_and(|it| it.contains("compact"));
+            let retention_ms = value("delete.retention.ms").and_then(|it| it.parse().ok());
             for index in 0..their.partitions.len() as i32 {
                 let new = || Partition::new(their.topic_id, origin(&source, their));
                 let partition = self.partitions.entry((name.into(), index)).or_insert_with(new);
@@ -103,8 +107,14 @@ impl Follower<'_> {
                     *partition = new();
                     partition.term = term;
                 }
-                (partition.source_leader, partition.leader) =
-                    (from.remove(&index), to.remove(&index));
+                let source_leader = from.remove(&index);
+                if partition.source_leader != source_leader {
+                    partition.doubt();
+                }
+                (partition.source_leader, partition.leader) = (source_leader, to.remove(&index));
+                partition
+                    .compaction
+                    .configure(is_compacted, Duration::from_millis(retention_ms.unwrap_or(0)));
             }
         }
         deferred
