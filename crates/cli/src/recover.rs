@@ -103,12 +103,13 @@ fn recover(
     Ok(lines)
 }
 
-fn describe(Remains { me, others, revision, manifest, uncommitted }: &Remains) -> Vec<String> {
+fn describe(remains: &Remains) -> Vec<String> {
+    let Remains { me, others, revision, manifest, eventual_keys, uncommitted } = remains;
     let mut names: Vec<String> = others.iter().map(|it| printable(&it.name).to_string()).collect();
     names.sort();
     let mut lines =
         vec![format!("{} has the etcd keys up to revision {}", printable(&me.name), revision.0)];
-    lines.extend(contents::keyspaces(manifest));
+    lines.extend(contents::keyspaces(manifest, *eventual_keys));
     if *uncommitted > 0 {
         lines.push(format!(
             "log entries that are not counted above, and that --yes applies too: {uncommitted}"

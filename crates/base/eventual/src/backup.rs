@@ -1,9 +1,11 @@
 //! Backups: the elements of a node, which merge into any other engine.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 use quorate_engine::{Engine, Result, View};
 
-use super::address::Span;
+use super::address::{Address, Span};
 use super::clock::Stamp;
 use super::disk::{APPLIED, STANDING};
 use super::element::{Element, Epoch};
@@ -44,4 +46,31 @@ pub fn import<E: Engine>(
     // Epoch 0 means a new disk. If this one is restored again while the cluster runs, it must count as an old copy.
     editor.put(STANDING, &Standing { epoch: Epoch(1), complete_from: Epoch(3), rollback: None });
     Ok(())
+}
+
+/// How many keys exist once some [exports](export) are merged. It holds one element of each export at a time.
+///
+/// # Errors
+/// The first error of an export.
+pub fn count_keys(mut exports: Vec<impl Iterator<Item = Result<Element>>>) -> Result<u64> {
+    let mut heads = BTreeMap::<Address, (Element, Vec<usize>)>::new();
+    let mut due = Vec::from_iter(0..exports.len());
+    // The elements of keys with the same hash lie among each other.
+    let (mut count, mut hash, mut keys) = (0, None, BTreeSet::new());
+    loop {
+        for place in due {
+            let Some(element) = exports[place].next().transpose()? else { continue };
+            let empty = (Element::new(element.address.clone()), Vec::new());
+            let (merged, places) = heads.entry(element.address.clone()).or_insert(empty);
+            merged.merge(&element);
+            places.push(place);
+        }
+        let Some((address, (merged, places))) = heads.pop_first() else { return Ok(count) };
+        let own = (address.prefix(), address.position() >> 32);
+        if hash.replace(own) != Some(own) {
+            keys.clear();
+        }
+        count += u64::from(merged.is_live() && keys.insert(address.key()));
+        due = places;
+    }
 }

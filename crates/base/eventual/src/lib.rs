@@ -45,7 +45,7 @@ mod writes;
 use crate::MutantSwitch as Mutants;
 
 pub use address::Type;
-pub use backup::{export, import};
+pub use backup::{count_keys, export, import};
 pub use codec::Malformed;
 pub use config::{Config, Member, Prefix, PrefixId, Quorums, Topology};
 pub use disk::{Durable, Log, Record};

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::quoting::printable;
 
 /// A line for each keyspace that has shards, and one for eventual keys.
-pub(crate) fn keyspaces(manifest: &Manifest) -> Vec<String> {
+pub(crate) fn keyspaces(manifest: &Manifest, eventual_keys: u64) -> Vec<String> {
     let keyspaces = manifest.keyspaces().into_iter();
     let others = keyspaces.map(|it| {
         let bound = if it.is_overcounted { "at most " } else { "" };
@@ -24,7 +24,7 @@ pub(crate) fn keyspaces(manifest: &Manifest) -> Vec<String> {
         manifest.eventual_prefixes().into_iter().map(|(prefix, _)| format!("\"{prefix}\"")),
     );
     let eventual = (!prefixes.is_empty())
-        .then(|| format!("eventual: the keys under {}, not counted", prefixes.join(", ")));
+        .then(|| format!("eventual: {eventual_keys} keys under {}", prefixes.join(", ")));
     etcd.into_iter().chain(others).chain(eventual).collect()
 }
 
@@ -43,12 +43,13 @@ pub(crate) fn warnings(manifest: &Manifest) -> Vec<String> {
 }
 
 /// Adds both to a JSON object.
-pub(super) fn add_to(object: &mut Value, manifest: Option<&Manifest>) {
+pub(super) fn add_to(object: &mut Value, manifest: Option<&Manifest>, eventual_keys: u64) {
     let keyspaces = manifest.into_iter().flat_map(Manifest::keyspaces);
     object["keyspaces"] = keyspaces
         .map(|it| json!({"name": it.name, "shards": it.shards, "keys": it.keys}))
         .collect();
     object["etcd_shards"] = manifest.map_or(0, Manifest::etcd_shards).into();
+    object["eventual_keys"] = eventual_keys.into();
     object["salvaged"] = manifest.is_some_and(Manifest::is_salvaged).into();
     object["warnings"] = manifest.map(Manifest::warnings).unwrap_or_default().into();
 }

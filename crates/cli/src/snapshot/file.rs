@@ -64,6 +64,7 @@ pub(super) struct BackupFile {
     /// Whether the file ends with this digest.
     is_checked: bool,
     appendix: Option<Appendix<File>>,
+    eventual_keys: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -140,9 +141,11 @@ impl BackupFile {
                  --skip-hash-check",
             ));
         }
-        let path = path.into();
+        let count = |it: &Appendix<File>| it.manifest().count_eventual_keys(|at| it.chunks(at));
+        let eventual_keys = appendix.as_ref().map_or(Ok(0), count);
+        let eventual_keys = eventual_keys.map_err(|error| damaged(&error.to_string()))?;
         Ok(BackupFile {
-            path,
+            path: path.into(),
             format,
             held,
             file_bytes,
@@ -150,12 +153,23 @@ impl BackupFile {
             digest,
             is_checked,
             appendix,
+            eventual_keys,
         })
     }
 
     /// What it holds beside the data of the etcd API.
     pub(super) fn manifest(&self) -> Option<&Manifest> {
         self.appendix.as_ref().map(Appendix::manifest)
+    }
+
+    /// A line for each of its other keyspaces.
+    pub(super) fn keyspaces(&self) -> Vec<String> {
+        self.manifest().map(|it| contents::keyspaces(it, self.eventual_keys)).unwrap_or_default()
+    }
+
+    /// Adds those, and the warnings, to a JSON object.
+    pub(super) fn add_contents_to(&self, object: &mut serde_json::Value) {
+        contents::add_to(object, self.manifest(), self.eventual_keys);
     }
 
     /// How many etcd keys hold a value.
@@ -245,7 +259,7 @@ impl BackupFile {
                 "data_bytes": held.data_bytes,
                 "sha256": sha256,
             });
-            contents::add_to(&mut found, self.manifest());
+            self.add_contents_to(&mut found);
             return format!("{found}\n");
         }
         let path = quoting::path(path);
@@ -253,8 +267,7 @@ impl BackupFile {
             true => "whole and undamaged",
             false => "whole; without a checksum, damage to single values goes unnoticed",
         };
-        let keyspaces = self.manifest().into_iter().flat_map(contents::keyspaces);
-        let keyspaces: String = keyspaces.map(|line| line + "\n").collect();
+        let keyspaces: String = self.keyspaces().into_iter().map(|line| line + "\n").collect();
         format!(
             "{path}: {verdict}\nhash {hash:08x}, revision {revision}, {keys} keys, {file_bytes} bytes\n\
              {keyspaces}sha256 {sha256}\n"

@@ -7,7 +7,6 @@ use quorate_server::restore::{Restored, TOKEN_MARGIN};
 use quorate_server::{Config, Settings};
 use serde_json::json;
 
-use super::contents;
 use super::file::{BackupFile, DigestCheck};
 use crate::error::CliError;
 use crate::print;
@@ -104,12 +103,12 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), CliError> {
             "compact_revision": info.compact_revision.0,
             "totalKey": backup.live_keys(),
         });
-        contents::add_to(&mut restored, backup.manifest());
+        backup.add_contents_to(&mut restored);
         return print(&format!("{restored}\n"));
     }
     let data_dir = quoting::path(data_dir);
     let (name, revision, keys) = (printable(&config.name), info.revision.0, backup.live_keys());
-    let mut keyspaces = backup.manifest().map(contents::keyspaces).unwrap_or_default();
+    let mut keyspaces = backup.keyspaces();
     if backup.manifest().is_some_and(|it| !it.keyspaces().is_empty()) {
         keyspaces.push(format!("fencing tokens are raised by {}", args.bump_tokens));
     }

@@ -23,7 +23,7 @@ use crate::host::Owners;
 use crate::model::StateMachine;
 use crate::recovery::Remains;
 use crate::{Context, Replica, member};
-pub use eventual::EVENTUAL_KEYSPACE;
+pub use eventual::{EVENTUAL_KEYSPACE, Holding, RingGaps};
 
 /// The state of one replica.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

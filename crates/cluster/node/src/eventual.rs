@@ -24,7 +24,7 @@ use quorate_root::levels;
 use crate::Node;
 use crate::node::Models;
 use crate::service::NodeResponse;
-pub use backup::restore;
+pub use backup::{count_keys, holding_of, restore};
 pub(crate) use hosting::EventualHost;
 
 /// A request about eventual keys.

@@ -94,6 +94,8 @@ pub struct Remains {
     pub revision: Revision,
     /// The other keyspaces, and what may be missing.
     pub manifest: Manifest,
+    /// How many eventual keys there are.
+    pub eventual_keys: u64,
     /// How many entries of the logs are not counted in these figures, because the node did not know them to be committed.
     pub uncommitted: u64,
 }

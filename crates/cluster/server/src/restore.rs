@@ -365,9 +365,7 @@ fn write_replicas(
             restore_shard(engine, shard, shard.state.map(chunks), last_token)?.close()?;
         }
         if let Some(keys) = directory.eventual().filter(|_| number == 0) {
-            let is_eventual =
-                |place: &usize| manifest.states[*place].kind == u32::from(Kind::EVENTUAL.0);
-            let states = (0..manifest.states.len()).filter(is_eventual).map(chunks);
+            let states = manifest.eventual_states().map(chunks);
             eventual::restore(
                 engines.open(eventual::EVENTUAL)?,
                 (keys, config.node),

@@ -6,10 +6,50 @@ use quorate_core::NodeId;
 
 use super::{KeyspaceHealth, ReplicaReport, ShardHealth};
 use crate::EVENTUAL;
-use crate::directory::Directory;
+use crate::directory::{Directory, EventualKeys};
 
 /// The name of eventual keys among the keyspaces of a [`Health`](super::Health).
 pub const EVENTUAL_KEYSPACE: &str = "eventual";
+
+/// What a member of the ring has of the keys whose home it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holding {
+    /// It has given no answer.
+    Silent,
+    /// It has answered without saying.
+    Unknown,
+    /// Its disk is new or the ring has changed, and not all members have sent it their keys since.
+    Incomplete,
+    /// All of them.
+    Complete,
+}
+
+/// How many members of the ring may lack keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RingGaps {
+    /// All members of the ring.
+    pub members: usize,
+    /// Those that have given no answer.
+    pub silent: usize,
+    /// Those that have answered, and are not known to be complete. After a change of the ring that is all of them.
+    pub unsure: usize,
+    /// Those of them that are incomplete while another is complete: their disks are being filled.
+    pub refilling: usize,
+}
+
+impl RingGaps {
+    /// Counts the members of a ring.
+    pub fn of(keys: &EventualKeys, holding: impl Fn(NodeId) -> Holding) -> Self {
+        let count = |wanted| keys.members().filter(|node| holding(*node) == wanted).count();
+        let incomplete = count(Holding::Incomplete);
+        RingGaps {
+            members: keys.members().count(),
+            silent: count(Holding::Silent),
+            unsure: incomplete + count(Holding::Unknown),
+            refilling: if count(Holding::Complete) > 0 { incomplete } else { 0 },
+        }
+    }
+}
 
 impl ReplicaReport {
     /// The report of a node's eventual keys, by a [version](crate::directory::EventualKeys::version) of the ring. They are

@@ -2,6 +2,9 @@
 //!
 //! The chunks, one after the other, are batches of encoded elements, each with its length in 4 bytes before it, the lowest first.
 //! A chunk may end anywhere, since one element may be longer than a chunk.
+//!
+//! In the [`StateInfo`], `term` is the version of the node's ring, and `applied` is the same if the node has all its keys.
+//! Earlier versions leave both 0.
 
 use std::sync::Arc;
 
@@ -12,6 +15,7 @@ use quorate_eventual::{Element, Ring};
 use quorate_multiraft::EVENTUAL;
 use quorate_multiraft::backup::{CHUNK_BYTES, ChunkStream, Exported, StateInfo};
 use quorate_multiraft::directory::{EventualKeys, Kind};
+use quorate_multiraft::health::Holding;
 use quorate_multiraft::model::Export;
 
 use super::hosting::{EventualHost, topology};
@@ -43,16 +47,18 @@ impl<E: Engine> EventualHost<E> {
 
     /// None if the node has no engine, or cannot read it. An old copy is given only offline, where it may be all that is left.
     pub(crate) fn export(&self) -> Option<Exported> {
-        let engine = self
+        let machine = self
             .machine
             .as_ref()
             .filter(|it| !(self.is_active && it.is_old_copy()))
-            .filter(|it| !it.failure().is_some_and(EngineError::is_damage))?
-            .engine();
+            .filter(|it| !it.failure().is_some_and(EngineError::is_damage))?;
+        let (engine, version) = (machine.engine(), machine.topology().version);
         let bytes = engine.size().disk_bytes + engine.size().unflushed_bytes;
         let info = StateInfo {
             group: EVENTUAL.0,
             kind: Kind::EVENTUAL.0.into(),
+            term: version.max(1),
+            applied: if machine.stats().is_complete { version } else { 0 },
             bytes,
             ..StateInfo::default()
         };
@@ -121,25 +127,59 @@ pub fn restore<'a, E: Engine>(
             .prefix(it.prefix())
             .is_some_and(|prefix| ring.homes(&it.key(), prefix.quorums.n).contains(&me))
     };
-    for chunks in states {
-        let mut read = BytesMut::new();
-        for chunk in chunks {
-            read.extend_from_slice(&chunk?);
-            while let Some(elements) = take_batch(&mut read)? {
-                quorate_eventual::import(&mut engine, elements.into_iter().filter(is_at_home))?;
-            }
-            while engine.size().unflushed_bytes > UNFLUSHED_BYTES_MAX {
-                engine.flush();
-                engine.poll()?;
-                pause();
-            }
-        }
-        if !read.is_empty() {
-            return Err(damaged());
+    for batch in states.flat_map(batches) {
+        quorate_eventual::import(&mut engine, batch?.into_iter().filter(is_at_home))?;
+        while engine.size().unflushed_bytes > UNFLUSHED_BYTES_MAX {
+            engine.flush();
+            engine.poll()?;
+            pause();
         }
     }
     engine.flush();
     Ok(engine)
+}
+
+/// How many keys a restore of these states gives.
+///
+/// # Errors
+/// If the chunks cannot be read, or are damaged.
+pub fn count_keys<'a>(
+    keys: &EventualKeys,
+    states: impl Iterator<Item = ChunkStream<'a>>,
+) -> Result<u64, EngineError> {
+    let topology = topology(keys);
+    let elements = |batch: Result<Vec<Element>, EngineError>| match batch {
+        Ok(batch) => {
+            batch.into_iter().filter(|it| topology.prefix(it.prefix()).is_some()).map(Ok).collect()
+        }
+        Err(error) => vec![Err(error)],
+    };
+    quorate_eventual::count_keys(states.map(|it| batches(it).flat_map(elements)).collect())
+}
+
+/// What the state of a member of the ring has.
+pub fn holding_of(state: &StateInfo, keys: &EventualKeys) -> Holding {
+    match state.term {
+        0 => Holding::Unknown,
+        _ if state.applied >= keys.version => Holding::Complete,
+        _ => Holding::Incomplete,
+    }
+}
+
+/// The batches of a state. The caller stops at the first error.
+fn batches(mut chunks: ChunkStream<'_>) -> impl Iterator<Item = Result<Vec<Element>, EngineError>> {
+    let mut read = BytesMut::new();
+    let mut next = move || loop {
+        if let Some(batch) = take_batch(&mut read)? {
+            return Ok(Some(batch));
+        }
+        match chunks.next().transpose()? {
+            Some(chunk) => read.extend_from_slice(&chunk),
+            None if read.is_empty() => return Ok(None),
+            None => return Err(damaged()),
+        }
+    };
+    std::iter::from_fn(move || next().transpose())
 }
 
 /// The elements of the first batch, if all of it is there.

@@ -25,7 +25,7 @@ const READ_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Session {
     members: Vec<Arc<Peer>>,
     _ticket: UnderWay,
-    _renewals: JoinSet<()>,
+    renewals: JoinSet<()>,
     /// A session whose views belong to the same backup.
     earlier: Option<Box<Session>>,
 }
@@ -48,6 +48,30 @@ struct Peer {
 impl Session {
     /// Has the members keep the history of etcd's shards from a revision on.
     pub(super) async fn open(views: &Views, kept: Revision) -> Result<Self, String> {
+        let mut session = Session::new(views, kept).await?;
+        session.keep_renewing();
+        timeout(OPEN_WITHIN, session.join()).await.ok();
+        Ok(session)
+    }
+
+    /// Has the members take a view of their eventual keys, and returns those.
+    ///
+    /// A member keeps its hints only while it has the lease. So all must have joined or failed before the first view is taken:
+    /// a late one could hand a write to homes whose views are older, and delete it. For the same reason no lease is renewed
+    /// in between, which would hide that a member has restarted.
+    pub(super) async fn of_eventual(
+        views: &Views,
+        kept: Revision,
+    ) -> Result<(Self, Vec<View>), String> {
+        let mut session = Session::new(views, kept).await?;
+        let joined = session.join().await;
+        let Exports(exports) = Exports::ask(&joined, Operation::ExportEventual(()));
+        let found = exports.join_all().await.into_iter().flatten().collect();
+        session.keep_renewing();
+        Ok((session, found))
+    }
+
+    async fn new(views: &Views, kept: Revision) -> Result<Self, String> {
         let ticket = views.tickets.begin(views.me);
         let (from, number) = (views.me.0, ticket.ticket.number);
         let renewal = ViewRequest { from, number, kept_revision: kept.0, operation: None };
@@ -55,18 +79,25 @@ impl Session {
             |member| Arc::new(Peer { views: views.clone(), member, renewal: renewal.clone() });
         let members = views.node.members(false).await.map_err(|error| error.to_string())?;
         let members: Vec<Arc<Peer>> = members.members.into_iter().map(peer).collect();
-        let renew = async |member: Arc<Peer>| {
-            loop {
-                sleep(RENEW_EVERY).await;
-                member.ask(None).await.ok();
-            }
-        };
-        let _renewals = members.iter().cloned().map(renew).collect();
-        let session = Session { members, _ticket: ticket, _renewals, earlier: None };
-        let open = async |member: Arc<Peer>| member.ask(None).await.is_ok();
-        let opened: JoinSet<_> = session.members.iter().cloned().map(open).collect();
-        timeout(OPEN_WITHIN, opened.join_all()).await.ok();
-        Ok(session)
+        Ok(Session { members, _ticket: ticket, renewals: JoinSet::new(), earlier: None })
+    }
+
+    /// Gives each member a lease, and returns those that have confirmed it.
+    async fn join(&self) -> Vec<Arc<Peer>> {
+        let join = async |member: Arc<Peer>| member.ask(None).await.is_ok().then_some(member);
+        let joining: JoinSet<_> = self.members.iter().cloned().map(join).collect();
+        joining.join_all().await.into_iter().flatten().collect()
+    }
+
+    fn keep_renewing(&mut self) {
+        for member in self.members.iter().cloned() {
+            self.renewals.spawn(async move {
+                loop {
+                    sleep(RENEW_EVERY).await;
+                    member.ask(None).await.ok();
+                }
+            });
+        }
     }
 
     /// The same, which also keeps the views of another session. A member keeps one set of views for each.
@@ -77,21 +108,7 @@ impl Session {
 
     /// Has all members take views.
     pub(super) fn export(&self, selection: Selection) -> Exports {
-        self.ask_for_views(Operation::Export(selection == Selection::Leaders))
-    }
-
-    /// Has all members take a view of their eventual keys.
-    pub(super) fn export_eventual(&self) -> Exports {
-        self.ask_for_views(Operation::ExportEventual(()))
-    }
-
-    fn ask_for_views(&self, operation: Operation) -> Exports {
-        let export = |member: Arc<Peer>| async move {
-            let answer = member.ask(Some(operation)).await;
-            let states = answer.unwrap_or_default().states;
-            states.into_iter().map(|info| View { info, member: member.clone() }).collect()
-        };
-        Exports(self.members.iter().cloned().map(export).collect())
+        Exports::ask(&self.members, Operation::Export(selection == Selection::Leaders))
     }
 
     /// A chunk of a view; none after the last. They must be read in order.
@@ -128,6 +145,15 @@ impl Drop for Session {
 }
 
 impl Exports {
+    fn ask(members: &[Arc<Peer>], operation: Operation) -> Self {
+        let export = |member: Arc<Peer>| async move {
+            let answer = member.ask(Some(operation)).await;
+            let states = answer.unwrap_or_default().states;
+            states.into_iter().map(|info| View { info, member: member.clone() }).collect()
+        };
+        Exports(members.iter().cloned().map(export).collect())
+    }
+
     /// The views of the next member that answers or fails; none after the last.
     pub(super) async fn next(&mut self) -> Option<Vec<View>> {
         Some(self.0.join_next().await?.unwrap_or_default())

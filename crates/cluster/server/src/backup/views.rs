@@ -118,6 +118,12 @@ impl Views {
             self.change(|backups| drop(backups.remove(&request.number))).await;
             return Ok(answer);
         }
+        // Without the lease, this node may have deleted hints since other members took their views.
+        if request.operation == Some(Operation::ExportEventual(()))
+            && !self.backups.lock().await.contains_key(&request.number)
+        {
+            return Ok(answer);
+        }
         self.renew(&request).await?;
         match request.operation {
             Some(Operation::Export(only_leaders)) => {

@@ -64,25 +64,31 @@ impl Survivors {
             }
         }
         let mut views: Vec<Exported> = by_group.into_values().collect();
-        let others = views.len();
         // Each member has other eventual keys, and they merge.
-        for view in nodes.iter_mut().flat_map(Replayed::export_eventual) {
-            let read = view.chunks().try_for_each(|chunk| chunk.map(drop));
-            if is_sound(view.info.group, read, &mut notes)? {
-                views.push(view);
+        let mut given = Vec::new();
+        for node in &mut nodes {
+            for view in node.export_eventual() {
+                let read = view.chunks().try_for_each(|chunk| chunk.map(drop));
+                if is_sound(view.info.group, read, &mut notes)? {
+                    given.push((node.id(), view.info));
+                    views.push(view);
+                }
             }
         }
         let root = newest_root(&mut nodes, &sources)?;
 
         let states: Vec<_> = views.iter().map(|view| view.info).collect();
         let mut manifest = Manifest::salvaged(&root, &states);
-        manifest.note_eventual_gaps(views.len() - others);
+        manifest.note_eventual_gaps(&given);
+        let counted = manifest.count_eventual_keys(|place| views[place].chunks());
+        let eventual_keys = counted.map_err(|error| RebuildError::Unusable(error.to_string()))?;
         manifest.notes.extend(notes);
         let bytes = states.iter().map(|it| it.bytes).chain(range_bytes.into_values()).sum::<u64>()
             + nodes[0].root_bytes();
         let ((me, others), uncommitted) =
             (nodes[0].members(), nodes.iter().map(Replayed::uncommitted).sum());
-        let remains = Remains { me, others, revision: root.revision(), manifest, uncommitted };
+        let remains =
+            Remains { me, others, revision: root.revision(), manifest, eventual_keys, uncommitted };
         Ok(Survivors { remains, root, views, bytes, _nodes: nodes })
     }
 }

@@ -132,6 +132,10 @@ impl Replayed {
         self.loops.iter_mut().flat_map(|it| exported(it.ask(export.clone()))).collect()
     }
 
+    pub(super) fn id(&self) -> quorate_core::NodeId {
+        self.loops[0].config.raft.me
+    }
+
     /// A view of the eventual keys, if there are some.
     pub(super) fn export_eventual(&mut self) -> Vec<Exported> {
         exported(self.loops[0].ask(LoopRequest::Backup(BackupRequest::ExportEventual)))
