@@ -19,7 +19,7 @@ const TOPICS_NAMED_MAX: usize = 5;
 const ADVICE: &str = "start the members that are down. If they are lost for good, see quorate shards recover --all; or quorate recover \
      --help if most members are";
 const EVENTUAL_ADVICE: &str = "an eventual prefix still serves if R and W members run; see quorate eventual list. If the cluster has \
-     fewer members, add some";
+     fewer members, add or undrain some";
 const KAFKA_ADVICE: &str =
     "a partition needs a member that runs with --kafka: give that flag to one that has a replica";
 

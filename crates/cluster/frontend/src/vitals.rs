@@ -25,6 +25,8 @@ pub struct Vitals {
     pub keyspaces: watch::Sender<BTreeMap<&'static str, KeyspaceSize>>,
     /// The state of the node's eventual keys; none until a prefix is declared.
     pub eventual: watch::Sender<Option<quorate_node::eventual::machine::Stats>>,
+    /// The members that were on the ring since this node last had all its eventual keys, except those that were drained.
+    pub eventual_holders: watch::Sender<BTreeSet<NodeId>>,
     /// What is known of damage on this node.
     pub integrity: watch::Sender<Integrity>,
 }

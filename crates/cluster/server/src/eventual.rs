@@ -54,7 +54,17 @@ async fn check(client: Arc<EventualClient>, vitals: Vitals) -> Result<(), Error>
             (false, true) => Space::OverQuota,
             (false, false) => Space::Free,
         };
-        vitals.eventual.send_replace(client.stats(space).await?);
+        // The machine knows at least this directory when it is asked.
+        let directory = client.directory();
+        let stats = client.stats(space).await?;
+        if let Some(keys) = directory.eventual() {
+            vitals.eventual_holders.send_modify(|holders| {
+                let is_settled = stats.as_ref().is_some_and(|it| it.is_complete);
+                holders.retain(|node| !is_settled && keys.off_ring().all(|it| it != *node));
+                holders.extend(keys.members());
+            });
+        }
+        vitals.eventual.send_replace(stats);
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }

@@ -28,7 +28,7 @@ use crate::config::HttpUrl;
 use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::integrity::digests::{ShardDigest, ShardDigests, ShardQuestion};
 use crate::peer_rpc::{self, ChangeTicket, Failure, PeerRequest, Reply};
-use crate::removal_check::check_shards_of;
+use crate::removal_check::{check_eventual_keys_of, check_shards_of};
 use crate::survey::Surveyor;
 
 /// How long a change is tried again that certainly did not happen: while there is no leader, or another is under way.
@@ -266,6 +266,9 @@ impl MembershipService {
     /// Has the leader make a change, wherever that is.
     pub(crate) async fn change(&self, mut change: MemberChange) -> Result<Members, Error> {
         normalize(&mut change)?;
+        if let MemberChange::Remove { node } = change {
+            check_eventual_keys_of(node, &self.surveyor).await?;
+        }
         let deadline = Instant::now() + CHANGE_WITHIN;
         loop {
             let outcome = match self.change_here(change.clone()).await {

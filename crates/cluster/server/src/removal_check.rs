@@ -3,6 +3,8 @@
 //! Root knows which members are up, but not which replicas vote. After a lost disk, a member votes in root before it votes in
 //! its shards. A removal cannot be undone, and a shard that needed the member's vote would never have a leader again.
 //! So each shard of the member must answer a linearizable read. If the member is dead, that takes a majority without it.
+//!
+//! Eventual keys have no leader to ask, so the members say what they have of them.
 
 use std::time::Duration;
 
@@ -11,6 +13,8 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_node::error::Error;
 use quorate_redis::Command;
 use tokio::task::JoinSet;
+
+use crate::survey::Surveyor;
 
 /// Long enough for an election, and less than a client waits for the removal.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
@@ -34,4 +38,23 @@ pub(crate) async fn check_shards_of(member: NodeId, client: &NodeClient) -> Resu
         Ok(answered) if !answered.contains(&false) => Ok(()),
         _ => Err(Error::MemberHasReplicas),
     }
+}
+
+/// Asks all members whether the eventual keys can do without `member`.
+///
+/// # Errors
+/// [`Error::Unsupported`] with the reason if they cannot.
+pub(crate) async fn check_eventual_keys_of(
+    member: NodeId,
+    surveyor: &Surveyor,
+) -> Result<(), Error> {
+    if surveyor.first_loop().await?.directory.eventual().is_none() {
+        return Ok(());
+    }
+    surveyor.node.members(true).await?;
+    let known = surveyor.first_loop().await?;
+    let Some(keys) = known.directory.eventual() else { return Ok(()) };
+    let reports = surveyor.vitals.ask_members().await.ok_or(Error::NoLeader)?;
+    let recent = surveyor.vitals.eventual_holders.borrow();
+    keys.check_removal(member, &known.members, &reports, &recent).map_err(Error::Unsupported)
 }

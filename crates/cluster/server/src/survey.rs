@@ -186,7 +186,7 @@ impl Surveyor {
         }
     }
 
-    async fn first_loop(&self) -> Result<LoopReport, Error> {
+    pub(crate) async fn first_loop(&self) -> Result<LoopReport, Error> {
         self.node.pass_on(request(LoopRequest::Replicas)).await.map(loop_report)
     }
 

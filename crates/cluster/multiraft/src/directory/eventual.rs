@@ -264,6 +264,28 @@ impl Directory {
         Some(next)
     }
 
+    /// Refuses a drain after which fewer members are up on the ring than a prefix needs. The drain of a member that is down
+    /// makes nothing worse.
+    pub(super) fn check_eventual_drain(
+        &self,
+        node: NodeId,
+        root: &Membership,
+    ) -> Result<(), &'static str> {
+        let Some(keys) = self.eventual() else { return Ok(()) };
+        let (mut up, _) = self.due_ring_members(root);
+        up.retain(|it| !self.unavailable.contains(it));
+        let needs_all = |it: &EventualPrefix| {
+            it.state() != PrefixState::Withdrawn && it.r.max(it.w) as usize >= up.len()
+        };
+        if up.contains(&node.0) && keys.prefixes.iter().any(needs_all) {
+            return Err(
+                "a drain that leaves fewer running members than R or W of an eventual prefix; see quorate eventual list, \
+                 and add or start a member first",
+            );
+        }
+        Ok(())
+    }
+
     fn due_ring_members(&self, root: &Membership) -> (Vec<u64>, Vec<u64>) {
         ring_members(root, self.placement().map_or(&[][..], |it| &it.draining))
     }

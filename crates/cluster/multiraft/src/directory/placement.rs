@@ -128,6 +128,7 @@ impl Directory {
                         "draining the last voter or data node that can have replicas; add another first",
                     );
                 }
+                self.check_eventual_drain(node, root)?;
             }
             PlacementChange::Undrain(node) => placement.draining.retain(|other| *other != node.0),
             PlacementChange::Unpin(group) => {

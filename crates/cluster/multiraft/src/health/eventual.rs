@@ -1,12 +1,14 @@
 //! The health of eventual keys. They have no shards, so their ring counts as one, with a replica on each of its members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::NodeId;
+use quorate_raft::Membership;
 
-use super::{KeyspaceHealth, ReplicaReport, ShardHealth};
+use super::{KeyspaceHealth, NodeReport, ReplicaReport, ShardHealth};
 use crate::EVENTUAL;
 use crate::directory::{Directory, EventualKeys};
+use crate::member::holders;
 
 /// The name of eventual keys among the keyspaces of a [`Health`](super::Health).
 pub const EVENTUAL_KEYSPACE: &str = "eventual";
@@ -60,6 +62,47 @@ impl ReplicaReport {
             term: version,
             is_sound: is_settled,
             ..ReplicaReport::default()
+        }
+    }
+}
+
+impl EventualKeys {
+    /// Whether a member may be removed for the sake of these keys. `recent` has the members that were on the ring since all keys
+    /// last were on their homes.
+    ///
+    /// # Errors
+    /// If it runs and has not handed its keys over, or is silent and may have the last copy of a key.
+    pub fn check_removal(
+        &self,
+        node: NodeId,
+        root: &Membership,
+        reports: &BTreeMap<NodeId, NodeReport>,
+        recent: &BTreeSet<NodeId>,
+    ) -> Result<(), &'static str> {
+        let Some(n) = self.active().map(|it| it.n as usize).min() else { return Ok(()) };
+        let is_settled =
+            |it: &ReplicaReport| it.group == EVENTUAL.0 && it.is_sound && it.term >= self.version;
+        // Off the ring, a member is complete once it is empty.
+        let holding = |node: NodeId| match reports.get(&node) {
+            Some(NodeReport::Replicas(own)) if own.iter().any(is_settled) => Holding::Complete,
+            Some(NodeReport::Replicas(_)) => Holding::Incomplete,
+            _ => Holding::Silent,
+        };
+        let is_on_ring = |node: NodeId| self.members().any(|it| it == node);
+        let RingGaps { members, silent, refilling, .. } = RingGaps::of(self, holding);
+        let removed =
+            recent.iter().filter(|it| root.get(**it).is_none() && !is_on_ring(**it)).count();
+        let may_be_last = silent + refilling + removed >= n.min(members + removed);
+        match (holding(node), is_on_ring(node)) {
+            _ if holders(root).iter().all(|it| it.node != node) => Ok(()),
+            (Holding::Silent, true) if may_be_last => Err(
+                "removing a member that is down and may have the last copy of eventual keys; start it, and run quorate shards \
+                 drain --wait. If it is lost for good, drain it without --wait to give those keys up",
+            ),
+            (Holding::Silent, _) | (Holding::Complete, false) => Ok(()),
+            _ => Err(
+                "removing a running member that has eventual keys; run quorate shards drain --wait first",
+            ),
         }
     }
 }
