@@ -166,6 +166,7 @@ impl<E: Engine> Eventual<E> {
         let mut stats = Stats {
             repair_age: self.config.tick_interval.saturating_mul(oldest),
             suspected_peers: self.peers.keys().filter(|it| self.is_suspected(**it)).count() as u64,
+            ring_members_up: self.ring_members_up(),
             epoch: self.standing.epoch.0,
             is_complete: self.standing.is_complete(),
             is_clock_ignored: self.clock.wall.is_some_and(|own| own != self.agreed_time()),

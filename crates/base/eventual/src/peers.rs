@@ -58,6 +58,14 @@ impl<E: Engine> Eventual<E> {
         self.peers.get(&node).is_some_and(|peer| peer.is_suspected(self.ticks, &self.config))
     }
 
+    pub(super) fn ring_members_up(&self) -> u64 {
+        let is_up = |node: NodeId| match self.peers.get(&node) {
+            Some(peer) => peer.current(self.ticks, &self.config).is_some_and(|it| !it.is_damaged),
+            None => self.disk.is_open() && !self.failure().is_some_and(EngineError::is_damage),
+        };
+        self.topology.members.iter().filter(|it| it.is_on_ring && is_up(it.node)).count() as u64
+    }
+
     /// The last heartbeat of a peer that is there, and has this topology.
     pub(super) fn in_step(&self, node: NodeId) -> Option<&Report> {
         let report = self.peers.get(&node)?.current(self.ticks, &self.config);

@@ -198,6 +198,8 @@ pub struct Stats {
     pub repair_age: Duration,
     /// The peers that are silent.
     pub suspected_peers: u64,
+    /// The members of the ring that this node hears and that have no damage, with this node if it is one.
+    pub ring_members_up: u64,
     /// The epoch. It rises while tombstones exist and all members are there.
     pub epoch: u64,
     /// Whether all members have sent their data here, since this disk was new and since the members changed.

@@ -6,6 +6,7 @@
 //! | `/health` | whether no alarm is raised and a linearizable read succeeds, in JSON; `?serializable=true` asks this replica alone, `?exclude=NOSPACE` ignores an alarm |
 //! | `/livez` | whether this replica answers at all |
 //! | `/readyz` | whether the cluster answers through this replica, and the node has regained its votes since its start |
+//! | `/readyz/eventual_keys` | whether the node serves eventual keys, also without a majority; `?prefix=cart:` asks for one prefix |
 //! | `/version` | the version of etcd whose behaviour the node has |
 //! | `/metrics` | counters and gauges, in Prometheus' text, or OpenMetrics if that is accepted |
 //!
@@ -76,6 +77,9 @@ impl Endpoints {
         };
         let checks = match (endpoint, check) {
             ("livez", _) => Check::LIVE,
+            ("readyz", Some(name)) if Check::ON_REQUEST.iter().any(|it| it.name() == name) => {
+                Check::ON_REQUEST
+            }
             ("readyz", _) => Check::READY,
             ("health" | "version" | "metrics", None) => &[],
             _ if files::file(path).is_some() => &[],

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
+use percent_encoding::percent_decode_str;
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyRange, Query, RangeRequest};
 use quorate_node::DEFAULT_GROUP;
-use quorate_node::directory::Kind;
+use quorate_node::directory::{EventualPrefix, Kind};
 use quorate_node::error::Error;
 use quorate_node::service::Alarm;
 
@@ -24,6 +25,7 @@ pub(crate) enum Check {
     LinearizableRead,
     NonLearner,
     Votes,
+    EventualKeys,
 }
 
 impl Check {
@@ -36,6 +38,9 @@ impl Check {
         Check::Votes,
     ];
 
+    /// Checks below `/readyz/` that `/readyz` itself does not run.
+    pub(crate) const ON_REQUEST: &[Check] = &[Check::EventualKeys];
+
     pub(crate) fn name(self) -> &'static str {
         match self {
             Check::DataCorruption => "data_corruption",
@@ -43,11 +48,12 @@ impl Check {
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
             Check::Votes => "votes",
+            Check::EventualKeys => "eventual_keys",
         }
     }
 
     /// Why the check fails, if it does.
-    async fn failure(self, endpoints: &Endpoints) -> Result<Option<String>, Error> {
+    async fn failure(self, endpoints: &Endpoints, query: &str) -> Result<Option<String>, Error> {
         Ok(match self {
             Check::SerializableRead => read(endpoints, true).await.map(|()| None)?,
             Check::LinearizableRead => read(endpoints, false).await.map(|()| None)?,
@@ -61,6 +67,7 @@ impl Check {
                 is_learner.then(|| "etcdserver: the node is a learner".to_owned())
             }
             Check::Votes => missing_votes(endpoints).await?,
+            Check::EventualKeys => unserved_eventual_keys(endpoints, query).await?,
         })
     }
 }
@@ -80,6 +87,37 @@ async fn missing_votes(endpoints: &Endpoints) -> Result<Option<String>, Error> {
     }
     let text = "this node has yet to catch up and regain its vote in these shards";
     Ok((!named.is_empty()).then(|| format!("{text}: {}", named.join(", "))))
+}
+
+/// Says why the node cannot both read and write each prefix that the query names, or else any prefix. It needs no majority.
+async fn unserved_eventual_keys(
+    endpoints: &Endpoints,
+    query: &str,
+) -> Result<Option<String>, Error> {
+    // The vitals of a node that hangs stay as they were.
+    let status = tokio::time::timeout(endpoints.health_timeout, endpoints.node.status()).await;
+    status.map_err(|_| Error::TimedOut)??;
+    let vitals = &endpoints.vitals;
+    if !*vitals.admits_redis_clients.borrow() {
+        return Ok(Some("this node admits no Redis clients".into()));
+    }
+    let prefixes = vitals.eventual_prefixes.borrow();
+    let mut named = Vec::new();
+    for name in query.split('&').filter_map(|pair| pair.strip_prefix("prefix=")) {
+        let name = Vec::from_iter(percent_decode_str(name));
+        let Some(prefix) = prefixes.iter().find(|it| it.prefix == name) else {
+            return Ok(Some(format!("\"{}\" is no eventual prefix", name.escape_ascii())));
+        };
+        named.push(prefix);
+    }
+    let needs = |it: &&EventualPrefix| u64::from(it.r.max(it.w));
+    let prefix = named.into_iter().max_by_key(needs).or(prefixes.iter().min_by_key(needs));
+    let Some(prefix) = prefix else { return Ok(Some("this node knows no eventual prefix".into())) };
+    let (needed, up) =
+        (needs(&prefix), vitals.eventual.borrow().as_ref().map_or(0, |it| it.ring_members_up));
+    let name = prefix.prefix.escape_ascii();
+    Ok((up < needed)
+        .then(|| format!("\"{name}\" needs {needed} members, and this node reaches {up}")))
 }
 
 /// Answers `/health`.
@@ -131,7 +169,12 @@ pub(crate) async fn probe(
         if has(query, "exclude", name) {
             continue;
         }
-        match check.failure(endpoints).await.map_err(endpoints.error_text).unwrap_or_else(Some) {
+        match check
+            .failure(endpoints, query)
+            .await
+            .map_err(endpoints.error_text)
+            .unwrap_or_else(Some)
+        {
             None => report.push_str(&format!("[+]{name} ok\n")),
             Some(error) => {
                 passed = false;

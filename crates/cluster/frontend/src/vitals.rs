@@ -25,6 +25,10 @@ pub struct Vitals {
     pub keyspaces: watch::Sender<BTreeMap<&'static str, KeyspaceSize>>,
     /// The state of the node's eventual keys; none until a prefix is declared.
     pub eventual: watch::Sender<Option<quorate_node::eventual::machine::Stats>>,
+    /// The eventual prefixes that the node serves.
+    pub eventual_prefixes: watch::Sender<Vec<quorate_node::directory::EventualPrefix>>,
+    /// Whether the node has Redis ports, and they have begun to admit clients.
+    pub admits_redis_clients: watch::Sender<bool>,
     /// The members that were on the ring since this node last had all its eventual keys, except those that were drained.
     pub eventual_holders: watch::Sender<BTreeSet<NodeId>>,
     /// What is known of damage on this node.

@@ -58,6 +58,7 @@ async fn check(client: Arc<EventualClient>, vitals: Vitals) -> Result<(), Error>
         let directory = client.directory();
         let stats = client.stats(space).await?;
         if let Some(keys) = directory.eventual() {
+            vitals.eventual_prefixes.send_replace(keys.active().cloned().collect());
             vitals.eventual_holders.send_modify(|holders| {
                 let is_settled = stats.as_ref().is_some_and(|it| it.is_complete);
                 holders.retain(|node| !is_settled && keys.off_ring().all(|it| it != *node));
