@@ -50,13 +50,13 @@ pub(crate) fn acl(
     let configured = if serves_redis { config.redis_users.clone() } else { Configured::default() };
     let acl =
         Arc::new(Acl::new(Arc::new(RedisUsers { users, node, barrier, eventual }), configured));
-    if serves_redis {
+    if serves_redis && acl.is_ready() {
         tokio::spawn(log_earlier_users(acl.clone()));
     }
     acl
 }
 
-/// Redis would have no password after such a start, so its operator is told.
+/// Redis would not have these users after such a start, so its operator is told.
 async fn log_earlier_users(acl: Arc<Acl>) {
     acl.changed(0).await;
     if acl.has_earlier_users() {
@@ -96,6 +96,7 @@ async fn store_configured(acl: Arc<Acl>) {
         }
         sleep(RETRY_EVERY).await;
     }
+    log_earlier_users(acl).await;
 }
 
 impl RedisUsers {
@@ -144,6 +145,10 @@ impl UserStore for RedisUsers {
 
     fn admits_alone(&self) -> bool {
         self.eventual.active_count() > 0
+    }
+
+    fn is_only_member(&self) -> Asking<'_, bool> {
+        Box::pin(async { Ok(self.node.members(false).await.map_err(not_done)?.members.len() == 1) })
     }
 
     fn change(&self, change: RedisChange) -> Changing<'_> {

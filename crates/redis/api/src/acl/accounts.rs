@@ -52,6 +52,9 @@ pub trait UserStore: Users {
         false
     }
 
+    /// Whether this node is the only member, as far as it knows.
+    fn is_only_member(&self) -> Asking<'_, bool>;
+
     /// Has root make a change.
     fn change(&self, change: RedisChange) -> Changing<'_>;
 
@@ -133,9 +136,11 @@ impl Acl {
         self.is_ready.load(Ordering::Acquire)
     }
 
-    /// Whether users of an earlier configuration are stored, though this node is configured with none.
+    /// Whether users of an earlier configuration or of another member's are stored, though this node is configured with none.
     pub fn has_earlier_users(&self) -> bool {
-        self.configured.is_empty() && self.table().redis().users.values().any(|it| it.is_configured)
+        let is_own = |name: &str| name == DEFAULT && self.configured.password.is_some();
+        !self.configured.lists_users()
+            && self.table().redis().users.values().any(|it| it.is_configured && !is_own(&it.name))
     }
 
     /// This node's copy of the users.

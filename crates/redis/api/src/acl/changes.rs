@@ -27,6 +27,8 @@ struct Edit {
     users: BTreeMap<String, Option<User>>,
     /// Whether they come from the configuration or its ACL file.
     is_configured: bool,
+    /// Whether those of them that a client has created count as configured from now on.
+    takes_over: bool,
 }
 
 impl Acl {
@@ -40,7 +42,9 @@ impl Acl {
             return Ok(());
         }
         let users = read(self.configured.clone()).await?;
-        self.commit(None, |table| Ok(self.configuring(table, users.clone()))).await?;
+        self.store.refresh().await?;
+        let is_alone = self.store.is_only_member().await?;
+        self.commit(None, |table| Ok(self.configuring(table, users.clone(), is_alone))).await?;
         self.store.refresh().await?;
         self.is_stored.store(true, Ordering::Release);
         self.is_ready.store(true, Ordering::Release);
@@ -49,9 +53,11 @@ impl Acl {
 
     /// Admits clients without a majority, if this node's copy has the configured users as they are.
     pub async fn admit_if_stored(&self) {
-        if let (Ok(users), Some(table)) = (read(self.configured.clone()).await, self.store.table())
+        if let Ok(users) = read(self.configured.clone()).await
+            && let Ok(is_alone) = self.store.is_only_member().await
+            && let Some(table) = self.store.table()
         {
-            let change = self.change_of(&table, &self.configuring(&table, users));
+            let change = self.change_of(&table, &self.configuring(&table, users, is_alone));
             self.is_ready
                 .fetch_or(change.set.is_empty() && change.deleted.is_empty(), Ordering::Release);
         }
@@ -63,13 +69,23 @@ impl Acl {
     }
 
     /// The edit that stores the configured users and password.
-    fn configuring(&self, table: &AuthTable, mut users: BTreeMap<String, User>) -> Edit {
+    ///
+    /// `CONFIG REWRITE` and `ACL SAVE` write the users into the file of one member only. So in a cluster, a file does not take
+    /// over the users of clients, and `requirepass` alone says nothing about other users.
+    fn configuring(
+        &self,
+        table: &AuthTable,
+        mut users: BTreeMap<String, User>,
+        is_alone: bool,
+    ) -> Edit {
         if let Some(password) =
             self.configured.password.as_ref().filter(|_| !users.contains_key(DEFAULT))
         {
             users.insert(DEFAULT.into(), self.default_with(table, password));
         }
-        replacing(table, users, |stored| stored.is_configured)
+        let deletes = is_alone || self.configured.lists_users();
+        let edit = replacing(table, users, |stored| deletes && stored.is_configured);
+        Edit { takes_over: is_alone, ..edit }
     }
 
     /// `ACL SETUSER`
@@ -218,7 +234,8 @@ impl Acl {
                 rules: user.rules(),
                 since: stored.map_or(0, |it| it.since),
                 takes_cluster_password: user.takes_cluster_password,
-                is_configured: edit.is_configured || stored.is_some_and(|it| it.is_configured),
+                is_configured: stored
+                    .map_or(edit.is_configured, |it| it.is_configured || edit.takes_over),
             };
             if name == DEFAULT {
                 let is_admin = user
@@ -250,7 +267,7 @@ impl Acl {
 
 impl Edit {
     fn of(name: &str, user: User) -> Self {
-        Edit { users: [(name.to_owned(), Some(user))].into(), is_configured: false }
+        Edit { users: [(name.to_owned(), Some(user))].into(), ..Edit::default() }
     }
 }
 
@@ -264,8 +281,8 @@ fn replacing(
     let has_role = |name: &str| role_of(table, name, None).is_some();
     let stored = table.redis().users.values();
     let gone = stored.filter(|it| is_replaced(it) && it.name != DEFAULT && !has_role(&it.name));
-    let mut edit =
-        Edit { users: gone.map(|it| (it.name.clone(), None)).collect(), is_configured: true };
+    let gone = gone.map(|it| (it.name.clone(), None)).collect();
+    let mut edit = Edit { users: gone, is_configured: true, takes_over: true };
     for (name, mut user) in users {
         // A line cannot name the password of the cluster's user, so it keeps the state that the name has.
         let takes_it = table.redis().users.get(&name).is_none_or(|it| it.takes_cluster_password);

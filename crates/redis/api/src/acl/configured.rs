@@ -29,7 +29,12 @@ pub struct Configured {
 impl Configured {
     /// Whether it names no password, user or file.
     pub fn is_empty(&self) -> bool {
-        self.password.is_none() && self.users.is_empty() && self.file.is_none()
+        self.password.is_none() && !self.lists_users()
+    }
+
+    /// Whether it has `user` lines or a file.
+    pub(super) fn lists_users(&self) -> bool {
+        !self.users.is_empty() || self.file.is_some()
     }
 
     /// Reads the file, and parses all rules.
