@@ -1,9 +1,13 @@
-"""What every keyspace has, where eventual keys differ from the others: backups, lost disks and quotas."""
+"""What every keyspace has, where eventual keys differ from the others: backups, members, lost disks and quotas."""
 
+import json
 import random
 import shutil
+import signal
+import threading
 
 import pytest
+from clusters import http
 from eventual_keys import OK, Carts, await_replies, await_rest, declare
 from nodes import ask
 from restoring import at, restore, run
@@ -18,6 +22,24 @@ def write(cluster, values):
     assert cluster.connect().pipeline([("SET", *pair) for pair in values.items()]) == [OK] * len(values)
 
 
+def await_settled(cluster):
+    """Waits until each running member has all its keys."""
+
+    def is_settled(node):
+        return node.metric("quorate_eventual_elements") > 0 and node.metric("quorate_eventual_is_complete") == 1
+
+    cluster.until("the ring has settled", lambda: all(is_settled(it) for it in cluster.nodes if it.process.poll() is None))
+
+
+def start_ring(cluster, count):
+    """So many members, of which only the first votes and has shards. So the others can fail, and leave, in any number."""
+    (first,) = cluster.start(1)
+    cluster.until("the balancer is off", lambda: first.command("shards", "placement", "--balancer=off", "--replicas=1"))
+    for _ in range(count - 1):
+        cluster.await_ready(cluster.add_data_node())
+    return cluster.nodes
+
+
 def test_a_backup_under_load_has_all_earlier_writes_and_names_what_it_may_lack(cluster):
     first, second, third = cluster.start(3)
     carts, values = Carts(cluster, 2, 1, 1), VALUES | {"cart:long": random.randbytes(1 << 20)}
@@ -28,12 +50,15 @@ def test_a_backup_under_load_has_all_earlier_writes_and_names_what_it_may_lack(c
         await_progress()
         before = counts[-1]
         assert "warning" not in run(cluster, "snapshot", "save", backup, *at(first)).stderr
-    assert 'eventual: the keys under "cart:"' in run(cluster, "snapshot", "status", backup).stdout
+    assert 'eventual: 206 keys under "cart:"' in run(cluster, "snapshot", "status", backup).stdout
+    await_settled(cluster)
     third.kill()
     done = run(cluster, "snapshot", "save", cluster.directory / "partial", *at(first))
     assert 'the last writes under "cart:" may be missing' in done.stdout + done.stderr
 
-    nodes = restore(cluster, backup, 4)
+    restored = []
+    nodes = restore(cluster, backup, 4, inspect=restored.append)
+    assert {it["eventual_keys"] for it in restored} == {206}
     for node in nodes:
         carts.check(node)
         await_replies(cluster, node, [("GET", key) for key in values], list(values.values()))
@@ -41,6 +66,62 @@ def test_a_backup_under_load_has_all_earlier_writes_and_names_what_it_may_lack(c
     assert "eventual" in ask(nodes[0], "EVAL", "return redis.call('SET', 'cart:x', 'v')", 0).text
     carts.advance(nodes[3])
     carts.check(nodes[0])
+
+
+def test_a_backup_waits_for_a_slow_member_and_does_not_count_on_one_that_is_refilled(cluster):
+    first, second, third = start_ring(cluster, 3)
+    declare(cluster, "cart:", 2, 2, 2)
+    write(cluster, VALUES)
+    await_settled(cluster)
+    save = ["snapshot", "save", cluster.directory / "backup", "--json", *at(first)]
+    second.process.send_signal(signal.SIGSTOP)
+    threading.Timer(5, second.process.send_signal, [signal.SIGCONT]).start()
+    third.kill()
+    saved = json.loads(run(cluster, *save).stdout)
+    assert saved["warnings"] == []
+
+    second.kill()
+    shutil.rmtree(cluster.directory / second.name)
+    second.start()
+    cluster.until("it is on the ring", lambda: http(second, "/readyz")[0] == 200 and second.metric("quorate_eventual_elements") > 0)
+    assert 'some keys under "cart:" may be missing; try again' in run(cluster, *save, code=1).stderr
+    salvaged = json.loads(run(cluster, *save, "--salvage").stdout)
+    assert "1 more may not have received" in salvaged["warnings"][-1]
+    assert 0 < salvaged["eventual_keys"] < saved["eventual_keys"] == len(VALUES)
+    # The operator gives those keys up.
+    assert "the last copy" in run(cluster, "member", "remove", "n3", *at(first), code=1).stderr
+    cluster.until("it is drained", lambda: first.command("shards", "drain", "n3"))
+    cluster.until("it is removed", lambda: first.command("member", "remove", "n3"))
+
+
+def test_members_leave_only_while_the_keys_stay_whole_and_writable(cluster):
+    first, second, third, fourth, fifth = start_ring(cluster, 5)
+    declare(cluster, "cart:", 3, 1, 2)
+    write(cluster, VALUES)
+    await_settled(cluster)
+
+    def change(*words, code=0):
+        return run(cluster, *words, *at(first), code=code).stderr
+
+    assert "running member that has eventual keys" in change("member", "remove", "n5", code=1)
+    fourth.kill()
+    fifth.kill()
+    change("member", "remove", "n5")
+    # While n4 is down, the keys of n5 cannot settle on their new homes.
+    third.kill()
+    assert "the last copy" in change("member", "remove", "n3", code=1)
+    third.start()
+    cluster.await_ready(third)
+    cluster.until("n4 is removed", lambda: first.command("member", "remove", "n4"))
+    change("shards", "drain", "n3", "--wait")
+    change("member", "remove", "n3")
+    third.kill()
+    assert "fewer running members than R or W" in change("shards", "drain", "n2", code=1)
+    assert ask(second, "SET", "cart:new", "v") == OK
+    await_settled(cluster)
+    second.kill()
+    cluster.until("the dead member is removed", lambda: first.command("member", "remove", "n2"))
+    await_replies(cluster, first, [("GET", key) for key in VALUES], list(VALUES.values()))
 
 
 def test_a_wiped_node_gets_its_keys_again_and_counts_on(cluster):
