@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
-from clusters import FOUR_SHARDS
+from clusters import FOUR_SHARDS, http
 from eventual_keys import OK, Carts, await_replies, await_rest, declare
 from nodes import WITHIN_S, PatientConnection, ask
 from partitions import Network
@@ -202,6 +202,10 @@ def test_a_lone_node_admits_clients_and_takes_writes_after_its_restart(cluster):
         return connection
 
     client = log_in(lone.redis_port)
+    probe = "/readyz/eventual_keys"
+    assert http(lone, probe) == (503, "[-]eventual_keys failed: this node knows no eventual prefix\n")
+    assert client.ask("EVENTUAL.DECLARE", "a b:") == OK
+    cluster.until("it serves the prefix", lambda: http(lone, f"{probe}?prefix=a%20b:")[0] == 200)
     assert client.pipeline([("EVENTUAL.DECLARE", "cart:", "R", 1, "W", 1), ("INCR", "cart:count")]) == [OK, 1]
     for node in cluster.nodes:
         node.kill()
@@ -213,6 +217,9 @@ def test_a_lone_node_admits_clients_and_takes_writes_after_its_restart(cluster):
         assert {shard[2][1] for shard in cluster_client.ask("CLUSTER", "SLOTS")} == {lone.redis_port + 1}
         assert b"cluster_state:ok" in cluster_client.ask("CLUSTER", "INFO")
         assert cluster_client.ask("INCR", "cart:count") == count + 1
+        cluster.until("its probe passes", lambda: http(lone, probe)[0] == http(lone, f"{probe}?prefix=cart:")[0] == 200)
+        assert '"a b:" needs 2 members, and this node reaches 1' in http(lone, f"{probe}?prefix=cart:&prefix=a%20b:")[1]
+        assert '"cart" is no eventual prefix' in http(lone, f"{probe}?prefix=cart")[1]
         lone.kill()
     for node in cluster.nodes:
         node.start()

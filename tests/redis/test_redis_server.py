@@ -284,6 +284,36 @@ def test_a_lone_server_with_a_password_grows_and_the_new_member_demands_it(clust
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("lines", ["", "user bob on >b\n"])
+def test_a_rewrite_on_one_member_loses_no_user_when_another_starts(cluster, lines):
+    first, second = servers = Server(cluster, "first"), Server(cluster, "second")
+    members = ",".join(f"{it.name}=http://127.0.0.1:{it.port + 2}" for it in servers)
+
+    def launch(server):
+        urls = {f"QUORATE_LISTEN_{kind}_URLS": f"http://127.0.0.1:{server.port + at}" for at, kind in enumerate(["CLIENT", "PEER"], 1)}
+        server.launch(server.dir / "redis.conf", QUORATE_NAME=server.name, QUORATE_INITIAL_CLUSTER=members, **urls)
+
+    def users_after_restart(server):
+        server.process.kill()
+        server.process.wait()
+        launch(server)
+        return server.await_ready().pipeline([["AUTH", "pw"], ["ACL", "USERS"]])[1]
+
+    for server in servers:
+        (server.dir / "redis.conf").write_text("requirepass pw\n" + lines)
+        launch(server)
+    second.await_ready()
+    assert first.await_ready().pipeline([["AUTH", "pw"], ["ACL", "SETUSER", "ann", "on", ">a"], ["CONFIG", "REWRITE"]]) == [OK] * 3
+    with (first.dir / "redis.conf").open("a") as file:
+        file.write("user eve on >e\n")
+    assert {b"ann", b"eve"} <= set(users_after_restart(first))
+    # A file that lists users still deletes one that came from a file.
+    assert users_after_restart(second) == ([b"ann", b"bob", b"default"] if lines else [b"ann", b"default", b"eve"])
+    if not lines:
+        wait_until([second], "the log says so", lambda: "stay in force" in second.log.read_text())
+
+
+@pytest.mark.full
 def test_sentinels_agree_on_a_live_node_and_announce_the_next(cluster):
     def socket_of(index):
         return {"QUORATE_REDIS_SOCKET": str(cluster.directory / f"s{index}")}
