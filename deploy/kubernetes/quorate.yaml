@@ -112,6 +112,7 @@ spec:
             - {name: kafka, containerPort: 9092}
             - {name: dns, containerPort: 8600, protocol: UDP}
             - {name: dns-tcp, containerPort: 8600}
+          # It needs a majority. For clients of eventual keys, see the load balancer in ../README.md.
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
