@@ -6,6 +6,9 @@ of SETs, an MGET, or a pipeline of SETs. Each client has its own keys. With a ho
 
 --beside adds single commands and requests within one shard, in rounds that alternate between the two binaries.
 
+--eventual shows what eventual prefixes cost the other keys. Its rounds alternate between a cluster without a prefix, and one with
+filled prefixes. Eventual keys stand beside them, with N/R/W of 3/2/2 and 3/1/1.
+
 The generator checks every reply, and measures latency up to its last byte. It is one Python thread, which limits the rate of
 cheap operations. The servers' CPU time is that of all nodes together. Figures of different runs do not compare.
 """
@@ -23,7 +26,7 @@ import tempfile
 import time
 from binascii import crc_hqx
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -31,12 +34,14 @@ from typing import NamedTuple
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "redis"))
 from nodes import WITHIN_S, Node, PatientConnection, cluster, wait_until
-from wire import encode
+from wire import Error, encode
 
 SHARDS = 8
 SLOTS = 16384
 KEYS = 8
 CLIENTS = 32
+# Nearly all partitions of a prefix have a key then.
+KEYS_PER_PREFIX = 1000
 VALUE = b"v" * 256
 OK, FOUND = b"+OK\r\n", b"$%d\r\n%s\r\n" % (len(VALUE), VALUE)
 COLUMNS = "operations/s | p50, ms | p99, ms | servers' CPU, µs"
@@ -47,6 +52,7 @@ class Case(NamedTuple):
     shards: int
     clients: int
     has_hot_key: bool = False
+    prefix: str = ""
 
 
 class Round(NamedTuple):
@@ -124,7 +130,7 @@ def measure(nodes: list[Node], case: Case, seconds: float) -> Round:
     with ExitStack() as stack:
         clients = []
         for number in range(case.clients):
-            keys = [key_in(shards[place % case.shards], f"{number}:{place}") for place in range(KEYS)]
+            keys = [key_in(shards[place % case.shards], f"{case.prefix}{number}:{place}") for place in range(KEYS)]
             keys[0] = key_in(shards[0], "hot") if case.has_hot_key else keys[0]
             connection = PatientConnection(nodes[0].redis_port)
             stack.callback(connection.close)
@@ -168,19 +174,62 @@ def beside(ours: list[Node], theirs: list[Node], seconds: float, rounds: int) ->
         print(f"| … the other binary | | {their} | |", flush=True)
 
 
+def declare(nodes: list[Node], count: int) -> dict[str, str]:
+    """Declares and fills prefixes. Returns one prefix for each choice of N/R/W."""
+    choices = {}
+    with closing(PatientConnection(nodes[0].redis_port)) as connection:
+        for number in range(count):
+            prefix, quorum = f"eventual{number}:", min(len(nodes), 2 - number % 2)
+            commands: list[tuple[str | bytes | int, ...]] = [("EVENTUAL.DECLARE", prefix, "N", 3, "R", quorum, "W", quorum)]
+            commands += [("SET", f"{prefix}filler{key}", VALUE) for key in range(KEYS_PER_PREFIX)]
+            if errors := [reply for reply in connection.ask_all(commands) if isinstance(reply, Error)]:
+                sys.exit(f"unexpected reply: {errors[0]}")
+            choices[f"3/{quorum}/{quorum}"] = prefix
+    return choices
+
+
+def idle_cpu_percent(nodes: list[Node], seconds: float) -> float:
+    before = sum(node.cpu_s() for node in nodes)
+    time.sleep(seconds)
+    return 100 * (sum(node.cpu_s() for node in nodes) - before) / seconds
+
+
+def beside_eventual(plain: list[Node], mixed: list[Node], prefixes: int, seconds: float, rounds: int) -> None:
+    sides = {"linearizable, no prefix": (plain, ""), f"linearizable, {prefixes} prefixes": (mixed, "")}
+    sides |= {f"eventual, {choice}": (mixed, prefix) for choice, prefix in declare(mixed, prefixes).items()}
+    print(f"\n| medians of {rounds} | keys | clients | {COLUMNS} | CPU ratio (lowest–highest) |\n|---|---|{'--:|' * 6}")
+    for operation, clients in itertools.product(["SET", "GET"], [1, CLIENTS]):
+        cases = [(nodes, Case(operation, 1, clients, prefix=prefix)) for nodes, prefix in sides.values()]
+        results = list(zip(*([measure(nodes, case, seconds) for nodes, case in cases] for _ in range(rounds))))
+        for name, side in zip(sides, results):
+            ratios = sorted(it.server_cpu_us / base.server_cpu_us for it, base in zip(side, results[0]))
+            ratio = f"{statistics.median(ratios):.2f} ({ratios[0]:.2f}–{ratios[-1]:.2f})"
+            print(f"| {operation} | {name} | {clients} | {Round(*map(statistics.median, zip(*side)))} | {ratio} |", flush=True)
+    without, beside_them = (idle_cpu_percent(nodes, 5 * seconds) for nodes in (plain, mixed))
+    print(f"\nidle, all nodes together: {without:.1f} % of a core without a prefix, and {beside_them:.1f} % with {prefixes}")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binary")
     parser.add_argument("--beside", metavar="BINARY", help="another build, such as the last release")
+    parser.add_argument("--eventual", metavar="PREFIXES", type=int, choices=range(1, 65), help="declares so many eventual prefixes")
     parser.add_argument("--shards", type=int, nargs="*", default=[1, 2, 8], choices=[1, 2, 4, 8], help="how many a request spans")
     parser.add_argument("--nodes", type=int, default=3, choices=[1, 3, 5])
     parser.add_argument("--seconds", type=float, default=0.9, help="the length of one measurement")
-    parser.add_argument("--rounds", type=int, default=3, help="how often --beside measures each case")
+    parser.add_argument("--rounds", type=int, default=3, help="how often --beside and --eventual measure each case")
     parser.add_argument("--port", type=int, default=23_500, help="the first of a hundred ports")
     options = parser.parse_args()
     print(f"{options.nodes} nodes and the generator on {os.cpu_count()} cores; load before the start {os.getloadavg()[0]:.2f}\n")
-    with settled_cluster(options.binary, options.port, options.nodes) as ours:
-        across_shards(ours, options.shards, options.seconds)
+    if options.shards:
+        with settled_cluster(options.binary, options.port, options.nodes) as ours:
+            across_shards(ours, options.shards, options.seconds)
+    if options.eventual:
+        with (
+            settled_cluster(options.binary, options.port, options.nodes) as plain,
+            settled_cluster(options.binary, options.port + 50, options.nodes) as mixed,
+        ):
+            beside_eventual(plain, mixed, options.eventual, options.seconds, options.rounds)
     if options.beside:
         with (
             settled_cluster(options.binary, options.port, options.nodes) as ours,
