@@ -60,8 +60,8 @@ pub enum Answer {
     Scrub(Parcel<Scrub>),
     /// How far the replica is.
     Position(Position),
-    /// A digest, for the process to compute.
-    Digest(Parcel<Digest>),
+    /// The first and the [second](crate::model::Storage::second_digest) digest, for the process to compute.
+    Digest(Parcel<(Digest, Option<Digest>)>),
     /// The replica has applied later entries.
     Passed,
 }

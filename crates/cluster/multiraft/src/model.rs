@@ -105,6 +105,12 @@ pub trait Storage {
     /// run together. A replica that differs from the majority is replaced.
     fn digest(&mut self) -> Digest;
 
+    /// A hash of the contents that earlier versions leave out of the [digest](Storage::digest). It is compared only among the
+    /// replicas that give one.
+    fn second_digest(&mut self) -> Option<Digest> {
+        None
+    }
+
     /// The state as it is now, with its marker: for snapshots and backups. Later entries must not change it.
     fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError>;
 

@@ -217,7 +217,9 @@ pub(crate) async fn ask_about_shard(
     question: ShardQuestion,
 ) -> Result<ShardDigest, Failure> {
     Ok(match converse(address, dialer, Some(cluster), &PeerRequest::Shard(question)).await?.shard {
-        Some(WireShardDigest { hash: Some(hash), .. }) => ShardDigest::Hash(hash),
+        Some(WireShardDigest { hash: Some(hash), second_hash, .. }) => {
+            ShardDigest::Hash(hash, second_hash)
+        }
         Some(WireShardDigest { is_pending: true, .. }) => ShardDigest::Pending,
         Some(WireShardDigest { is_missed: true, .. }) => ShardDigest::Missed,
         _ => ShardDigest::Unavailable,
@@ -334,7 +336,8 @@ pub(crate) fn answer(cluster: u64, outcome: Result<Reply, Error>) -> Bytes {
         Ok(Reply::Survey(survey)) => answer.survey = Some(survey),
         Ok(Reply::Shard(digest)) => {
             answer.shard = Some(WireShardDigest {
-                hash: if let ShardDigest::Hash(hash) = digest { Some(hash) } else { None },
+                hash: if let ShardDigest::Hash(hash, _) = digest { Some(hash) } else { None },
+                second_hash: if let ShardDigest::Hash(_, hash) = digest { hash } else { None },
                 is_pending: digest == ShardDigest::Pending,
                 is_missed: digest == ShardDigest::Missed,
             });
@@ -467,6 +470,9 @@ struct WireShardDigest {
     is_pending: bool,
     #[prost(bool, tag = "3")]
     is_missed: bool,
+    /// Earlier versions neither send nor read it.
+    #[prost(fixed64, optional, tag = "4")]
+    second_hash: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -308,6 +308,11 @@ impl<E: Engine> Storage for SlotState<E> {
         Box::new(self.store.prepare_digest())
     }
 
+    fn second_digest(&mut self) -> Option<Digest> {
+        self.store.commit();
+        Some(Box::new(self.store.prepare_outbox_digest()))
+    }
+
     fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError> {
         self.store.snapshot(chunk_bytes).map(Chunks)
     }

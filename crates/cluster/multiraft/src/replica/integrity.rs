@@ -18,7 +18,7 @@ use crate::wire::encode_snapshot;
 pub(super) struct Integrity {
     damage: Option<Damage>,
     /// The digests that were asked for; none until the entry is applied.
-    digests: BTreeMap<Index, Option<Digest>>,
+    digests: BTreeMap<Index, Option<(Digest, Option<Digest>)>>,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -32,7 +32,7 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn digest_at(&mut self, index: Index) -> Answer {
         match self.integrity.digests.remove(&index).flatten() {
             Some(digest) => Answer::Digest(Parcel::new(digest)),
-            None if index == self.applied => Answer::Digest(Parcel::new(self.state.digest())),
+            None if index == self.applied => Answer::Digest(Parcel::new(self.prepare_digests())),
             None if index < self.applied => Answer::Passed,
             None => {
                 self.integrity.digests.insert(index, None);
@@ -52,8 +52,13 @@ impl<S: StateMachine> Replica<S> {
         {
             // A digest ends the batch, and no batch may be without its marker.
             self.state.commit(Some(&encode_snapshot(&snapshot)));
-            self.integrity.digests.insert(self.applied, Some(self.state.digest()));
+            let digests = self.prepare_digests();
+            self.integrity.digests.insert(self.applied, Some(digests));
         }
+    }
+
+    fn prepare_digests(&mut self) -> (Digest, Option<Digest>) {
+        (self.state.digest(), self.state.second_digest())
     }
 
     /// To be called when the state may have become unusable. A repair can be over before the process asks.

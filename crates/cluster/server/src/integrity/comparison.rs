@@ -26,6 +26,9 @@ const COMPUTED_WITHIN: Duration = Duration::from_secs(30 * 60);
 /// How many entries are tried, if replicas miss them.
 const ATTEMPTS: u64 = 4;
 
+/// The first and the second digest of each replica.
+type Hashes = BTreeMap<NodeId, (u64, Option<u64>)>;
+
 /// What the digests of a shard show.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
@@ -95,7 +98,7 @@ impl ShardCheck {
         let Some((hashes, voters)) = self.gather(replica).await else {
             return info!(shard = group.0, "the replicas of a shard are not compared this time");
         };
-        let verdict = verdict(&hashes, voters);
+        let verdict = verdict_on_both(&hashes, voters);
         self.vitals.integrity.send_modify(|integrity| {
             integrity.comparisons += 1;
             if verdict == Verdict::Disputed {
@@ -125,7 +128,7 @@ impl ShardCheck {
     }
 
     /// The digests at one entry, and the number of voters. None unless at least two are there, or all.
-    async fn gather(&self, replica: &LocalReplica) -> Option<(BTreeMap<NodeId, u64>, usize)> {
+    async fn gather(&self, replica: &LocalReplica) -> Option<(Hashes, usize)> {
         let mut found = None;
         for attempt in 1..=ATTEMPTS {
             let before = replica.position().await?.applied;
@@ -140,7 +143,7 @@ impl ShardCheck {
             }
             let answers = asked.join_all().await;
             let hash = |(node, digest): &(NodeId, ShardDigest)| match digest {
-                ShardDigest::Hash(hash) => Some((*node, *hash)),
+                ShardDigest::Hash(first, second) => Some((*node, (*first, *second))),
                 _ => None,
             };
             let hashes: BTreeMap<_, _> = answers.iter().filter_map(hash).collect();
@@ -167,6 +170,20 @@ async fn await_digest(
             return digest;
         }
         tokio::time::sleep(ASK_EVERY).await;
+    }
+}
+
+/// A replica of an earlier version gives no second digest, and has no say about it.
+fn verdict_on_both(hashes: &Hashes, voters: usize) -> Verdict {
+    let firsts = hashes.iter().map(|(node, (first, _))| (*node, *first)).collect();
+    let seconds =
+        hashes.iter().filter_map(|(node, (_, second))| Some((*node, (*second)?))).collect();
+    match (verdict(&firsts, voters), verdict(&seconds, voters)) {
+        (Verdict::Agreed, second) => second,
+        (Verdict::Outvoted(some), Verdict::Outvoted(others)) => Verdict::Outvoted(
+            BTreeSet::from_iter(some.into_iter().chain(others)).into_iter().collect(),
+        ),
+        (first, _) => first,
     }
 }
 
@@ -197,5 +214,21 @@ mod tests {
         assert_eq!(of(&[8, 7, 7], 5), Verdict::Disputed);
         assert_eq!(of(&[8, 7], 2), Verdict::Disputed);
         assert_eq!(of(&[8, 7, 9], 3), Verdict::Disputed);
+    }
+
+    #[test]
+    fn second_digests_are_compared_among_the_replicas_that_give_one() {
+        let of = |firsts: [u64; 3], seconds: [Option<u64>; 3]| {
+            verdict_on_both(&(1..).map(NodeId).zip(firsts.into_iter().zip(seconds)).collect(), 3)
+        };
+        let outvoted =
+            |nodes: &[u64]| Verdict::Outvoted(nodes.iter().copied().map(NodeId).collect());
+        for seconds in [[None; 3], [Some(1), None, None], [Some(1), Some(1), None], [Some(1); 3]] {
+            assert_eq!(of([7; 3], seconds), Verdict::Agreed);
+        }
+        assert_eq!(of([7; 3], [1, 2, 1].map(Some)), outvoted(&[2]));
+        assert_eq!(of([7, 7, 8], [1, 2, 1].map(Some)), outvoted(&[2, 3]));
+        assert_eq!(of([7; 3], [Some(1), Some(2), None]), Verdict::Disputed);
+        assert_eq!(of([8, 7, 7], [Some(1), Some(2), None]), outvoted(&[1]));
     }
 }

@@ -40,8 +40,8 @@ pub(crate) enum ShardDigest {
     Missed,
     /// There is no usable replica, or no digest was asked for.
     Unavailable,
-    /// The digest.
-    Hash(u64),
+    /// The digest, and the second one if the replica's kind and version have one.
+    Hash(u64, Option<u64>),
 }
 
 /// The digests of one node. Cheap to clone.
@@ -116,18 +116,22 @@ impl Shared {
         let replicas = self.client.replicas().await.ok()?;
         let replica =
             replicas.into_iter().find(|it| it.info.group == group && it.info.kind.is_some())?;
-        let digest = match await_entry(&replica, index).await {
+        let (first, second) = match await_entry(&replica, index).await {
             Answer::Digest(parcel) => parcel.take()?,
             Answer::NotYet | Answer::Passed => return Some(ShardDigest::Missed),
             _ => return None,
         };
         let _permit = self.computing.acquire().await.ok()?;
-        let hash = tokio::task::spawn_blocking(digest).await.ok()?;
+        let compute = move || {
+            let hash = first()?;
+            second.map(|it| it()).transpose().map(|second| ShardDigest::Hash(hash, second))
+        };
+        let hash = tokio::task::spawn_blocking(compute).await.ok()?;
         if hash.is_err() {
             // The replica learns of damage when it next polls its engine.
             replica.ask(Task::Wake).await;
         }
-        hash.ok().map(ShardDigest::Hash)
+        hash.ok()
     }
 }
 

@@ -1,7 +1,8 @@
 //! A hash of the keys, values and deadlines in a store, to compare replicas.
 //!
 //! Replicas remove expired keys, expired fields and garbage at different times. So the hash covers only what commands can see
-//! at the store's time, and leaves out the indexes that are derived from it.
+//! at the store's time, and leaves out the indexes that are derived from it. The outboxes of feeds have a hash of their own,
+//! because earlier versions compute only the first.
 
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError, View};
@@ -16,6 +17,7 @@ use super::value::Value;
 use crate::command::{Kind, UnixMillis};
 use crate::database::Database;
 use crate::slot::Slot;
+use crate::wire::Stored;
 
 impl<E: Engine> Store<E> {
     /// Prepares the digest of all that is [committed](Store::commit). Computing it reads the whole store, on any thread.
@@ -38,7 +40,30 @@ impl<E: Engine> Store<E> {
                     _ => {}
                 }
             }
-            Ok(walk.hash.finalize()[..8].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
+            Ok(walk.finish())
+        }
+    }
+
+    /// The same for the feeds: their states, their undelivered changes, and the large values that they are owed.
+    pub fn prepare_outbox_digest(
+        &self,
+    ) -> impl FnOnce() -> Result<u64, EngineError> + Send + use<E> {
+        let (view, now, captures) = (self.engine.view(), self.meta.now, &self.meta.captures);
+        let (states, mut ranges) = (captures.encode(), Vec::new());
+        for outbox in &captures.outboxes {
+            ranges.extend(
+                (outbox.first < outbox.next).then(|| self.changes_below(outbox, outbox.next)),
+            );
+            ranges.extend(self.job_bounds(outbox));
+        }
+        move || {
+            let mut walk = Walk { view: &view, now, hash: Sha256::new(), dropped: Vec::new() };
+            walk.add([&states, &[], &[]]);
+            for record in ranges.into_iter().flat_map(|bounds| view.scan(bounds)) {
+                let (raw, record) = record?;
+                walk.add([&raw, &record, &[]]);
+            }
+            Ok(walk.finish())
         }
     }
 }
@@ -57,6 +82,10 @@ impl<V: View> Walk<'_, V> {
             self.hash.update((part.len() as u64).to_le_bytes());
             self.hash.update(part);
         }
+    }
+
+    fn finish(self) -> u64 {
+        self.hash.finalize()[..8].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
     }
 
     fn value(&mut self, database: Database, key: &[u8], value: &Value) -> Result<(), EngineError> {

@@ -307,3 +307,29 @@ fn a_feed_that_is_dropped_leaves_nothing_and_an_old_configuration_does_not_reviv
     let mut snapshot = store.snapshot(1 << 20).unwrap();
     assert!(snapshot.read().unwrap().unwrap().len() < 1_000);
 }
+
+#[test]
+fn the_second_digest_covers_the_outboxes_and_the_first_stays_that_of_earlier_versions() {
+    let digests = |store: &mut Store| {
+        store.commit();
+        (store.prepare_digest()().unwrap(), store.prepare_outbox_digest()().unwrap())
+    };
+    // The stores end with the same keys and the same number and size of changes.
+    let after = |mut store: Store, first: &'static str| {
+        apply(&mut store, set(first, 1, Expiry::Never));
+        apply(&mut store, Command::Delete { keys: vec![first.into()] });
+        apply(&mut store, set("kept", 1, Expiry::Never));
+        store
+    };
+    let [mut one, mut other] = ["a", "b"].map(|key| after(with_feed(u64::MAX), key));
+    let (keys, outboxes) = digests(&mut one);
+    assert_eq!(keys, digests(&mut after(Store::in_memory(), "a")).0);
+    assert_eq!(keys, digests(&mut other).0);
+    assert_ne!(outboxes, digests(&mut other).1);
+    let mut one = reopen(one);
+    assert_eq!(digests(&mut one), (keys, outboxes));
+    drain(&mut one);
+    drain(&mut other);
+    assert_eq!(digests(&mut one), digests(&mut other));
+    assert_ne!(digests(&mut one).1, digests(&mut with_feed(u64::MAX)).1);
+}

@@ -14,7 +14,7 @@ use crate::database::Database;
 use crate::slot::{Position, Slot, SlotRange};
 use crate::store::Store;
 use crate::store::databases::DatabaseId;
-use crate::store::layout::{self, damaged};
+use crate::store::layout::{self, Bounds, damaged};
 use crate::store::value::Value;
 use crate::wire::Stored;
 
@@ -196,16 +196,24 @@ impl<E: Engine> Store<E> {
 
     /// All jobs of an outbox, in the order of their slots.
     fn jobs(&self, outbox: &Outbox) -> impl Iterator<Item = Result<Job, EngineError>> + use<'_, E> {
+        let records = self.job_bounds(outbox).flat_map(move |bounds| self.records(bounds));
+        records.map(|record| decode(record?.1))
+    }
+
+    /// Where those are stored.
+    pub(in crate::store) fn job_bounds(
+        &self,
+        outbox: &Outbox,
+    ) -> impl Iterator<Item = Bounds> + use<'_, E> {
         let feed = outbox.id;
         let slots = outbox.jobs.into_iter().flat_map(move |slots| {
             self.counts.slots_from(slots.first).take_while(move |slot| *slot <= slots.last)
         });
         let slots = slots.filter(move |slot| self.counts.is_pinned(*slot) && self.meta.owns(*slot));
-        let records = slots.flat_map(move |slot| {
+        slots.map(move |slot| {
             let key = |feed: u64| layout::element_key(slot, 0, JOBS, &[&feed.to_be_bytes()]);
-            self.records((Bound::Included(key(feed)), Bound::Excluded(key(feed.saturating_add(1)))))
-        });
-        records.map(|record| decode(record?.1))
+            (Bound::Included(key(feed)), Bound::Excluded(key(feed.saturating_add(1))))
+        })
     }
 
     fn save_job(&mut self, place: usize, job: &Job) {

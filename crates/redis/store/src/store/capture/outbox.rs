@@ -166,7 +166,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// The records of an outbox below a number, which is above its first.
-    fn changes_below(&self, outbox: &Outbox, end: u64) -> Bounds {
+    pub(in crate::store) fn changes_below(&self, outbox: &Outbox, end: u64) -> Bounds {
         let key = |number| self.change_key_in(outbox.id, number, 0);
         (Bound::Included(key(outbox.first)), Bound::Excluded(key(end)))
     }
