@@ -319,6 +319,13 @@ mod tests {
     }
 
     #[test]
+    fn a_restore_forgets_a_deferred_compaction() {
+        let deferring = directory().defer_compaction(9).unwrap();
+        let (restored, _) = deferring.restored(&[], &root());
+        assert_eq!([deferring, restored].map(|it| it.deferred_compaction()), [9, 0]);
+    }
+
+    #[test]
     fn a_restore_stops_all_feeds_and_a_recovery_those_that_it_touches() {
         let (restored, _) = directory().restored(&[], &root());
         assert!(live(&restored).is_empty() && restored.feeds_version() > 1 << 40);

@@ -132,6 +132,8 @@ impl Registry {
             } else {
                 0
             },
+            // The directory is of a later moment than etcd's keys, which may not have that revision.
+            deferred_compaction: 0,
             ..Registry::default()
         }
     }
