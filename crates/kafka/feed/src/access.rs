@@ -4,14 +4,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_feed_relay::{Interruption, etcd};
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::acl::{Operation, ResourceType};
 use quorate_kv::auth::{Access, Principal, ROOT};
 use quorate_kv::request::{KeyRange, RangeEnd};
 use quorate_kv::store::AuthTable;
 use quorate_node::directory::Feed;
-
-use crate::{Interruption, etcd};
 
 /// Says whether the creator of a Redis feed may still read its keys.
 pub type RedisCheck = Arc<dyn Fn(&AuthTable, &Feed) -> bool + Send + Sync>;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quorate_feed_relay::{Interruption, duties, etcd, redis};
 use quorate_frontend::kafka::{NewTopic, TopicError, TopicRefusal};
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::acl::{CLUSTER_NAME, Operation, ResourceType};
@@ -17,8 +18,7 @@ use quorate_redis::capture::Outbox;
 use tokio::time::timeout;
 
 use crate::access::may;
-use crate::delivery::Target;
-use crate::{Interruption, etcd, redis};
+use crate::host::NodeHost;
 
 /// The bounds of a backlog unless its creator chooses others, and the lowest that it may choose.
 const BYTES_DEFAULT: u64 = 1 << 30;
@@ -203,7 +203,7 @@ pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
         }
         Err(refusal) => return Err(FeedError::Refused(refusal.to_string())),
     };
-    timeout(ANSWER_WITHIN, start(node, id)).await.ok();
+    timeout(ANSWER_WITHIN, duties::start(&NodeHost::new(node), id)).await.ok();
     Ok(id)
 }
 
@@ -243,17 +243,6 @@ pub async fn list(node: &NodeClient, topic: Option<&str>) -> Result<Vec<Status>,
     Ok(inspect(node, feeds).await)
 }
 
-/// Makes a new feed take all changes from now on.
-pub(crate) async fn start(node: &NodeClient, id: u64) -> Result<(), Interruption> {
-    let catalog = node.catalog(true).await?;
-    let revision = match Target::of(node, id).await?.feed.is_redis {
-        true => redis::configure(node, catalog.directory()).await.map(|()| 0)?,
-        false => node.status().await?.revision.0,
-    };
-    node.change_feeds(|directory| directory.start_feed(id, revision)).await?;
-    Ok(())
-}
-
 pub(crate) async fn inspect(node: &NodeClient, feeds: Vec<(&str, &Feed)>) -> Vec<Status> {
     let mut all = Vec::new();
     for (topic, feed) in feeds {
@@ -279,12 +268,12 @@ async fn status(node: &NodeClient, topic: &str, feed: &Feed) -> Status {
 async fn lag(node: &NodeClient, feed: &Feed, start: i64) -> Result<Lag, Interruption> {
     if !feed.is_redis {
         let now = node.status().await?.revision.0;
-        let delivered = etcd::delivered(&Target::of(node, feed.id).await?).await?;
+        let delivered = etcd::delivered(&NodeHost::new(node), feed.id).await?;
         let changes = now.saturating_sub(delivered.unwrap_or(start)).max(0).unsigned_abs();
         return Ok(Lag { changes, is_copying: delivered.is_none(), ..Lag::default() });
     }
     let mut lag = Lag::default();
-    for page in redis::inspect(node, feed.id).await? {
+    for page in redis::inspect(&NodeHost::new(node), feed.id).await? {
         let outbox: Outbox = page.outbox.ok_or(Interruption::Ended)?;
         // The rest of a large value counts: a lag of 0 means that the topic is complete.
         let owed = u64::from(outbox.owes_contents());

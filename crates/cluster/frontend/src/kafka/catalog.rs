@@ -145,6 +145,11 @@ impl Catalog {
         &self.cluster.directory
     }
 
+    /// The same, to keep.
+    pub fn shared_directory(&self) -> Arc<Directory> {
+        self.cluster.directory.clone()
+    }
+
     /// Whether the cluster's feature level allows transactions, feeds and followed topics.
     pub fn has_transactions(&self) -> bool {
         self.cluster.level >= quorate_node::levels::KAFKA_TRANSACTIONS.0

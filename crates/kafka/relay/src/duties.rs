@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use quorate_frontend::node_client::NodeClient;
 use quorate_kv::request::{Command, CompactRequest, Revision};
 use quorate_node::directory::Feed;
-use tokio::time::{sleep, timeout};
 
 use crate::delivery::Target;
-use crate::supervisor::stop;
-use crate::{Interruption, commands, etcd, redis};
+use crate::host::until;
+use crate::{Host, Interruption, etcd, redis, stop};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// A partition that does not answer must not hold up the other feeds for longer.
@@ -19,60 +17,75 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 const STEPS_OF_A_BOUND: u64 = 8;
 
 /// Runs until it is dropped. A step that fails is taken again.
-pub(crate) async fn run(node: NodeClient) {
+pub async fn run(host: &impl Host) {
     let shards = async {
         let mut configured = 0;
         loop {
-            configured = configure(&node, configured).await.unwrap_or(configured);
-            sleep(CHECK_EVERY).await;
+            configured = configure(host, configured).await.unwrap_or(configured);
+            host.sleep(CHECK_EVERY).await;
         }
     };
     let history = async {
         loop {
-            release_history(&node).await.ok();
-            sleep(CHECK_EVERY).await;
+            release_history(host).await.ok();
+            host.sleep(CHECK_EVERY).await;
         }
     };
     let ((), ()) = join(shards, history).await;
 }
 
+/// Makes a new feed take all changes from now on.
+///
+/// # Errors
+/// If the feed has ended, or a shard does not answer. [`run`] starts it later then.
+pub async fn start(host: &impl Host, id: u64) -> Result<(), Interruption> {
+    let directory = host.directory(true).await?;
+    let is_redis = Target::of(host, id).await?.feed.is_redis;
+    let revision = match is_redis {
+        true if host.mutants().has("starts_before_the_shards_have_it") => 0,
+        true => redis::configure(host, &directory).await.map(|()| 0)?,
+        false => host.status().await?.revision.0,
+    };
+    host.change_directory(&|directory| directory.start_feed(id, revision)).await?;
+    Ok(())
+}
+
 /// Starts the feeds whose creators have not, and has the shards drop those that have ended. Returns the version that they have.
-async fn configure(node: &NodeClient, configured: u64) -> Result<u64, Interruption> {
-    let catalog = node.catalog(false).await?;
-    let directory = catalog.directory();
+async fn configure(host: &impl Host, configured: u64) -> Result<u64, Interruption> {
+    let directory = host.directory(false).await?;
     let mut starts = Vec::new();
     for (_, feed) in directory.feeds() {
         if feed.is_live() && feed.start.is_none() {
-            starts.push(commands::start(node, feed.id));
+            starts.push(start(host, feed.id));
         }
     }
     join_all(starts).await;
     if configured < directory.feeds_version() {
-        redis::configure(node, directory).await?;
+        redis::configure(host, &directory).await?;
     }
     Ok(directory.feeds_version())
 }
 
 /// Moves the holds of etcd's feeds, and makes the compaction that they have put off.
-async fn release_history(node: &NodeClient) -> Result<(), Interruption> {
-    let (status, catalog) = (node.status().await?, node.catalog(false).await?);
-    let (deferred, mut feeds) = (catalog.directory().deferred_compaction(), Vec::new());
-    for (_, feed) in catalog.directory().feeds() {
+async fn release_history(host: &impl Host) -> Result<(), Interruption> {
+    let (status, directory) = (host.status().await?, host.directory(false).await?);
+    let (deferred, mut feeds) = (directory.deferred_compaction(), Vec::new());
+    for (_, feed) in directory.feeds() {
         if feed.is_live() && !feed.is_redis && feed.start.is_some() {
-            feeds.push(move_hold(node, feed, status.revision.0, deferred));
+            feeds.push(move_hold(host, feed, status.revision.0, deferred));
         }
     }
     join_all(feeds).await;
-    let hold = node.cached_catalog().directory().history_hold();
+    let hold = host.directory(false).await?.history_hold();
     let revision = Revision(hold.map_or(deferred, |hold| hold.min(deferred)));
     if revision.0 > status.compact_revision.0.max(0) {
-        node.command(Command::Compact(CompactRequest { revision, physical: false })).await?;
+        host.command(Command::Compact(CompactRequest { revision, physical: false })).await?;
     }
     Ok(())
 }
 
 async fn move_hold(
-    node: &NodeClient,
+    host: &impl Host,
     feed: &Feed,
     now: i64,
     deferred: i64,
@@ -85,14 +98,15 @@ async fn move_hold(
     if !is_worth(now) {
         return Ok(());
     }
-    let target = Target::of(node, feed.id).await?;
-    let delivered = timeout(ANSWER_WITHIN, etcd::delivered(&target)).await;
-    let delivered = delivered.ok().and_then(Result::ok).flatten().unwrap_or(feed.hold);
-    if gains(now).saturating_sub(gains(delivered)) > feed.backlog_max {
+    let delivered = until(host.sleep(ANSWER_WITHIN), etcd::delivered(host, feed.id)).await;
+    let delivered = delivered.and_then(Result::ok).flatten().unwrap_or(feed.hold);
+    if gains(now).saturating_sub(gains(delivered)) > feed.backlog_max
+        && !host.mutants().has("holds_history_beyond_the_bound")
+    {
         let why = format!("the backlog has passed its bound of {} revisions", feed.backlog_max);
-        stop(node, feed.id, &why).await?;
+        stop(host, feed.id, &why).await?;
     } else if is_worth(delivered) {
-        node.change_feeds(|directory| directory.release_history(feed.id, delivered)).await?;
+        host.change_directory(&|directory| directory.release_history(feed.id, delivered)).await?;
     }
     Ok(())
 }

@@ -12,17 +12,15 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_frontend::clock;
-use quorate_frontend::node_client::NodeClient;
+use quorate_core::UnixMillis;
 use quorate_kv::request::{KeyRange, KeyValue, Query, RangeEnd, RangeRequest, Response, Revision};
 use quorate_kv::store::{Changes, Portion};
 use quorate_kv::watch::{History, Known, Wanted};
 use quorate_node::directory::Feed;
 use quorate_node::error::Error;
-use tokio::time::sleep;
 
 use crate::delivery::{Record, Target, Writer};
-use crate::{Interruption, access, json, off_loop};
+use crate::{Host, Interruption, json};
 
 const RECORDS: u32 = 0;
 const FLOOR: u32 = 1;
@@ -38,21 +36,21 @@ const PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_AFTER_OTHERS: Duration = Duration::from_millis(100);
 
 /// A feed's writers.
-struct Relay<'a> {
-    node: &'a NodeClient,
+struct Relay<'a, H> {
+    host: &'a H,
     feed: &'a Feed,
     records: Writer,
     floor: Writer,
 }
 
 /// Delivers until something goes wrong.
-pub(crate) async fn run(node: &NodeClient, feed: &Feed) -> Result<Infallible, Interruption> {
+pub(crate) async fn run(host: &impl Host, feed: &Feed) -> Result<Infallible, Interruption> {
     let start = feed.start.ok_or(Interruption::Ended)?;
     let (records, floor) = (Writer::new(feed, RECORDS), Writer::new(feed, FLOOR));
-    let mut relay = Relay { node, feed, records, floor };
+    let mut relay = Relay { host, feed, records, floor };
     // In this order, because another relay may be raising the floor.
-    let compacted = node.status().await?.compact_revision;
-    let floor = relay.floor.mark(&Target::of(node, feed.id).await?, &Bytes::new()).await?;
+    let compacted = host.status().await?.compact_revision;
+    let floor = relay.floor.mark(&Target::of(host, feed.id).await?, &Bytes::new()).await?;
     let done = revision_at(&floor);
     if done.unwrap_or(start) < compacted.0 {
         let why = format!(
@@ -68,13 +66,17 @@ pub(crate) async fn run(node: &NodeClient, feed: &Feed) -> Result<Infallible, In
 }
 
 /// The revision up to which a feed has delivered, or an earlier one; none before it has delivered its contents.
-pub(crate) async fn delivered(target: &Target) -> Result<Option<i64>, Interruption> {
+///
+/// # Errors
+/// If the feed has ended, or its first partition does not answer.
+pub async fn delivered(host: &impl Host, feed: u64) -> Result<Option<i64>, Interruption> {
+    let target = Target::of(host, feed).await?;
     let without_contents = target.feed.start.filter(|_| !target.feed.has_contents);
     Ok(revision_at(&target.peek(FLOOR).await?).or(without_contents))
 }
 
 /// The keys that begin with a prefix.
-pub(crate) fn with_prefix(prefix: &Bytes) -> KeyRange {
+pub fn with_prefix(prefix: &Bytes) -> KeyRange {
     let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(RangeEnd::Unbounded, |last| {
         RangeEnd::Before([&prefix[..last], &[prefix[last] + 1]].concat().into())
     });
@@ -82,7 +84,7 @@ pub(crate) fn with_prefix(prefix: &Bytes) -> KeyRange {
     KeyRange { start: prefix.clone().max(Bytes::from_static(&[0])), end }
 }
 
-impl Relay<'_> {
+impl<H: Host> Relay<'_, H> {
     async fn deliver_contents(
         &mut self,
         start: Revision,
@@ -100,8 +102,7 @@ impl Relay<'_> {
                 skips_count: true,
                 ..RangeRequest::of(range)
             };
-            let (_, Response::Range(page)) = self.node.query(Query::Range(request), false).await?
-            else {
+            let Response::Range(page) = self.host.query(Query::Range(request)).await? else {
                 return Err(Interruption::Retry(
                     "the node has answered a read with something else".into(),
                 ));
@@ -110,9 +111,10 @@ impl Relay<'_> {
             let last = page.kvs.last().filter(|_| page.kvs.len() >= limit);
             floor = last.map_or_else(|| position(start, u64::MAX), position_in_contents);
             let is_last = last.is_none();
-            let records = off_loop(move || {
+            let time = self.host.now();
+            let records = self.host.off_loop(move || {
                 let render = |kv: &KeyValue| {
-                    record(kv, position_in_contents(kv), json::etcd_contents(feed, kv))
+                    record(kv, position_in_contents(kv), json::etcd_contents(feed, kv), time)
                 };
                 Ok(page.kvs.iter().map(render).collect::<Vec<_>>())
             });
@@ -127,7 +129,7 @@ impl Relay<'_> {
     async fn deliver_changes(&mut self, mut done: Revision) -> Result<Infallible, Interruption> {
         let mut known = None;
         loop {
-            let history = self.node.history(known).await?;
+            let history = self.host.history(known).await?;
             let now = history.now;
             known = Some(Known { revision: done, auth: history.auth.version() });
             if now <= done {
@@ -136,22 +138,26 @@ impl Relay<'_> {
             if history.compacted > done {
                 return Err(Interruption::Retry("another node has delivered meanwhile".into()));
             }
-            let feed = self.feed.clone();
-            let (records, upto) = off_loop(move || read(&history, &feed, done.next())).await?;
+            let (feed, time) = (self.feed.clone(), self.host.now());
+            let (records, upto) =
+                self.host.off_loop(move || read(&history, &feed, done.next(), time)).await?;
             self.deliver(&records, &position(upto, u64::MAX)).await?;
             done = upto;
             known = known.map(|known| Known { revision: done, ..known });
             if done >= now {
-                sleep(if records.is_empty() { PAUSE_AFTER_OTHERS } else { PAUSE }).await;
+                self.host.sleep(if records.is_empty() { PAUSE_AFTER_OTHERS } else { PAUSE }).await;
             }
         }
     }
 
     async fn deliver(&mut self, records: &[Record], floor: &Bytes) -> Result<(), Interruption> {
-        if !records.is_empty() && self.feed.creator.is_some() {
-            access::check(self.node, self.feed, access::may_read_etcd).await?;
+        if !records.is_empty() {
+            self.host.check_access(self.feed).await?;
         }
-        let target = Target::of(self.node, self.feed.id).await?;
+        let target = Target::of(self.host, self.feed.id).await?;
+        if self.host.mutants().has("raises_the_floor_before_delivery") {
+            self.floor.mark(&target, floor).await?;
+        }
         self.records.write(&target, records).await?;
         self.floor.mark(&target, floor).await.map(|_| ())
     }
@@ -162,6 +168,7 @@ fn read(
     history: &History,
     feed: &Feed,
     from: Revision,
+    time: UnixMillis,
 ) -> Result<(Vec<Record>, Revision), Interruption> {
     let (hull, holds) = (|| with_prefix(&feed.prefix), |key: &Bytes| key.starts_with(&feed.prefix));
     let wanted = Wanted { hull: &hull, holds: &holds };
@@ -174,14 +181,14 @@ fn read(
     let revisions = events.chunk_by(|one, other| one.kv.mod_revision == other.kv.mod_revision);
     let records = revisions.flat_map(|events| (0..).zip(events)).map(|(number, event)| {
         let value = json::etcd_change(feed.id, &event.kv, event.is_deletion);
-        record(&event.kv, position(event.kv.mod_revision, number), value)
+        record(&event.kv, position(event.kv.mod_revision, number), value, time)
     });
     Ok((records.collect(), upto))
 }
 
 /// The history has no times, so a record has that of its delivery.
-fn record(kv: &KeyValue, position: Bytes, value: Vec<u8>) -> Record {
-    Record { position, key: Some(kv.key.clone()), value, time_ms: clock::now().0 }
+fn record(kv: &KeyValue, position: Bytes, value: Vec<u8>, time: UnixMillis) -> Record {
+    Record { position, key: Some(kv.key.clone()), value, time_ms: time.0 }
 }
 
 fn position_in_contents(kv: &KeyValue) -> Bytes {

@@ -4,17 +4,15 @@
 //! there. The caller gives all records after some position up to which every partition is complete. Those that a partition has
 //! are left out. A writer needs no state: what it remembers of the cursors only saves a round trip.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_frontend::kafka::{self, Shard};
-use quorate_frontend::node_client::NodeClient;
+use quorate_core::GroupId;
 use quorate_kafka_wire::batch::{Builder, Compression, partition_of_key};
 use quorate_node::directory::Feed;
-use quorate_node::kafka::log::{Delivery, Reply, Request, Routed, Source};
+use quorate_node::event_loops::EventLoop;
+use quorate_node::kafka::log::{Delivery, Reply, Routed, Source};
 
-use crate::Interruption;
+use crate::{Host, Interruption};
 
 /// A batch has no more bytes, unless it has one record. Kafka's clients expect batches below 1 MB.
 const BATCH_BYTES: usize = 512 << 10;
@@ -43,10 +41,10 @@ pub(crate) trait Topic: Sync {
 }
 
 /// A live feed, as this node's directory has it.
-pub(crate) struct Target {
-    pub(crate) node: NodeClient,
+pub(crate) struct Target<'a, H> {
+    host: &'a H,
     pub(crate) feed: Feed,
-    topic: Arc<kafka::Topic>,
+    partitions: Vec<(EventLoop, GroupId)>,
 }
 
 /// See the module.
@@ -56,15 +54,17 @@ pub(crate) struct Writer {
     cursors: Vec<Bytes>,
 }
 
-impl Target {
+impl<'a, H: Host> Target<'a, H> {
     /// A relay calls this between each read and its delivery. The change that recovers a shard also stops its feeds, so nothing
     /// of the recovered shard is delivered.
-    pub(crate) async fn of(node: &NodeClient, id: u64) -> Result<Self, Interruption> {
-        let catalog = node.catalog(false).await?;
-        let found = catalog.directory().feeds().find(|(_, it)| it.id == id && it.is_live());
+    pub(crate) async fn of(host: &'a H, id: u64) -> Result<Self, Interruption> {
+        let directory = host.directory(false).await?;
+        let found = directory.feeds().find(|(_, it)| it.id == id && it.is_live());
         let (name, feed) = found.ok_or(Interruption::Ended)?;
-        let topic = catalog.topic(name).ok_or(Interruption::Ended)?.clone();
-        Ok(Target { node: node.clone(), feed: feed.clone(), topic })
+        let topic = directory.topic(name).ok_or(Interruption::Ended)?;
+        let partitions =
+            topic.shards.iter().map(|it| (directory.event_loop_of(it), it.group())).collect();
+        Ok(Target { host, feed: feed.clone(), partitions })
     }
 
     /// A cursor of the first partition. It may be an earlier one.
@@ -73,9 +73,8 @@ impl Target {
     }
 
     async fn ask(&self, partition: usize, command: Routed) -> Result<Bytes, Interruption> {
-        let Shard { group, event_loop, .. } =
-            *self.topic.partitions.get(partition).ok_or(Interruption::Ended)?;
-        match self.node.ask_partitions(event_loop, Request::Routed(group, command)).await {
+        let place = *self.partitions.get(partition).ok_or(Interruption::Ended)?;
+        match self.host.command_partition(place, command).await {
             Ok(Reply::Cursor(cursor)) => cursor.ok_or(Interruption::Ended),
             Ok(_) => Err(Interruption::Retry(format!("partition {partition} has given no cursor"))),
             Err(failure) => {
@@ -86,7 +85,7 @@ impl Target {
     }
 }
 
-impl Topic for Target {
+impl<H: Host> Topic for Target<'_, H> {
     async fn deliver(&self, partition: usize, delivery: Delivery) -> Result<Bytes, Interruption> {
         self.ask(partition, Routed::Deliver(delivery)).await
     }

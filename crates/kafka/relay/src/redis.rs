@@ -13,17 +13,14 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use quorate_frontend::node_client::NodeClient;
 use quorate_node::directory::{Directory, Feed};
 use quorate_redis::capture::{Capture, Change, Effect, Page, Wanted, Write};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
-use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
 
 use crate::delivery::{Record, Target, Writer};
-use crate::supervisor::{RETRY_AFTER, log_retry};
-use crate::{Interruption, RedisCheck, access, json, off_loop};
+use crate::host::until;
+use crate::{Host, Interruption, RETRY_AFTER, json};
 
 const PAGE_BYTES: u64 = 1 << 20;
 /// How many shards of a feed have a page in memory at a time.
@@ -38,13 +35,11 @@ const TICKS_MAX: usize = 256;
 const TRIES_MAX: usize = 50;
 
 /// What the tasks of a feed share.
-struct Relay<'a> {
-    node: &'a NodeClient,
+struct Relay<'a, H> {
+    host: &'a H,
     feed: &'a Feed,
-    check: &'a RedisCheck,
     cleared: Mutex<BTreeSet<Slot>>,
     pages: Semaphore,
-    log_throttle: LogThrottle,
 }
 
 /// What one round has found.
@@ -55,50 +50,46 @@ enum Round {
 }
 
 /// Delivers until the feed must stop.
-pub(crate) async fn run(
-    node: &NodeClient,
-    feed: &Feed,
-    check: &RedisCheck,
-) -> Result<Infallible, Interruption> {
+pub(crate) async fn run(host: &impl Host, feed: &Feed) -> Result<Infallible, Interruption> {
     let (cleared, pages) = (Mutex::default(), Semaphore::new(PAGES_MAX));
-    let relay = Relay { node, feed, check, cleared, pages, log_throttle: LogThrottle::default() };
+    let relay = Relay { host, feed, cleared, pages };
     let (mut known, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
-        for slots in shards_of(node.catalog(false).await?.directory()) {
+        for slots in shards_of(&*host.directory(false).await?) {
             if known.insert(slots.first) {
                 tasks.push(relay.follow(slots.first));
             }
         }
-        if let Ok(end) = timeout(LOOK_EVERY, tasks.next()).await {
+        if let Some(end) = until(host.sleep(LOOK_EVERY), tasks.next()).await {
             return Err(end.unwrap_or(Interruption::Ended));
         }
     }
 }
 
 /// Gives all shards the feeds of a directory.
-pub(crate) async fn configure(
-    node: &NodeClient,
-    directory: &Directory,
-) -> Result<(), Interruption> {
+pub(crate) async fn configure(host: &impl Host, directory: &Directory) -> Result<(), Interruption> {
     let (feeds, version) = (wanted(directory), directory.feeds_version());
     let mut shards = Vec::new();
     for slots in shards_of(directory) {
-        shards.push(configure_slots(node, slots, version, &feeds));
+        shards.push(configure_slots(host, slots, version, &feeds));
     }
     join_all(shards).await.into_iter().collect()
 }
 
 /// The state of a feed in each shard.
-pub(crate) async fn inspect(node: &NodeClient, feed: u64) -> Result<Vec<Page>, Interruption> {
+///
+/// # Errors
+/// If a shard does not answer.
+pub async fn inspect(host: &impl Host, feed: u64) -> Result<Vec<Page>, Interruption> {
     let mut shards = Vec::new();
-    for slots in shards_of(node.catalog(false).await?.directory()) {
-        shards.push(inspect_slots(node, slots, feed));
+    for slots in shards_of(&*host.directory(false).await?) {
+        shards.push(inspect_slots(host, slots, feed));
     }
     let pages: Result<Vec<_>, _> = join_all(shards).await.into_iter().collect();
     Ok(pages?.concat())
 }
 
-impl Relay<'_> {
+impl<H: Host> Relay<'_, H> {
     /// Delivers the changes of one shard. Other shards go on while it fails.
     async fn follow(&self, shard: Slot) -> Interruption {
         let (mut writer, mut pause) = (Writer::new(self.feed, shard.number().into()), PAUSE_MIN);
@@ -108,18 +99,18 @@ impl Relay<'_> {
                 Ok(Round::CaughtUp) => PAUSE_MIN,
                 Ok(Round::Idle) => PAUSE_MAX.min(2 * pause),
                 Err(Interruption::Retry(why)) => {
-                    log_retry(&self.log_throttle, self.feed.id, &why);
+                    self.host.report_retry(self.feed.id, &why);
                     RETRY_AFTER
                 }
                 Err(end) => return end,
             };
-            sleep(pause).await;
+            self.host.sleep(pause).await;
         }
     }
 
     async fn round(&self, shard: Slot, writer: &mut Writer) -> Result<Round, Interruption> {
         let (feed, _permit) = (self.feed.id, self.pages.acquire().await);
-        let Page { slots, outbox, changes, .. } = read(self.node, shard, feed, PAGE_BYTES).await?;
+        let Page { slots, outbox, changes, .. } = read(self.host, shard, feed, PAGE_BYTES).await?;
         let SlotRange { first, last } = slots;
         let lost = || {
             Interruption::Stop(format!("the shard with slots {first}-{last} has lost its changes"))
@@ -130,9 +121,12 @@ impl Relay<'_> {
         }
         let (number, delivered) = (outbox.first, outbox.first + changes.len() as u64);
         if !changes.is_empty() {
-            let records = off_loop(move || render(feed, number, changes)).await?;
-            access::check(self.node, self.feed, |users, feed| (self.check)(users, feed)).await?;
-            writer.write(&Target::of(self.node, feed).await?, &records).await?;
+            let records = self.host.off_loop(move || render(feed, number, &changes)).await?;
+            self.host.check_access(self.feed).await?;
+            let written = writer.write(&Target::of(self.host, feed).await?, &records).await;
+            if !self.host.mutants().has("drops_changes_before_delivery") {
+                written?;
+            }
         }
         if outbox.has_overflowed && delivered == outbox.next {
             let bound = self.feed.backlog_max;
@@ -146,7 +140,7 @@ impl Relay<'_> {
         if delivered == number && !outbox.owes_contents() {
             return Ok(Round::Idle);
         }
-        self.node.command_slot(shard, Capture::Advance { shard, feed, delivered }.into()).await?;
+        self.host.command_slot(shard, Capture::Advance { shard, feed, delivered }.into()).await?;
         Ok(if delivered < outbox.next || outbox.owes_contents() {
             Round::Behind
         } else {
@@ -156,23 +150,24 @@ impl Relay<'_> {
 
     fn is_cleared(&self, shard: Slot) -> bool {
         self.cleared.lock().unwrap_or_else(PoisonError::into_inner).contains(&shard)
+            || self.host.mutants().has("delivers_a_new_shard_early")
     }
 }
 
 async fn read(
-    node: &NodeClient,
+    host: &impl Host,
     shard: Slot,
     feed: u64,
     bytes_max: u64,
 ) -> Result<Page, Interruption> {
     let failed = |why: &str| Interruption::Retry(format!("the shard of slot {shard}: {why}"));
-    let reply = node.command_slot(shard, Capture::Read { shard, feed, bytes_max }.into()).await;
+    let reply = host.command_slot(shard, Capture::Read { shard, feed, bytes_max }.into()).await;
     Page::from_reply(&reply.map_err(|it| failed(&it.to_string()))?)
         .ok_or_else(|| failed("it is being split"))
 }
 
 /// The records for the changes from a number on.
-fn render(feed: u64, first: u64, changes: Vec<Bytes>) -> Result<Vec<Record>, Interruption> {
+fn render(feed: u64, first: u64, changes: &[Bytes]) -> Result<Vec<Record>, Interruption> {
     let record = |(number, change): (u64, Bytes)| {
         let unknown =
             || Interruption::Retry("this version does not know a change; upgrade this node".into());
@@ -184,7 +179,7 @@ fn render(feed: u64, first: u64, changes: Vec<Bytes>) -> Result<Vec<Record>, Int
         let position = Bytes::copy_from_slice(&number.to_be_bytes());
         Ok(Record { position, key, value: json::redis_change(feed, &change), time_ms: change.at.0 })
     };
-    (first..).zip(changes).map(record).collect()
+    (first..).zip(changes.iter().cloned()).map(record).collect()
 }
 
 fn wanted(directory: &Directory) -> Vec<Wanted> {
@@ -201,7 +196,7 @@ fn wanted(directory: &Directory) -> Vec<Wanted> {
 
 /// Each shard says where it ends, because it may have been split.
 async fn configure_slots(
-    node: &NodeClient,
+    host: &impl Host,
     slots: SlotRange,
     version: u64,
     feeds: &[Wanted],
@@ -209,14 +204,14 @@ async fn configure_slots(
     let mut shard = slots.first;
     for _ in 0..TRIES_MAX {
         for _ in 0..TICKS_MAX {
-            if feeds.is_empty() || !read(node, shard, 0, 0).await?.has_expired_keys {
+            if feeds.is_empty() || !read(host, shard, 0, 0).await?.has_expired_keys {
                 break;
             }
-            node.command_slot(shard, Command::Tick).await?;
+            host.command_slot(shard, Command::Tick).await?;
         }
         let command = Capture::Configure { shard, version, feeds: feeds.to_vec() };
-        let Reply::Integer(last) = node.command_slot(shard, command.into()).await? else {
-            sleep(PAUSE_MIN).await;
+        let Reply::Integer(last) = host.command_slot(shard, command.into()).await? else {
+            host.sleep(PAUSE_MIN).await;
             continue;
         };
         match u16::try_from(last).ok().and_then(Slot::new).and_then(Slot::next) {
@@ -228,13 +223,13 @@ async fn configure_slots(
 }
 
 async fn inspect_slots(
-    node: &NodeClient,
+    host: &impl Host,
     slots: SlotRange,
     feed: u64,
 ) -> Result<Vec<Page>, Interruption> {
     let (mut pages, mut next) = (Vec::new(), Some(slots.first));
     while let Some(shard) = next.filter(|it| *it <= slots.last) {
-        let page = read(node, shard, feed, 0).await?;
+        let page = read(host, shard, feed, 0).await?;
         next = page.slots.last.next();
         pages.push(page);
     }
