@@ -6,6 +6,8 @@
 //! | [`Storage`] | How is the state made durable, measured, compared and copied? |
 //! | [`Model`] | Where does a replica keep its data, and how do requests reach a shard? |
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId};
 pub use quorate_engine::{BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
@@ -264,6 +266,11 @@ pub trait Model: StateMachine + Sized {
 
     /// Which replicas may execute a command, and how often.
     fn access(command: &Self::Command) -> Access;
+
+    /// For how long a leader may hold a read that is a long poll. Until then, its silence is no reason to doubt it.
+    fn held_for(_command: &Self::Command) -> Duration {
+        Duration::ZERO
+    }
 
     /// Whether a read may keep its leader busy for so long that another is elected. It is not sent to that one right away.
     fn may_be_slow(_command: &Self::Command) -> bool {

@@ -240,32 +240,44 @@ pub async fn list(node: &NodeClient, topic: Option<&str>) -> Result<Vec<Status>,
             && may(&users, node.user(), Operation::Describe, (ResourceType::Topic, name))
     });
     feeds.sort_by_key(|(name, _)| *name);
-    Ok(inspect(node, feeds).await)
+    Ok(inspect(node, feeds, true).await)
 }
 
-pub(crate) async fn inspect(node: &NodeClient, feeds: Vec<(&str, &Feed)>) -> Vec<Status> {
+/// Without `is_linearizable` it wakes no idle shard, and a deposed leader may answer.
+pub(crate) async fn inspect(
+    node: &NodeClient,
+    feeds: Vec<(&str, &Feed)>,
+    is_linearizable: bool,
+) -> Vec<Status> {
     let mut all = Vec::new();
     for (topic, feed) in feeds {
-        all.push(status(node, topic, feed));
+        all.push(status(node, topic, feed, is_linearizable));
     }
     join_all(all).await
 }
 
-async fn status(node: &NodeClient, topic: &str, feed: &Feed) -> Status {
+async fn status(node: &NodeClient, topic: &str, feed: &Feed, is_linearizable: bool) -> Status {
     let lag = match feed.start.filter(|_| feed.is_live()) {
         None => None,
-        Some(start) => Some(match timeout(ANSWER_WITHIN, lag(node, feed, start)).await {
-            Ok(lag) => lag.map_err(|why| why.to_string()),
-            Err(_) => {
-                Err("a shard of its keyspace or its topic does not answer; see `quorate status`"
-                    .into())
-            }
-        }),
+        Some(start) => {
+            Some(match timeout(ANSWER_WITHIN, lag(node, feed, start, is_linearizable)).await {
+                Ok(lag) => lag.map_err(|why| why.to_string()),
+                Err(_) => Err(
+                    "a shard of its keyspace or its topic does not answer; see `quorate status`"
+                        .into(),
+                ),
+            })
+        }
     };
     Status { topic: topic.to_owned(), feed: feed.clone(), lag }
 }
 
-async fn lag(node: &NodeClient, feed: &Feed, start: i64) -> Result<Lag, Interruption> {
+async fn lag(
+    node: &NodeClient,
+    feed: &Feed,
+    start: i64,
+    is_linearizable: bool,
+) -> Result<Lag, Interruption> {
     if !feed.is_redis {
         let now = node.status().await?.revision.0;
         let delivered = etcd::delivered(&NodeHost::new(node), feed.id).await?;
@@ -273,7 +285,7 @@ async fn lag(node: &NodeClient, feed: &Feed, start: i64) -> Result<Lag, Interrup
         return Ok(Lag { changes, is_copying: delivered.is_none(), ..Lag::default() });
     }
     let mut lag = Lag::default();
-    for page in redis::inspect(&NodeHost::new(node), feed.id).await? {
+    for page in redis::inspect(&NodeHost::new(node), feed.id, is_linearizable).await? {
         let outbox: Outbox = page.outbox.ok_or(Interruption::Ended)?;
         // The rest of a large value counts: a lag of 0 means that the topic is complete.
         let owed = u64::from(outbox.owes_contents());

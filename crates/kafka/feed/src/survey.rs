@@ -24,7 +24,8 @@ impl Survey {
     pub(crate) async fn run(self, node: NodeClient) {
         loop {
             let catalog = node.cached_catalog();
-            let feeds = commands::inspect(&node, catalog.directory().feeds().collect()).await;
+            let feeds =
+                commands::inspect(&node, catalog.directory().feeds().collect(), false).await;
             *self.0.lock().unwrap_or_else(PoisonError::into_inner) = feeds;
             sleep(SURVEY_EVERY).await;
         }

@@ -3,6 +3,8 @@
 //! A split leaves the earlier changes of the new shard's keys in the outbox of the old one. So the new shard waits until it is
 //! *cleared*: the shard before it is cleared itself, and has delivered all from before its last split. That shard is the old one,
 //! or was split off later than the new one.
+//!
+//! The task of an idle shard waits in a long poll. Its reply only says when to read again.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -14,9 +16,9 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use quorate_node::directory::{Directory, Feed};
-use quorate_redis::capture::{Capture, Change, Effect, Page, Wanted, Write};
+use quorate_redis::capture::{Capture, Change, Effect, Glance, Page, Wanted, Write};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::delivery::{Record, Target, Writer};
 use crate::host::until;
@@ -25,7 +27,8 @@ use crate::{Host, Interruption, RETRY_AFTER, json};
 const PAGE_BYTES: u64 = 1 << 20;
 /// How many shards of a feed have a page in memory at a time.
 const PAGES_MAX: usize = 32;
-/// The pause of a shard that has caught up, so that changes share their entries. It doubles while there are none.
+/// The pause of a shard that has caught up, so that changes share their entries. It doubles while a shard must be
+/// asked again and again: it is not cleared, or its leader is of an earlier version, which holds no poll.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(80);
 /// How often a relay looks for new shards.
@@ -40,10 +43,13 @@ struct Relay<'a, H> {
     feed: &'a Feed,
     cleared: Mutex<BTreeSet<Slot>>,
     pages: Semaphore,
+    /// Ends the polls when there is a new shard. The old one must read again to clear it.
+    has_split: Notify,
 }
 
 /// What one round has found.
 enum Round {
+    NotCleared,
     Idle,
     CaughtUp,
     Behind,
@@ -52,11 +58,12 @@ enum Round {
 /// Delivers until the feed must stop.
 pub(crate) async fn run(host: &impl Host, feed: &Feed) -> Result<Infallible, Interruption> {
     let (cleared, pages) = (Mutex::default(), Semaphore::new(PAGES_MAX));
-    let relay = Relay { host, feed, cleared, pages };
+    let relay = Relay { host, feed, cleared, pages, has_split: Notify::new() };
     let (mut known, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
         for slots in shards_of(&*host.directory(false).await?) {
             if known.insert(slots.first) {
+                relay.has_split.notify_waiters();
                 tasks.push(relay.follow(slots.first));
             }
         }
@@ -76,14 +83,18 @@ pub(crate) async fn configure(host: &impl Host, directory: &Directory) -> Result
     join_all(shards).await.into_iter().collect()
 }
 
-/// The state of a feed in each shard.
+/// The state of a feed in each shard: linearizably, or without waking an idle one.
 ///
 /// # Errors
 /// If a shard does not answer.
-pub async fn inspect(host: &impl Host, feed: u64) -> Result<Vec<Page>, Interruption> {
+pub async fn inspect(
+    host: &impl Host,
+    feed: u64,
+    is_linearizable: bool,
+) -> Result<Vec<Page>, Interruption> {
     let mut shards = Vec::new();
     for slots in shards_of(&*host.directory(false).await?) {
-        shards.push(inspect_slots(host, slots, feed));
+        shards.push(inspect_slots(host, slots, feed, is_linearizable));
     }
     let pages: Result<Vec<_>, _> = join_all(shards).await.into_iter().collect();
     Ok(pages?.concat())
@@ -94,10 +105,18 @@ impl<H: Host> Relay<'_, H> {
     async fn follow(&self, shard: Slot) -> Interruption {
         let (mut writer, mut pause) = (Writer::new(self.feed, shard.number().into()), PAUSE_MIN);
         loop {
+            let split = self.has_split.notified();
             pause = match self.round(shard, &mut writer).await {
                 Ok(Round::Behind) => continue,
                 Ok(Round::CaughtUp) => PAUSE_MIN,
-                Ok(Round::Idle) => PAUSE_MAX.min(2 * pause),
+                Ok(Round::Idle) if !self.host.mutants().has("reads_idle_shards") => {
+                    match until(split, self.await_work(shard)).await {
+                        Some(Ok(())) | None => continue,
+                        // The next round says what is wrong.
+                        Some(Err(_)) => PAUSE_MAX,
+                    }
+                }
+                Ok(Round::Idle | Round::NotCleared) => PAUSE_MAX.min(2 * pause),
                 Err(Interruption::Retry(why)) => {
                     self.host.report_retry(self.feed.id, &why);
                     RETRY_AFTER
@@ -105,6 +124,26 @@ impl<H: Host> Relay<'_, H> {
                 Err(end) => return end,
             };
             self.host.sleep(pause).await;
+        }
+    }
+
+    /// Returns when a shard may have work.
+    async fn await_work(&self, shard: Slot) -> Result<(), Interruption> {
+        let is_idle = |page: Page| page.outbox.is_some_and(|it| it.is_idle());
+        let mut pause = PAUSE_MIN;
+        loop {
+            match self
+                .host
+                .command_slot(shard, Glance::AtNews.at(shard, self.feed.id).into())
+                .await?
+            {
+                Reply::Missing => {}
+                reply if Page::from_reply(&reply).is_some_and(is_idle) => {
+                    pause = PAUSE_MAX.min(2 * pause);
+                    self.host.sleep(pause).await;
+                }
+                _ => return Ok(()),
+            }
         }
     }
 
@@ -117,7 +156,7 @@ impl<H: Host> Relay<'_, H> {
         };
         let outbox = outbox.ok_or_else(lost)?;
         if first != shard || (outbox.has_predecessor && !self.is_cleared(shard)) {
-            return Ok(Round::Idle);
+            return Ok(Round::NotCleared);
         }
         let (number, delivered) = (outbox.first, outbox.first + changes.len() as u64);
         if !changes.is_empty() {
@@ -160,8 +199,13 @@ async fn read(
     feed: u64,
     bytes_max: u64,
 ) -> Result<Page, Interruption> {
+    ask_for_page(host, Capture::Read { shard, feed, bytes_max }).await
+}
+
+async fn ask_for_page(host: &impl Host, command: Capture) -> Result<Page, Interruption> {
+    let shard = command.shard();
     let failed = |why: &str| Interruption::Retry(format!("the shard of slot {shard}: {why}"));
-    let reply = host.command_slot(shard, Capture::Read { shard, feed, bytes_max }.into()).await;
+    let reply = host.command_slot(shard, command.into()).await;
     Page::from_reply(&reply.map_err(|it| failed(&it.to_string()))?)
         .ok_or_else(|| failed("it is being split"))
 }
@@ -226,10 +270,14 @@ async fn inspect_slots(
     host: &impl Host,
     slots: SlotRange,
     feed: u64,
+    is_linearizable: bool,
 ) -> Result<Vec<Page>, Interruption> {
     let (mut pages, mut next) = (Vec::new(), Some(slots.first));
     while let Some(shard) = next.filter(|it| *it <= slots.last) {
-        let page = read(host, shard, feed, 0).await?;
+        let page = match is_linearizable {
+            true => read(host, shard, feed, 0).await?,
+            false => ask_for_page(host, Glance::Now.at(shard, feed)).await?,
+        };
         next = page.slots.last.next();
         pages.push(page);
     }

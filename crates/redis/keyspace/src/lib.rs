@@ -12,6 +12,7 @@ mod blocking;
 mod census;
 mod eviction;
 mod feeds;
+mod glances;
 mod jobs;
 mod levels;
 mod locks;
@@ -162,7 +163,7 @@ pub struct Slots<E: Engine> {
     /// The replicas that were split, while their upper slots are being copied.
     parents: BTreeSet<GroupId>,
     census: Censuses,
-    /// How many of the requests in flight are polls of blocked clients.
+    /// How many of the requests in flight are polls of blocked clients or of change feeds.
     polls: usize,
     /// Whether the last tick has found queues of tasks to sweep. Then the next one looks again.
     is_sweeping: bool,
@@ -253,6 +254,7 @@ impl<E: Engine> Slots<E> {
         }
         self.name_listeners(group, cx);
         self.answer_waits(group);
+        self.answer_outbox_polls(group);
         if self.shards.get(group).is_some_and(|it| it.state.is_retained())
             && self.parents.insert(group)
         {
@@ -277,6 +279,7 @@ impl<E: Engine> Slots<E> {
                 && state.transfer.is_none()
                 && !state.is_retained()
                 && state.waits.is_idle()
+                && state.outbox_polls.is_empty()
                 && state.feeds.is_idle()
                 && state.long_reads.is_idle()
                 && state.blocking.is_idle()
@@ -288,6 +291,7 @@ impl<E: Engine> Slots<E> {
     fn tick_replica(&mut self, group: GroupId, cx: &mut Context<'_>) {
         let is_splitting = !self.parents.contains(&group) && self.propose_split(group, cx);
         let has_waits = self.age_waits(group)
+            | self.age_outbox_polls(group)
             | self.age_held(group, cx)
             | self.tick_transfer(group, cx)
             | self.tick_transactions(group, cx)

@@ -2,6 +2,7 @@
 //! at which the leader took it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
@@ -23,6 +24,7 @@ use quorate_redis::{Command, Reply, Store, StoreLevel, wire};
 use crate::Answer;
 use crate::blocking::Blocking;
 use crate::feeds::Feeds;
+use crate::glances;
 use crate::locks::Locks;
 use crate::participant::Participant;
 use crate::reads::{LongReads, Read};
@@ -69,6 +71,8 @@ pub struct SlotState<E: Engine> {
     /// Requests that wait for an element.
     pub(crate) waits: Waits,
     pub(crate) blocking: Blocking,
+    /// The relays of change feeds that wait for a change.
+    pub(crate) outbox_polls: Vec<glances::Poll>,
     /// Requests with scripts, and the writes behind them.
     pub(crate) scripts: Scripts,
     /// What it has for eviction, while it leads and there is a memory limit.
@@ -364,6 +368,7 @@ impl<E: Engine> Model for SlotState<E> {
             commands: 0,
             waits: Waits::default(),
             blocking: Blocking::default(),
+            outbox_polls: Vec::new(),
             scripts: Scripts::default(),
             evictor: None,
             feeds: Feeds::default(),
@@ -386,6 +391,10 @@ impl<E: Engine> Model for SlotState<E> {
         if command.is_read() { Access::Read } else { Access::Write }
     }
 
+    fn held_for(command: &Command) -> Duration {
+        if glances::is_poll(command) { glances::HELD_AT_MOST } else { Duration::ZERO }
+    }
+
     fn may_be_slow(command: &Command) -> bool {
         match command {
             Command::Batch(commands)
@@ -394,6 +403,7 @@ impl<E: Engine> Model for SlotState<E> {
             Command::InDatabase(_, command) => Self::may_be_slow(command),
             Command::Collection(_) | Command::Extended(_) => {
                 waits::waiter(command).is_none()
+                    && !glances::is_poll(command)
                     && command.as_message().is_none()
                     && command.as_cross_shard().is_none()
                     && (command.as_block().is_none() || command.gives_values())

@@ -12,7 +12,7 @@ use quorate_redis::{Command, Reply, Slot, StoreLevel};
 
 use crate::levels::store_level;
 use crate::receivers::Receivers;
-use crate::{SlotShard, Slots, eviction, machine};
+use crate::{SlotShard, Slots, eviction, glances, machine};
 
 /// The origin of an entry whose answer changes nothing.
 pub(crate) const BACKGROUND: Origin<Purpose> = Origin::Own(Purpose::Background);
@@ -26,7 +26,7 @@ pub struct Client {
     pub(crate) slot: Slot,
     /// Whether the shard that was to own the slot has said that it does not.
     pub(crate) has_moved: bool,
-    /// Whether it only renews or ends the registration of a blocked client.
+    /// Whether it only renews or ends the registration of a blocked client, or waits for the changes of a feed.
     pub(crate) is_poll: bool,
 }
 
@@ -66,7 +66,8 @@ impl<E: Engine> Slots<E> {
                 _ => quorate_redis::extended::BEFORE_UPGRADE,
             }));
         }
-        let is_poll = matches!(command.as_block(), Some(Block::Poll(_) | Block::Leave(_)));
+        let is_poll = matches!(command.as_block(), Some(Block::Poll(_) | Block::Leave(_)))
+            || glances::is_poll(&command);
         let load = match is_poll {
             true => self.polls / POLLS_PER_REQUEST,
             false => self.shards.in_flight().saturating_sub(self.polls),
@@ -133,6 +134,7 @@ impl<E: Engine> Slots<E> {
             Err(failure) => return self.shards.answer(group, origin, Err(failure), cx),
         };
         if self.wait(group, id, &command, cx)
+            || self.glance(group, id, &command, cx)
             || self.listen(group, id, &command, cx)
             || self.hold(group, id, &command, cx)
         {

@@ -16,6 +16,20 @@ use crate::stream::Id;
 use crate::task::State;
 use crate::wire::Stored;
 
+/// The sizes of a page that mark a read as a [`Glance`]. Earlier versions answer these as any other read.
+const GLANCE_NOW: u64 = 1;
+const GLANCE_AT_NEWS: u64 = 2;
+
+/// A read that the leader answers from its memory while the outbox [is idle](Outbox::is_idle). It takes no step of Raft, so the
+/// shard can sleep. A deposed leader may answer, so the reply is only a hint. Any other outbox gives a [`Page`] as usual.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Glance {
+    /// The reply is a [`Page`], without a wait.
+    Now,
+    /// A long poll. The reply is `Done` once the outbox may have work, and `Missing` if it has had none for a while.
+    AtNews,
+}
+
 /// A command for the shard that owns the slot `shard`. Each may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Capture {
@@ -259,6 +273,27 @@ pub struct Splice {
     pub items: Vec<Bytes>,
 }
 
+impl Glance {
+    /// The command for a feed's outbox in the shard that owns a slot.
+    pub fn at(self, shard: Slot, feed: u64) -> Capture {
+        let bytes_max = if self == Glance::Now { GLANCE_NOW } else { GLANCE_AT_NEWS };
+        Capture::Read { shard, feed, bytes_max }
+    }
+
+    /// The glance that a command is, with its slot and its feed.
+    pub fn of(command: &Command) -> Option<(Glance, Slot, u64)> {
+        let Command::Extended(extended) = command else { return None };
+        let Extended::Capture(Capture::Read { shard, feed, bytes_max }) = **extended else {
+            return None;
+        };
+        match bytes_max {
+            GLANCE_NOW => Some((Glance::Now, shard, feed)),
+            GLANCE_AT_NEWS => Some((Glance::AtNews, shard, feed)),
+            _ => None,
+        }
+    }
+}
+
 impl Capture {
     /// The slot that routes it.
     pub fn shard(&self) -> Slot {
@@ -270,6 +305,11 @@ impl Capture {
 }
 
 impl Outbox {
+    /// Whether a relay has nothing to do here.
+    pub fn is_idle(&self) -> bool {
+        self.first == self.next && !self.has_overflowed && !self.owes_contents()
+    }
+
     /// Whether keys from before the feed's beginning are still to come.
     pub fn is_scanning(&self) -> bool {
         self.scan.is_some()

@@ -82,7 +82,8 @@ impl<M: Model> Shards<M> {
         timeout: Duration,
         cx: &mut Context<'_>,
     ) {
-        let ticks_left = timeout.div_duration_f64(self.request_interval()) as u32;
+        let ticks_left =
+            (timeout + M::held_for(&command)).div_duration_f64(self.request_interval()) as u32;
         let access = M::access(&command);
         self.route(
             None,
@@ -330,12 +331,14 @@ impl<M: Model> Shards<M> {
             }
             open.attempt.iter_mut().for_each(|attempt| attempt.ticks += 1);
             let (access, may_have_happened) = (open.access, open.may_have_happened());
-            match open.attempt {
+            let (attempt, held_for) = (open.attempt, M::held_for(&open.command));
+            match attempt {
                 _ if is_over && may_have_happened => self.end(id, Failure::Unknown),
                 _ if is_over => self.end(id, Failure::Unavailable),
                 None => self.route_again(id, cx),
                 Some(attempt) => {
-                    let is_late = attempt.ticks.is_multiple_of(PATIENCE);
+                    let is_late = attempt.ticks.is_multiple_of(PATIENCE)
+                        && !self.may_be_held(attempt, held_for, cx.host);
                     if is_late {
                         cx.host.leaders.doubt(attempt.group, attempt.to);
                         self.router.preferred.remove(&attempt.group);
@@ -349,6 +352,18 @@ impl<M: Model> Shards<M> {
         if !self.router.open.is_empty() {
             cx.arm_once(Timer::Requests, self.request_interval());
         }
+    }
+
+    /// Whether the receiver of a long poll may still be holding it.
+    fn may_be_held(
+        &self,
+        Attempt { group, to, ticks, .. }: Attempt,
+        held_for: Duration,
+        host: &Host,
+    ) -> bool {
+        self.request_interval() * ticks.saturating_sub(PATIENCE) < held_for
+            && host.peers().is_connected(to.node)
+            && self.leader_of(group, host).is_none_or(|it| to.term == 0 || it.term <= to.term)
     }
 
     fn follow_up(

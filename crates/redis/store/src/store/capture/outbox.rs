@@ -10,7 +10,7 @@ use quorate_engine::{Engine, EngineError};
 
 use crate::capture::{Capture, Captures, Change, Effect, Origin, Outbox, Page, Wanted};
 use crate::reply::{Refusal, Reply};
-use crate::slot::SlotRange;
+use crate::slot::{Slot, SlotRange};
 use crate::store::Store;
 use crate::store::elements::Outcome;
 use crate::store::layout::{self, Bounds};
@@ -24,6 +24,12 @@ const PAGE_BYTES_MAX: u64 = 4 << 20;
 const PAGE_CHANGES_MAX: usize = 8_192;
 
 impl<E: Engine> Store<E> {
+    /// Whether the store owns a slot, and has an [idle](Outbox::is_idle) outbox for a feed.
+    pub fn has_idle_outbox(&self, shard: Slot, feed: u64) -> bool {
+        self.meta.owns(shard)
+            && self.meta.captures.outboxes.iter().any(|it| it.id == feed && it.is_idle())
+    }
+
     pub(in crate::store) fn read_capture(&self, command: &Capture) -> Outcome {
         let Capture::Read { shard, feed, bytes_max } = *command else {
             return Err(Refusal::Unsupported.into());
