@@ -84,9 +84,8 @@ impl<E: Engine> StateMachine for RangeState<E> {
 
     fn apply(&mut self, entry: Committed<'_>) -> Result<Reply, Stop> {
         match Entry::read(entry.payload).map_err(|error| Stop::Unknown(error.to_string()))? {
-            Entry::Stage(stage) => self.store.stage(&stage)?,
-            // After an error it is applied again, and a write that is staged twice is there once.
-            Entry::Stages(all) => all.stages.iter().try_for_each(|it| self.store.stage(it))?,
+            Entry::Stage(stage) => self.store.stage([stage])?,
+            Entry::Stages(all) => self.store.stage(all.stages)?,
             Entry::Advance(advance) => self.store.advance(&advance)?,
         }
         Ok(Reply::default())

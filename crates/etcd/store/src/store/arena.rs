@@ -4,6 +4,7 @@
 //! share a chunk, which is freed with the last of them.
 
 use bytes::{Bytes, BytesMut};
+use prost::Message;
 
 /// How large a chunk is: no more than this stays in memory for the sake of one string.
 const CHUNK_BYTES: usize = 32 << 10;
@@ -30,5 +31,10 @@ impl Arena {
         }
         write(&mut self.chunk);
         self.chunk.split().freeze()
+    }
+
+    /// The bytes of a message.
+    pub(super) fn encode(&mut self, message: &impl Message) -> Bytes {
+        self.lay(message.encoded_len(), |record| message.encode_raw(record))
     }
 }

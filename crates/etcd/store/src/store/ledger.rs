@@ -21,14 +21,15 @@ mod footprints;
 mod recent;
 mod reservations;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quorate_engine::{Engine, EngineError, View};
 
 use super::Store;
+use super::arena::Arena;
 use super::layout::{damaged, is_live};
 use super::map::Map;
 use super::write::Step;
@@ -76,7 +77,8 @@ pub struct Ledger {
     live: BTreeSet<u32>,
     keeps_keys: bool,
     commits: BTreeMap<Revision, Commit>,
-    by_shard: BTreeSet<(u32, Revision)>,
+    /// The revisions of each shard's commits, in order.
+    by_shard: BTreeMap<u32, VecDeque<Revision>>,
     recent: Recent,
     examined: u64,
     reservations: Reservations,
@@ -125,8 +127,10 @@ impl Ledger {
         shard: u32,
         after: Revision,
     ) -> impl Iterator<Item = (Revision, &Commit)> {
-        let revisions = self.by_shard.range((shard, after.next())..=(shard, Revision::LAST));
-        revisions.filter_map(|(_, revision)| Some((*revision, self.commits.get(revision)?)))
+        let all = self.by_shard.get(&shard).into_iter();
+        let revisions =
+            all.flat_map(move |all| all.range(all.partition_point(|it| *it <= after)..));
+        revisions.filter_map(|revision| Some((*revision, self.commits.get(revision)?)))
     }
 
     /// The same, as the shard is told of them.
@@ -181,7 +185,10 @@ impl Ledger {
 
     fn add(&mut self, revision: Revision, commit: Commit) {
         for shard in &commit.shards {
-            self.by_shard.insert((*shard, revision));
+            let revisions = self.by_shard.entry(*shard).or_default();
+            if revisions.back() != Some(&revision) {
+                revisions.push_back(revision);
+            }
             self.last.entry(*shard).and_modify(|last| *last = revision.max(*last));
         }
         self.recent.add(revision, &commit);
@@ -232,8 +239,11 @@ fn table_records<M: Message + Default>(
     records.collect()
 }
 
-fn commit_key(revision: Revision) -> Bytes {
-    [&[COMMIT][..], &revision.0.to_be_bytes()].concat().into()
+fn commit_key(arena: &mut Arena, revision: Revision) -> Bytes {
+    arena.lay(1 + size_of::<Revision>(), |raw| {
+        raw.put_u8(COMMIT);
+        raw.put_i64(revision.0);
+    })
 }
 
 impl<E: Engine> Store<E> {
@@ -310,8 +320,11 @@ impl<E: Engine> Store<E> {
             ledger.footprints.note(commit, &mut self.pending);
         }
         let (unchanged, present) = (Vec::new(), Vec::new());
-        let (kept, record) = stored(&Commit { unchanged, present, needs: None, ..commit.clone() });
-        self.pending.set(commit_key(revision), Some(record));
+        let (kept, record) = match (&commit.unchanged[..], &commit.present[..], &commit.needs) {
+            ([], [], None) => stored(commit),
+            _ => stored(&Commit { unchanged, present, needs: None, ..commit.clone() }),
+        };
+        self.pending.set(commit_key(&mut self.arena, revision), Some(record));
         ledger.add(revision, kept);
     }
 
@@ -353,12 +366,15 @@ impl<E: Engine> Store<E> {
             let has = |shard| applied.get(shard).is_some_and(|applied| *applied >= revision.0);
             commit.shards.iter().all(|shard| has(shard) || !last.contains_key(shard)) || is_careless
         };
-        for (revision, commit) in commits.extract_if(..=*floor, is_applied) {
-            for shard in commit.shards {
-                by_shard.remove(&(shard, revision));
-            }
-            self.pending.set(commit_key(revision), None);
+        let mut forgotten = Vec::new();
+        for (revision, _) in commits.extract_if(..=*floor, is_applied) {
+            forgotten.push(revision);
+            self.pending.set(commit_key(&mut self.arena, revision), None);
         }
+        by_shard.retain(|_, revisions| {
+            revisions.retain(|it| it > floor || forgotten.binary_search(it).is_err());
+            !revisions.is_empty()
+        });
         self.pending.set(Bytes::from_static(HEAD_KEY), Some(ledger.head()));
     }
 

@@ -12,7 +12,7 @@
 
 use std::ops::Bound;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quorate_engine::{Engine, EngineError};
 
@@ -27,29 +27,34 @@ use crate::wire;
 const FLOOR_KEY: &[u8] = b"f";
 const STAGED: u8 = b's';
 
-fn staged_key(id: &[u8]) -> Bytes {
-    [&[STAGED], id].concat().into()
+fn staged_key(id: &[u8]) -> Vec<u8> {
+    [&[STAGED], id].concat()
 }
 
 /// Where the writes are that were evaluated from one revision on, and below another.
 fn staged_between(from: i64, below: i64) -> Bounds {
-    let key = |revision: i64| staged_key(&revision.to_be_bytes());
+    let key = |revision: i64| Bytes::from(staged_key(&revision.to_be_bytes()));
     (Bound::Included(key(from)), Bound::Excluded(key(below)))
 }
 
 impl<E: Engine> Store<E> {
-    /// Keeps a write aside.
+    /// Keeps writes aside.
     ///
     /// # Errors
     /// What the engine could not read. Then nothing has changed.
-    pub fn stage(&mut self, stage: &Stage) -> Result<(), EngineError> {
-        let key = staged_key(&stage.id);
-        // Root refuses a write below the floor.
-        let is_recent = stage.id[..] >= self.floor()?.to_be_bytes()[..];
-        if is_recent && key.len() <= quorate_engine::KEY_BYTES_MAX {
-            self.pending.begin();
-            let record = Stage { id: Bytes::new(), ..stage.clone() };
-            self.pending.set(key, Some(record.encode_to_vec().into()));
+    pub fn stage(&mut self, stages: impl IntoIterator<Item = Stage>) -> Result<(), EngineError> {
+        let floor = self.floor()?.to_be_bytes();
+        self.pending.begin();
+        for mut stage in stages {
+            let id = std::mem::take(&mut stage.id);
+            // Root refuses a write below the floor.
+            if id[..] >= floor[..] && id.len() < quorate_engine::KEY_BYTES_MAX {
+                let key = self.arena.lay(1 + id.len(), |raw| {
+                    raw.put_u8(STAGED);
+                    raw.put_slice(&id);
+                });
+                self.pending.set(key, Some(self.arena.encode(&stage)));
+            }
         }
         Ok(())
     }

@@ -64,7 +64,7 @@ fn a_survivor_applies_what_it_has_staged_and_skips_what_needs_a_lost_write() {
     {
         let operations =
             wire::encode(&Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
-        shard.stage(&Stage { id: id(revision), operations, ranks: vec![0, 1] }).unwrap();
+        shard.stage([Stage { id: id(revision), operations, ranks: vec![0, 1] }]).unwrap();
     }
     for (revision, keys) in [(2, 0), (3, 0), (4, 1), (4, 1)] {
         shard.recover_commit(&Due { revision, id: id(revision), ended_lease: None }).unwrap();
