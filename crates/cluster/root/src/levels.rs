@@ -49,7 +49,8 @@ use crate::{Config, Root};
 /// | 10 | in the Redis keyspace: small collections as one record, tasks, and event logs |
 /// | 11 | Redis ACLs; in the Redis keyspace: counts of expiring keys, and the write commands of Redis 8 |
 /// | 12 | reserved spans in etcd's shards; Kafka's transactions, change feeds and followed topics; eventual keys |
-pub const LEVEL: Level = Level(12);
+/// | 13 | for eventual keys: zones on the ring, and names of disks |
+pub const LEVEL: Level = Level(13);
 
 /// The level from which on there may be a Redis keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -71,7 +72,7 @@ pub const KEYSPACES: Level = Level(quorate_multiraft::LEVEL);
 pub const RESERVATIONS: Level = Level(12);
 
 /// The level that a cluster with a Redis keyspace rises to.
-pub const REDIS: Level = Level(12);
+pub const REDIS: Level = Level(13);
 
 /// The level from which on Redis shards take locks, for transactions and for the cut of a backup.
 pub const REDIS_LOCKS: Level = Level(9);
@@ -84,6 +85,9 @@ pub const KAFKA_TRANSACTIONS: Level = Level(12);
 
 /// The level from which on a prefix of Redis keys may be eventual.
 pub const EVENTUAL: Level = Level(12);
+
+/// The level from which on the ring of eventual keys has zones, and their disks have names.
+pub const RING_ZONES: Level = Level(13);
 
 /// The level from which on there may be Redis users, and passwords of more than 72 bytes.
 pub const REDIS_USERS: Level = quorate_kv::auth::redis::LEVEL;
