@@ -191,6 +191,12 @@ pub trait Engine: View + Sized + 'static {
         None
     }
 
+    /// As [`View::pass`] from a key on, but it goes on behind damage. A key whose newest value may be damaged is left out, or
+    /// has no value. An older value is never given in its place. The errors are those that may pass.
+    fn salvage(&self, from: Bytes) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> {
+        self.pass(from..).filter(|pair| !pair.as_ref().is_err_and(EngineError::is_damage))
+    }
+
     /// Begins to fill another map. One that was begun before and not adopted is dropped.
     fn import(&mut self) -> Result<Self::Import>;
 

@@ -24,6 +24,8 @@ struct Kept {
     map: Arc<Map>,
     /// Why nothing can be read from it, if so.
     damage: Option<EngineError>,
+    /// The pairs that cannot be read, while the others can.
+    rotten: Option<Arc<Map>>,
     is_full: bool,
     is_failing: bool,
     are_views_failing: bool,
@@ -44,6 +46,13 @@ impl Kept {
     /// Why nothing can be read now, if so.
     fn trouble(&self) -> Option<EngineError> {
         self.damage.clone().or_else(|| self.is_failing.then(failure))
+    }
+}
+
+fn damage() -> EngineError {
+    EngineError::Corrupt {
+        what: "the simulated engine".into(),
+        why: "its checksum is wrong".into(),
     }
 }
 
@@ -68,10 +77,17 @@ impl MemoryDisk {
 
     /// From here on every read finds damage, until an imported map takes the place of this one.
     pub fn rot(&self) {
-        self.kept().damage = Some(EngineError::Corrupt {
-            what: "the simulated engine".into(),
-            why: "its checksum is wrong".into(),
-        });
+        self.kept().damage = Some(damage());
+    }
+
+    /// Damages the durable values of some keys. A read of one finds that, until the key gets another value. Returns how many.
+    pub fn rot_keys(&self, is_hit: impl Fn(&[u8]) -> bool) -> usize {
+        let mut kept = self.kept();
+        let hit = kept.map.iter().filter(|(key, _)| is_hit(key));
+        let hit = Vec::from_iter(hit.map(|(key, value)| (key.clone(), value.clone())));
+        let count = hit.len();
+        Arc::make_mut(kept.rotten.get_or_insert_default()).extend(hit);
+        count
     }
 
     /// Whether it has rotted, and nothing has taken the place of what was there.
@@ -123,6 +139,31 @@ impl Found {
         }
         trouble
     }
+
+    /// A read meets this pair.
+    fn check(&self, rotten: Option<&Map>, key: &Bytes, value: &Bytes) -> Result<(Bytes, Bytes)> {
+        let is_rotten = rotten.is_some_and(|rotten| rotten.get(key) == Some(value));
+        self.meet(is_rotten.then(damage)).map_or_else(|| Ok((key.clone(), value.clone())), Err)
+    }
+
+    fn get(&self, map: &Map, rotten: Option<&Map>, key: &[u8]) -> Result<Option<Bytes>> {
+        let pair = map.get_key_value(key);
+        pair.map(|(key, value)| Ok(self.check(rotten, key, value)?.1)).transpose()
+    }
+
+    /// The pairs of a range; none for a range that is empty by its bounds alone.
+    fn pairs(
+        &self,
+        map: &Map,
+        rotten: Option<Arc<Map>>,
+        range: impl RangeBounds<Bytes>,
+    ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
+        crate::may_hold_a_key(&range)
+            .then(|| map.range(range))
+            .into_iter()
+            .flatten()
+            .map(move |(key, value)| self.check(rotten.as_deref(), key, value))
+    }
 }
 
 /// An engine in memory. Opened again on the same disk, it holds what was durable.
@@ -158,6 +199,10 @@ impl MemoryEngine {
         self.found.meet(self.disk.kept().use_once())
     }
 
+    fn rotten(&self) -> Option<Arc<Map>> {
+        self.disk.kept().rotten.clone()
+    }
+
     /// Damaged data is found when it is read, and can be overwritten.
     fn check_writable(&self) -> Result<()> {
         let trouble = self.disk.kept().use_once().filter(|trouble| !trouble.is_damage());
@@ -175,7 +220,7 @@ impl View for MemoryEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         match self.read() {
             Some(trouble) => Err(trouble),
-            None => Ok(self.map.get(key).cloned()),
+            None => self.found.get(&self.map, self.rotten().as_deref(), key),
         }
     }
 
@@ -185,7 +230,8 @@ impl View for MemoryEngine {
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
         let trouble = self.read();
         let is_whole = trouble.is_none();
-        trouble.map(Err).into_iter().chain(pairs(&self.map, range).filter(move |_| is_whole))
+        let pairs = self.found.pairs(&self.map, self.rotten(), range);
+        trouble.map(Err).into_iter().chain(pairs.filter(move |_| is_whole))
     }
 }
 
@@ -207,11 +253,13 @@ impl Engine for MemoryEngine {
     }
 
     fn view(&self) -> MemoryView {
+        let trouble = self.disk.kept().trouble();
         MemoryView {
             found: self.found.clone(),
             map: self.map.clone(),
             disk: self.disk.clone(),
-            trouble: self.disk.kept().trouble(),
+            trouble,
+            rotten: self.rotten(),
         }
     }
 
@@ -263,7 +311,7 @@ impl Engine for MemoryEngine {
         self.durable = self.written;
         let mut kept = self.disk.kept();
         kept.map = self.map.clone();
-        kept.damage = None;
+        (kept.damage, kept.rotten) = (None, None);
         Ok(())
     }
 }
@@ -276,6 +324,7 @@ pub struct MemoryView {
     disk: MemoryDisk,
     /// Why the disk could not be read when the view was made.
     trouble: Option<EngineError>,
+    rotten: Option<Arc<Map>>,
 }
 
 impl MemoryView {
@@ -291,7 +340,7 @@ impl View for MemoryView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         match self.read() {
             Some(trouble) => Err(trouble),
-            None => Ok(self.map.get(key).cloned()),
+            None => self.found.get(&self.map, self.rotten.as_deref(), key),
         }
     }
 
@@ -301,7 +350,8 @@ impl View for MemoryView {
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
         let trouble = self.read();
         let is_whole = trouble.is_none();
-        trouble.map(Err).into_iter().chain(pairs(&self.map, range).filter(move |_| is_whole))
+        let pairs = self.found.pairs(&self.map, self.rotten.clone(), range);
+        trouble.map(Err).into_iter().chain(pairs.filter(move |_| is_whole))
     }
 }
 
@@ -320,18 +370,6 @@ impl Import for MemoryImport {
         self.map.insert(key, value);
         Ok(())
     }
-}
-
-/// The pairs of a range; none for a range that is empty by its bounds alone.
-fn pairs(
-    map: &Map,
-    range: impl RangeBounds<Bytes>,
-) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
-    crate::may_hold_a_key(&range)
-        .then(|| map.range(range))
-        .into_iter()
-        .flatten()
-        .map(|(key, value)| Ok((key.clone(), value.clone())))
 }
 
 #[cfg(test)]

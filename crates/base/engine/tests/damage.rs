@@ -65,6 +65,18 @@ fn assert_corrupt(error: &EngineError, what: &str) {
     assert!(matches!(error, EngineError::Corrupt { .. }), "{what}: {error}");
 }
 
+/// A salvage gives no old or deleted value, and loses only keys that a lookup cannot read either.
+fn assert_salvaged(engine: &LsmEngine, map: &Map, what: &str) {
+    let pairs = engine.salvage(Bytes::from("k")).map(|pair| pair.expect("damage is passed"));
+    let salvaged: Map = pairs.filter_map(|(key, value)| Some((key, value?))).collect();
+    for (key, value) in &salvaged {
+        assert_eq!(map.get(key), Some(value), "{what}");
+    }
+    for key in map.keys().filter(|key| !salvaged.contains_key(*key)) {
+        assert!(engine.get(key).is_err(), "{what}: {key:?} is readable, and is not salvaged");
+    }
+}
+
 /// Reads everything. Says whether damage was found.
 fn finds_damage(dir: &Path, map: &Map, what: &str) -> bool {
     let mut engine = match LsmEngine::open(dir, options()) {
@@ -94,6 +106,7 @@ fn finds_damage(dir: &Path, map: &Map, what: &str) -> bool {
             }
         }
     }
+    assert_salvaged(&engine, map, what);
     assert!(is_found || expected.next().is_none(), "{what}: something is missing");
     if let Err(error) = engine.poll() {
         assert_corrupt(&error, what);

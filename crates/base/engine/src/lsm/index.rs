@@ -1,4 +1,4 @@
-//! Finds the key at a byte offset of a table, by the table's index. Like `tables`, this depends on the library's layout.
+//! Finds the data blocks of a table, by the table's index. Like `tables`, this depends on the library's layout.
 
 use std::fs::File;
 
@@ -6,6 +6,8 @@ use bytes::Bytes;
 use lsm_tree::Table;
 use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
+
+use super::fault;
 
 /// One data block of a table. A long value ends its block, so the last key tends to be the one that takes the space.
 pub(super) struct DataBlock {
@@ -16,11 +18,7 @@ pub(super) struct DataBlock {
 /// The data blocks at these offsets, which must not fall. It bypasses the block cache.
 pub(super) fn blocks_at(table: &Table, offsets: &[u64]) -> lsm_tree::Result<Vec<DataBlock>> {
     let file = File::open(&*table.path)?;
-    let read = |handle: BlockHandle| -> lsm_tree::Result<Vec<KeyedBlockHandle>> {
-        let block = Block::from_file(&file, handle, table.metadata.index_block_compression)?;
-        let index = IndexBlock::new(block);
-        Ok(index.iter().map(|item| item.materialize(index.as_slice())).collect())
-    };
+    let read = |handle| read_index(&file, table, handle);
     let top = read(table.regions.tli)?;
     let (partitions, mut leaf) = match table.regions.index {
         Some(_) => (top, Vec::new()),
@@ -51,4 +49,34 @@ pub(super) fn blocks_at(table: &Table, offsets: &[u64]) -> lsm_tree::Result<Vec<
         }));
     }
     Ok(blocks)
+}
+
+/// The last key of the first data block that ends at or behind a key. If that part of the index is damaged, the last key of
+/// the part.
+pub(super) fn end_of_block(table: &Table, key: &[u8]) -> lsm_tree::Result<Option<Bytes>> {
+    let file = File::open(&*table.path)?;
+    let find = |handle| -> lsm_tree::Result<Option<KeyedBlockHandle>> {
+        Ok(read_index(&file, table, handle)?.into_iter().find(|block| block.end_key()[..] >= *key))
+    };
+    let Some(mut block) = find(table.regions.tli)? else { return Ok(None) };
+    if table.regions.index.is_some() {
+        match find(block.clone().into_inner()) {
+            Ok(Some(leaf)) => block = leaf,
+            Err(error) if !fault::of_tables(&error, "read", &table.path).is_damage() => {
+                return Err(error);
+            }
+            Ok(None) | Err(_) => {}
+        }
+    }
+    Ok(Some(Bytes::copy_from_slice(block.end_key())))
+}
+
+fn read_index(
+    file: &File,
+    table: &Table,
+    handle: BlockHandle,
+) -> lsm_tree::Result<Vec<KeyedBlockHandle>> {
+    let block = Block::from_file(file, handle, table.metadata.index_block_compression)?;
+    let index = IndexBlock::new(block);
+    Ok(index.iter().map(|item| item.materialize(index.as_slice())).collect())
 }

@@ -26,7 +26,7 @@
 //!
 //! *Damage.* Every block of a table carries a checksum, the list of tables another, the pointer to the tree a third. The
 //! library that reads tables panics on some inconsistencies. These panics are caught and reported as damage. A scrub checks a
-//! whole table.
+//! whole table. The blocks around a damaged one can still be read (`salvage`).
 //!
 //! Open first: this file, `background`, `tree_dir`.
 
@@ -42,6 +42,7 @@ mod memtable;
 mod ranges;
 mod resources;
 mod rows;
+mod salvage;
 mod scan;
 mod scrub;
 mod span;
@@ -386,6 +387,10 @@ impl Engine for LsmEngine {
 
     fn scrub(&self, below: u64) -> Option<crate::Scrub> {
         self.now.tables.scrub(below)
+    }
+
+    fn salvage(&self, from: Bytes) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> {
+        self.now.salvage(from)
     }
 
     fn import(&mut self) -> Result<LsmImport> {

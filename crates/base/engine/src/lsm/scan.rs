@@ -24,7 +24,7 @@ pub(super) struct Snapshot {
     pub(super) steps: StepCounter,
 }
 
-type Source<'a> = Box<dyn Iterator<Item = Result<Change>> + 'a>;
+pub(super) type Source<'a> = Box<dyn Iterator<Item = Result<Change>> + 'a>;
 
 impl Snapshot {
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {

@@ -170,6 +170,21 @@ impl Tables {
         })
     }
 
+    /// The runs, newest first.
+    pub(super) fn runs(&self) -> impl Iterator<Item = &[Table]> {
+        self.runs.iter().map(Vec::as_slice)
+    }
+
+    /// The changes of one table from a key on, up to the first error.
+    pub(super) fn changes_from<'a>(
+        &'a self,
+        table: &'a Table,
+        from: Bytes,
+    ) -> impl Iterator<Item = Result<Change>> + 'a {
+        let mut pairs = table.range(Slice::from(from)..);
+        self.checked(table, move || pairs.next())
+    }
+
     /// What a table yields, up to the first error.
     fn checked<'a>(
         &'a self,
@@ -188,7 +203,11 @@ impl Tables {
     }
 
     /// Reads a table. Readers on other threads can tell nobody of damage, so the tree remembers it.
-    fn read<T>(&self, table: &Table, ask: impl FnOnce() -> lsm_tree::Result<T>) -> Result<T> {
+    pub(super) fn read<T>(
+        &self,
+        table: &Table,
+        ask: impl FnOnce() -> lsm_tree::Result<T>,
+    ) -> Result<T> {
         let answer = fault::guarded("read", &table.path, ask);
         answer.inspect_err(|error| self.tree_dir.note_damage(error))
     }

@@ -1,0 +1,85 @@
+//! Reads what is left of damaged tables.
+//!
+//! A damaged block may have a newer change to any key in its range, so the older tables alone cannot be trusted there. A lookup
+//! decides: the table's filter shows for nearly all other keys that the block never had them.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use lsm_tree::Table;
+
+use super::index;
+use super::memtable::Change;
+use super::scan::{Merge, Snapshot, Source};
+use super::tables::Tables;
+use crate::Result;
+
+/// The highest key of the damaged blocks that were passed.
+type Doubt = Rc<RefCell<Bytes>>;
+
+impl Snapshot {
+    /// See [`Engine::salvage`](crate::Engine::salvage).
+    pub(super) fn salvage(&self, from: Bytes) -> impl Iterator<Item = Result<Change>> + '_ {
+        let range = (std::ops::Bound::Included(from.clone()), std::ops::Bound::Unbounded);
+        let doubt = Doubt::default();
+        let in_memory = self
+            .memtables
+            .iter()
+            .map(|memtable| -> Source<'_> { Box::new(memtable.ascending(&range).map(Ok)) });
+        let in_files = self.tables.runs().map(|run| -> Source<'_> {
+            let (from, doubt) = (from.clone(), doubt.clone());
+            Box::new(run.iter().flat_map(move |table| {
+                intact_changes(&self.tables, table, from.clone(), doubt.clone())
+            }))
+        });
+        // A merge reads one change ahead in each source, so it has met a damaged block before it gives a key of its range.
+        Merge::new(in_memory.chain(in_files), true).map(move |change| {
+            let (key, value) = change?;
+            if value.is_none() || key > *doubt.borrow() {
+                return Ok((key, value));
+            }
+            match self.get(&key) {
+                Err(error) if error.is_damage() => Ok((key, None)),
+                found => Ok((key, found?)),
+            }
+        })
+    }
+}
+
+/// The changes of a table from a key on, without those of damaged blocks.
+fn intact_changes<'a>(
+    tables: &'a Tables,
+    table: &'a Table,
+    mut from: Bytes,
+    doubt: Doubt,
+) -> impl Iterator<Item = Result<Change>> + 'a {
+    let last_key = Bytes::copy_from_slice(table.metadata.key_range.max());
+    let mut changes = None;
+    std::iter::from_fn(move || {
+        while from <= last_key {
+            let next =
+                changes.get_or_insert_with(|| tables.changes_from(table, from.clone())).next();
+            match next? {
+                Ok(change) => {
+                    from = successor(&change.0);
+                    return Some(Ok(change));
+                }
+                Err(error) if error.is_damage() => {}
+                Err(error) => return Some(Err(error)),
+            }
+            let end = match tables.read(table, || index::end_of_block(table, &from)) {
+                Ok(Some(end)) => end,
+                Err(error) if !error.is_damage() => return Some(Err(error)),
+                Ok(None) | Err(_) => last_key.clone(),
+            };
+            (from, changes) = (successor(&end), None);
+            doubt.replace_with(|known| end.max(known.clone()));
+        }
+        None
+    })
+}
+
+fn successor(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
