@@ -8,7 +8,7 @@ use quorate_engine::{Engine, Result, View};
 use super::address::{Address, Span};
 use super::clock::Stamp;
 use super::disk::{APPLIED, STANDING};
-use super::element::{Element, Epoch};
+use super::element::Element;
 use super::epochs::Standing;
 use super::store::{Editor, Index, Reader, decode_element};
 
@@ -43,8 +43,8 @@ pub fn import<E: Engine>(
     let applied = (sequence, newest.max(index.newest));
     let mut editor = Editor { engine, index: &mut index };
     editor.put(APPLIED, &applied);
-    // Epoch 0 means a new disk. If this one is restored again while the cluster runs, it must count as an old copy.
-    editor.put(STANDING, &Standing { epoch: Epoch(1), complete_from: Epoch(3), rollback: None });
+    // If this disk is restored again while the cluster runs, it must count as an old copy.
+    editor.put(STANDING, &Standing::OF_UNKNOWN_AGE);
     Ok(())
 }
 

@@ -1,22 +1,18 @@
-//! Background work that deletes: tombstones that all have passed, the totals of former actors, the content of an
-//! old disk, and a damaged engine. Each step handles one page.
+//! Background work that deletes: tombstones that all have passed, the totals of former actors, and the content of an
+//! old disk. Each step handles one page.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_engine::{Batch, Engine, EngineError, Result};
+use quorate_engine::{Batch, Engine, Result};
 
 use super::address::{Address, Partition, Span};
 use super::element::{Actor, Element, Epoch, Write, Writer};
-use super::epochs::Standing;
-use super::message::Body;
+use super::message::{Body, Report};
 use super::store::{tombstone_address, tombstone_keys};
 use super::writes::{TOTALS, totals_of};
 use super::{Eventual, Io};
-
-/// After one damaged member has emptied its engine, the next waits for so many repair intervals.
-const RESET_INTERVALS: u64 = 12;
 
 /// What is left to delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -29,8 +25,6 @@ pub(super) struct Cleanup {
     /// The partitions of an old disk that are still to check, and the rest of one whose old writes are being deleted.
     rolled_back: BTreeSet<Partition>,
     stripped: Option<Span>,
-    /// The last tick at which a member with a lower id was damaged.
-    yielded_at: Option<u64>,
 }
 
 impl Cleanup {
@@ -56,6 +50,9 @@ impl Cleanup {
 impl<E: Engine> Eventual<E> {
     /// Does one step of each kind of work, and returns whether more is waiting.
     pub(super) fn clean_up(&mut self, out: &mut Io<'_, E>) -> bool {
+        if self.salvage.is_some() {
+            return self.salvage_page(out);
+        }
         // After an error, which the disk has noted, the work is tried again with the next epoch or tick.
         let steps = [self.drop_tombstones(out), self.drop_totals(), self.drop_rolled_back(out)];
         steps.contains(&Ok(true))
@@ -84,6 +81,8 @@ impl<E: Engine> Eventual<E> {
                     }
                 }
             })?;
+            // The entry of a salvage may have a later epoch than the element's tombstones.
+            self.disk.editor()?.delete(key);
         }
         for (actor, totals) in totals {
             let mut peers = self.peers.iter();
@@ -124,7 +123,9 @@ impl<E: Engine> Eventual<E> {
             let mut reports = others.map(|home| {
                 self.in_step(*home).filter(|report| report.epoch > rollback.epoch.plus(1))
             });
-            match reports.clone().any(|report| report.is_some_and(|it| it.is_complete)) {
+            let trusts_damaged = self.config.mutants.has("trusts_damaged_home");
+            let has_all = |it: &Report| it.is_complete && (!it.is_damaged || trusts_damaged);
+            match reports.clone().any(|report| report.is_some_and(has_all)) {
                 true => Some(true),
                 false => reports.all(|report| report.is_some()).then_some(false),
             }
@@ -153,26 +154,5 @@ impl<E: Engine> Eventual<E> {
             self.disk.editor()?.update(&element.address, &change)?;
         }
         Ok(page.next.and_then(|next| span.rest(&next)))
-    }
-
-    /// Empties a damaged engine, if the other members are there to fill it again. The only copy of a key is never given up.
-    pub(super) fn replace_damaged(&mut self, out: &mut Io<'_, E>) {
-        if !self.failure().is_some_and(EngineError::is_damage) {
-            return;
-        }
-        let reports: Option<Vec<_>> =
-            self.peers.keys().map(|node| Some((*node, *self.in_step(*node)?))).collect();
-        let Some(reports) = reports else { return };
-        if reports.iter().any(|(node, report)| report.is_damaged && *node < self.config.me) {
-            self.cleanup.yielded_at = Some(self.ticks);
-        }
-        let patience = RESET_INTERVALS * self.config.ticks(self.config.repair_interval);
-        let is_yielding = self.cleanup.yielded_at.is_some_and(|at| self.ticks - at < patience);
-        let on_ring = self.topology.members.iter().filter(|member| member.is_on_ring).count();
-        let has_copies = on_ring > 1 && self.topology.prefixes.iter().all(|it| it.quorums.n > 1);
-        if has_copies && !is_yielding && self.disk.reset(&self.topology).is_ok() {
-            (self.standing, self.cleanup) = (Standing::default(), Cleanup::default());
-            self.begin_run(out);
-        }
     }
 }

@@ -3,6 +3,8 @@
 use bytes::{Buf, Bytes};
 use thiserror::Error;
 
+use super::Topology;
+
 /// Bytes that are not what they should be.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 #[error("malformed data of eventual keys: {0}")]
@@ -26,16 +28,17 @@ pub(super) trait Codec: Sized {
     }
 }
 
-/// The format of a struct is that of its fields, in this order.
+/// The format of a struct is that of its fields, in this order. A field behind a semicolon is a [tail](put_tail).
 macro_rules! fields {
-    ($type:ty: $($field:tt),+) => {
+    ($type:ty: $($field:tt),+ $(; $tail:ident)?) => {
         impl Codec for $type {
             fn put(&self, to: &mut Vec<u8>) {
                 $(self.$field.put(to);)+
+                $(super::codec::put_tail(self.$tail.as_ref(), to);)?
             }
 
             fn take(from: &mut Bytes) -> Result<Self, Malformed> {
-                Ok(Self { $($field: Codec::take(from)?),+ })
+                Ok(Self { $($field: Codec::take(from)?,)+ $($tail: super::codec::take_tail(from)?)? })
             }
         }
     };
@@ -179,5 +182,29 @@ fields!(super::PrefixId: 0);
 fields!(super::Quorums: n, r, w);
 fields!(super::Prefix: id, bytes, quorums);
 fields!(super::Member: node, is_on_ring);
-fields!(super::Topology: version, members, prefixes);
-public!(super::Topology);
+public!(Topology);
+
+impl Codec for Topology {
+    fn put(&self, to: &mut Vec<u8>) {
+        self.version.put(to);
+        self.members.put(to);
+        self.prefixes.put(to);
+        let has_tail = self.names_disks || !self.zones.is_empty();
+        put_tail(has_tail.then(|| (self.zones.clone(), self.names_disks)).as_ref(), to);
+    }
+
+    fn take(from: &mut Bytes) -> Result<Self, Malformed> {
+        let (version, (members, prefixes)) = Codec::take(from)?;
+        let (zones, names_disks) = take_tail(from)?.unwrap_or_default();
+        Ok(Topology { version, members, prefixes, zones, names_disks })
+    }
+}
+
+/// Appends what a later feature level has added to a format. Nothing may follow it. Without it, the bytes are the earlier ones.
+pub(super) fn put_tail(tail: Option<&impl Codec>, to: &mut Vec<u8>) {
+    tail.into_iter().for_each(|tail| tail.put(to));
+}
+
+pub(super) fn take_tail<T: Codec>(from: &mut Bytes) -> Result<Option<T>, Malformed> {
+    (!from.is_empty()).then(|| T::take(from)).transpose()
+}

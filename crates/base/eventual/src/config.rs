@@ -120,6 +120,10 @@ pub struct Topology {
     pub members: Vec<Member>,
     /// The eventual prefixes.
     pub prefixes: Vec<Prefix>,
+    /// The zone of each member that has one. A member without a zone counts as a zone of its own.
+    pub zones: Vec<(NodeId, u32)>,
+    /// Whether disks have names, by which an early copy is told from a new disk. This and the zones need feature level 13.
+    pub names_disks: bool,
 }
 
 impl Topology {

@@ -4,16 +4,19 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use bytes::Bytes;
-use quorate_engine::{Batch, BatchNumber, Engine, EngineError, Import, Result};
+use quorate_engine::{Batch, BatchNumber, Engine, EngineError, Result};
 
 use super::Topology;
+use super::address::Span;
 use super::clock::Stamp;
 use super::codec::{Codec, Malformed, public};
 use super::epochs::Standing;
+use super::names::Names;
 use super::store::{Editor, Index, Reader, damage};
 
 /// The sequence number of the last record, and the newest stamp.
 pub(super) const APPLIED: &[u8] = b"ma";
+pub(super) const NAMES: &[u8] = b"md";
 pub(super) const STANDING: &[u8] = b"me";
 pub(super) const TOPOLOGY: &[u8] = b"mt";
 
@@ -57,7 +60,7 @@ pub(super) struct Disk<E> {
     fresh: Option<(u64, BatchNumber)>,
     /// The same for each flush that has not ended.
     flushing: VecDeque<(u64, BatchNumber)>,
-    /// The last error, until a poll succeeds. Damage stays until a reset.
+    /// The last error, until a poll succeeds. Damage stays until the engine is replaced.
     pub(super) failure: Option<EngineError>,
     pub(super) resets: u64,
 }
@@ -108,13 +111,13 @@ impl<E: Engine> Disk<E> {
     }
 
     /// Replays the log, and returns what the engine then says. After an error it may be called again.
-    pub(super) fn open(&mut self) -> Result<(Topology, Standing)> {
+    pub(super) fn open(&mut self) -> Result<(Topology, Standing, Names)> {
         let opened = self.replay();
         self.failure = opened.as_ref().err().cloned();
         opened
     }
 
-    fn replay(&mut self) -> Result<(Topology, Standing)> {
+    fn replay(&mut self) -> Result<(Topology, Standing, Names)> {
         let applied = |disk: &mut Self| {
             let mut reader = Reader { engine: &disk.engine, index: &mut disk.index };
             reader.get::<(u64, Stamp)>(APPLIED).map(Option::unwrap_or_default)
@@ -127,34 +130,54 @@ impl<E: Engine> Disk<E> {
                 continue;
             }
             self.applied = record.sequence;
-            let mut batch = Batch::default();
-            for (key, value) in record.changes.iter().cloned() {
-                match value {
-                    Some(value) => batch.put(key, value),
-                    None => batch.delete(key),
-                }
-            }
-            let batch = self.engine.write(&mut batch);
+            let batch = self.engine.write(&mut batch_of(record.changes.iter()));
             self.logged(*number, batch);
         }
         (self.sequence, self.unopened) = (self.sequence.max(self.applied), Some(log));
         let (_, newest) = applied(self)?;
         let mut index = Index { newest, ..Index::load(&self.engine)? };
         let mut reader = Reader { engine: &self.engine, index: &mut index };
-        let found = (reader.get(TOPOLOGY)?, reader.get(STANDING)?);
+        let found = (reader.get(TOPOLOGY)?, reader.get(STANDING)?, reader.get(NAMES)?);
         (self.index, self.unopened) = (index, None);
-        Ok((found.0.unwrap_or_default(), found.1.unwrap_or_default()))
+        Ok((found.0.unwrap_or_default(), found.1.unwrap_or_default(), found.2.unwrap_or_default()))
     }
 
-    /// Replaces the engine's content by nothing but a topology. The records so far are void then.
-    pub(super) fn reset(&mut self, topology: &Topology) -> Result<()> {
+    /// Reads a record of an engine that did not open. None if the record is damaged.
+    pub(super) fn read_damaged<T: Codec + Default>(&mut self, key: &[u8]) -> Result<Option<T>> {
+        let mut reader = Reader { engine: &self.engine, index: &mut self.index };
+        match reader.get(key) {
+            Err(error) if error.is_damage() => Ok(None),
+            read => Ok(Some(read?.unwrap_or_default())),
+        }
+    }
+
+    /// Gives an engine that cannot tell its last record the elements of the log's last unbroken records. Its epoch stays: if
+    /// records are missing in between, it must still count as an old copy.
+    pub(super) fn replay_elements(&mut self) -> Result<()> {
+        if self.is_open() || self.read_damaged::<(u64, Stamp)>(APPLIED)?.is_some() {
+            return Ok(());
+        }
+        let records = self.unopened.as_ref().map_or(&[][..], |log| &log.0);
+        let unbroken = records.chunk_by(|(_, one), (_, next)| next.follows == one.sequence).last();
+        let elements = Span::all().start;
+        for (_, record) in unbroken.unwrap_or_default() {
+            let changes = record.changes.iter().filter(|(key, _)| key.starts_with(&elements));
+            self.engine.write(&mut batch_of(changes));
+        }
+        Ok(())
+    }
+
+    /// The pair by which the records so far are void for an imported map.
+    pub(super) fn void_records(&mut self, newest: Stamp) -> (Bytes, Bytes) {
         // A number that no record has, or follows.
         self.sequence += 1;
-        let mut import = self.engine.import()?;
-        import.add(APPLIED.into(), (self.sequence, Stamp::default()).to_bytes())?;
-        import.add(TOPOLOGY.into(), topology.to_bytes())?;
+        (APPLIED.into(), (self.sequence, newest).to_bytes())
+    }
+
+    /// Replaces the engine's content by a map that has the pair of [`Self::void_records`].
+    pub(super) fn replace(&mut self, import: E::Import, index: Index) -> Result<()> {
         self.engine.adopt(import)?;
-        self.index = Index { records_read: self.index.records_read, ..Index::default() };
+        self.index = Index { records_read: self.index.records_read, ..index };
         self.applied = self.sequence;
         (self.unopened, self.fresh, self.failure) = (None, None, None);
         self.flushing.clear();
@@ -224,6 +247,17 @@ impl<E: Engine> Disk<E> {
         let unopened = self.unopened.as_ref().and_then(|log| log.0.first()).map(|it| it.0);
         unopened.or(self.flushing.front().or(self.fresh.as_ref()).map(|it| it.0))
     }
+}
+
+fn batch_of<'a>(changes: impl Iterator<Item = &'a (Bytes, Option<Bytes>)>) -> Batch {
+    let mut batch = Batch::default();
+    for (key, value) in changes.cloned() {
+        match value {
+            Some(value) => batch.put(key, value),
+            None => batch.delete(key),
+        }
+    }
+    batch
 }
 
 public!(Record);

@@ -173,6 +173,14 @@ impl Element {
         other.writes.iter().for_each(|write| self.add(write));
     }
 
+    /// Merges only the tombstones of another. Returns whether a whole merge would have changed more.
+    pub(super) fn merge_removals(&mut self, other: &Element) -> bool {
+        other.writes.iter().filter(|write| !write.is_live()).for_each(|write| self.add(write));
+        let mut whole = self.clone();
+        whole.merge(other);
+        whole != *self
+    }
+
     /// Removes all writes that it has.
     pub(super) fn remove(&mut self, epoch: Epoch) {
         self.writes.iter_mut().for_each(|write| write.remove(epoch));

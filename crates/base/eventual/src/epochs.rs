@@ -12,7 +12,7 @@
 //! | t + 5 | the homes have merged such a total with the tombstone |
 //!
 //! That holds while the members and their disks stay the same. So the count begins again when a node restarts or the topology
-//! changes.
+//! changes. It needs only that removals reach all homes, so a home with a full disk may leave other writes out.
 
 use bytes::Bytes;
 use quorate_core::NodeId;
@@ -55,6 +55,10 @@ impl Default for Standing {
 }
 
 impl Standing {
+    /// For a disk whose content may be of any epoch. It is not new, and counts as an old copy in a cluster that is further.
+    pub(super) const OF_UNKNOWN_AGE: Standing =
+        Standing { epoch: Epoch(1), complete_from: Epoch(3), rollback: None };
+
     pub(super) fn is_complete(&self) -> bool {
         self.epoch >= self.complete_from && self.rollback.is_none()
     }
@@ -119,25 +123,45 @@ impl<E: Engine> Eventual<E> {
         if epoch <= own || !self.disk.is_open() {
             return;
         }
+        let is_new = self.is_disk_new();
         self.standing.epoch = epoch;
         if epoch > own.plus(1) {
             // No epoch ends without this node, so its disk is new, or an old copy.
             self.standing.complete_from = epoch.plus(2);
             self.disturb();
-            if own == Epoch(0) {
+            if is_new {
                 // What a new disk has is new, whatever epoch it was read in.
                 self.requests.rounds.values_mut().for_each(|round| round.epoch = epoch);
             } else if !self.config.mutants.has("trusts_old_disk") {
                 let rollback = Rollback { epoch: own, newest: self.newest_at_start };
                 self.standing.rollback.get_or_insert(rollback);
                 self.restart_passes();
-                self.cleanup.check_rollback(self.disk.index.roots.keys().copied());
+                self.resume_rollback();
             }
         }
         self.entered_at = self.ticks;
         self.undelivered = self.foreign_partitions().collect();
         self.cleanup.purge(self.horizon());
         self.save_standing(out);
+    }
+
+    /// Lets the cleanup check all partitions, if the disk is an old copy.
+    pub(super) fn resume_rollback(&mut self) {
+        if self.standing.rollback.is_some() {
+            self.cleanup.check_rollback(self.disk.index.roots.keys().copied());
+        }
+    }
+
+    /// Notes that this node has left out a write that it is a home of. The sender may be a stand-in, so it can take until the
+    /// next epoch but one until a home has sent it again.
+    pub(super) fn fall_behind(&mut self, out: &mut Io<'_, E>) {
+        let complete_from = self.standing.epoch.plus(3);
+        if self.standing.complete_from < complete_from
+            && !self.config.mutants.has("full_disk_stays_complete")
+        {
+            self.standing.complete_from = complete_from;
+            self.save_standing(out);
+        }
     }
 
     pub(super) fn save_standing(&mut self, out: &mut Io<'_, E>) {

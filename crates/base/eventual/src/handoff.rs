@@ -1,4 +1,6 @@
 //! Hinted handoff: a node sends the elements that it is no home of to their homes, and deletes each once all homes have it.
+//!
+//! A home with a full disk may lack it, if W others have it. That home gets it from those, and the hint holds up no epoch.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +8,7 @@ use quorate_core::NodeId;
 use quorate_engine::Engine;
 
 use super::address::{Partition, Span};
-use super::message::{Body, Delivery, Exchange, Purpose};
+use super::message::{Body, Delivery, Exchange, Purpose, Refusal};
 use super::{Eventual, Io};
 
 /// How many partitions are handed off at the same time.
@@ -28,6 +30,8 @@ struct Job {
     /// The homes that are there.
     targets: Vec<NodeId>,
     awaited: Vec<NodeId>,
+    /// How many targets have taken only the removals, because their disks are full.
+    full: usize,
     delivery: Delivery,
     rest: Option<Span>,
     sent_at: u64,
@@ -41,6 +45,8 @@ struct Attempt {
     at: u64,
     /// Whether the targets took all pages.
     is_taken: bool,
+    /// Whether a page has stayed, because too many targets were full.
+    lacks_room: bool,
 }
 
 impl Handoffs {
@@ -77,7 +83,10 @@ impl<E: Engine> Eventual<E> {
     }
 
     fn begin_handoffs(&mut self, out: &mut Io<'_, E>) {
-        if self.standing.rollback.is_some() || self.config.mutants.has("keeps_hints") {
+        if self.standing.rollback.is_some()
+            || self.salvage.is_some()
+            || self.config.mutants.has("keeps_hints")
+        {
             return;
         }
         let interval = self.config.ticks(self.config.repair_interval);
@@ -100,8 +109,13 @@ impl<E: Engine> Eventual<E> {
             });
             let is_running = self.handoffs.jobs.values().any(|job| job.partition == partition);
             if is_due && !is_running && !targets.is_empty() {
-                let attempt =
-                    Attempt { targets: targets.clone(), digest, at: self.ticks, is_taken: false };
+                let attempt = Attempt {
+                    targets: targets.clone(),
+                    digest,
+                    at: self.ticks,
+                    is_taken: false,
+                    lacks_room: false,
+                };
                 self.handoffs.attempts.insert(partition, attempt);
                 self.hand_off(partition, targets, partition.span(), out);
             }
@@ -128,6 +142,7 @@ impl<E: Engine> Eventual<E> {
             partition,
             awaited: targets.clone(),
             targets,
+            full: 0,
             delivery: self.delivery(Purpose::Handoff, self.standing.epoch, page.elements),
             rest: page.next.and_then(|next| span.rest(&next)),
             sent_at: self.ticks,
@@ -148,17 +163,25 @@ impl<E: Engine> Eventual<E> {
         &mut self,
         from: NodeId,
         id: Exchange,
-        is_stored: bool,
+        refusal: Option<Refusal>,
         out: &mut Io<'_, E>,
     ) {
-        let Some(mut job) = self.handoffs.jobs.remove(&id).filter(|_| is_stored) else { return };
+        let mutants = self.config.mutants;
+        let is_full = refusal == Some(Refusal::Full) && !mutants.has("hints_wait_for_full_disk");
+        let job = self.handoffs.jobs.remove(&id);
+        let Some(mut job) = job.filter(|_| refusal.is_none() || is_full) else { return };
+        job.full += usize::from(is_full && job.awaited.contains(&from));
         job.awaited.retain(|home| *home != from);
-        let is_hasty = self.config.mutants.has("drops_hints_early");
+        let is_hasty = mutants.has("drops_hints_early");
         if !job.awaited.is_empty() && !is_hasty {
             self.handoffs.jobs.insert(id, job);
             return;
         }
-        if self.may_drop_hints(job.partition, &job.targets) || is_hasty {
+        let w = self.topology.prefix(job.partition.prefix).map_or(u8::MAX, |it| it.quorums.w);
+        let has_room = job.full == 0
+            || job.targets.len() - job.full >= w.into()
+            || mutants.has("counts_full_disk_for_hint");
+        if (has_room && self.may_drop_hints(job.partition, &job.targets)) || is_hasty {
             for sent in &job.delivery.elements {
                 if self.disk.is_record_due() {
                     self.commit(out);
@@ -172,11 +195,12 @@ impl<E: Engine> Eventual<E> {
                 self.counters.hints_delivered += u64::from(dropped.is_ok());
             }
         }
+        if let Some(attempt) = self.handoffs.attempts.get_mut(&job.partition) {
+            attempt.lacks_room |= !has_room;
+            attempt.is_taken = job.rest.is_none() && !attempt.lacks_room;
+        }
         if let Some(rest) = job.rest {
             return self.hand_off(job.partition, job.targets, rest, out);
-        }
-        if let Some(attempt) = self.handoffs.attempts.get_mut(&job.partition) {
-            attempt.is_taken = true;
         }
         self.begin_handoffs(out);
     }

@@ -9,7 +9,7 @@
 //! are equal, and hints and tombstones are gone. Needs: members that come back or are removed, messages that arrive.
 //! Departures: values merge by themselves, so clients see no siblings and pass no context: a write reads first. Any node
 //! coordinates. A hint names no home, and stays until all homes have it. Tombstones go by epochs that all members take part in.
-//! Omitted: zones; expiry; conditions.
+//! Omitted: expiry; conditions.
 //! Cost: a read takes 2 message delays. A write takes 4, or 2 at a home with R = 1. A repair grows with the difference.
 //! Boundary: R + W > N is not linearizable, because a sloppy quorum need not meet another one. A write that failed may have
 //! happened. A counter keeps a total for each start of a node that incremented it, until it is set or deleted.
@@ -31,12 +31,14 @@ mod epochs;
 mod handoff;
 mod machine;
 mod message;
+mod names;
 mod peers;
 mod quorum;
 mod repair;
 mod replica;
 mod request;
 mod ring;
+mod salvage;
 mod store;
 mod task;
 mod tree;
@@ -84,6 +86,21 @@ pub const MUTANTS: &[&str] = &[
     "ignores_hints",
     "takes_late_elements",
     "trusts_old_disk",
+    "trusts_early_copy",
+    "takes_new_disk_for_copy",
+    "asks_one_member_about_its_disk",
+    "empties_damaged_engine",
+    "stores_during_salvage",
+    "salvages_without_the_log",
+    "trusts_engine_of_unknown_age",
+    "is_complete_after_salvage",
+    "trusts_damaged_home",
+    "full_disk_refuses_repairs",
+    "full_disk_stays_complete",
+    "hints_wait_for_full_disk",
+    "counts_full_disk_for_hint",
+    "trusts_old_heartbeat",
+    "ignores_zones",
 ];
 
 type Io<'a, E> = quorate_core::Out<'a, Eventual<E>>;

@@ -15,8 +15,10 @@ use super::element::{Actor, Epoch};
 use super::epochs::Standing;
 use super::handoff::Handoffs;
 use super::message::{Exchange, Run};
+use super::names::{Names, Origin};
 use super::peers::Peer;
 use super::quorum::Answer;
+use super::salvage::{Retry, Salvage};
 use super::task::{KeyTask, ScanTask, Task};
 use super::{
     Body, Config, Counters, Durable, Error, Io, Message, Purpose, Record, Reply, Request, Response,
@@ -42,13 +44,13 @@ pub enum Space {
     Free,
     /// Removals, and what other nodes have taken already. Without those no epoch would end, and no tombstone would be dropped.
     OverQuota,
-    /// Only removals.
+    /// Only removals. Once the node has left out a repair, it counts as incomplete until it has room and has caught up.
     DiskFull,
 }
 
 /// The eventual keys of one node. It does nothing until it has a topology with a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Eventual<E = MemoryEngine> {
+pub struct Eventual<E: Engine = MemoryEngine> {
     pub(super) config: Config,
     pub(super) disk: Disk<E>,
     pub(super) topology: Topology,
@@ -78,6 +80,10 @@ pub struct Eventual<E = MemoryEngine> {
     pub(super) undelivered: BTreeSet<Partition>,
     /// The newest stamp on the disk when the node started.
     pub(super) newest_at_start: Stamp,
+    pub(super) names: Names,
+    pub(super) origin: Origin,
+    pub(super) salvage: Option<Salvage<E::Import>>,
+    pub(super) salvage_retry: Retry,
     pub(super) hint_bytes: u64,
     pub(super) space: Space,
     pub(super) is_in_backup: bool,
@@ -187,11 +193,10 @@ impl<E: Engine> Eventual<E> {
 
     /// Reads the engine. While that fails, the node coordinates requests and stores nothing.
     fn open(&mut self, out: &mut Io<'_, E>) {
-        let Ok((topology, standing)) = self.disk.open() else { return };
-        (self.standing, self.newest_at_start) = (standing, self.disk.index.newest);
-        if standing.rollback.is_some() {
-            self.cleanup.check_rollback(self.disk.index.roots.keys().copied());
-        }
+        let Ok((topology, standing, names)) = self.disk.open() else { return };
+        (self.standing, self.names) = (standing, names);
+        self.note_start();
+        self.resume_rollback();
         if topology.version < self.topology.version {
             self.save_topology(out);
             self.begin_run(out);
@@ -201,7 +206,10 @@ impl<E: Engine> Eventual<E> {
         }
     }
 
-    fn adopt(&mut self, topology: Topology, out: &mut Io<'_, E>) {
+    fn adopt(&mut self, mut topology: Topology, out: &mut Io<'_, E>) {
+        if self.config.mutants.has("ignores_zones") {
+            topology.zones.clear();
+        }
         let others = topology.members.iter().map(|it| it.node).filter(|it| *it != self.config.me);
         let mut known = std::mem::take(&mut self.peers);
         let peer = |node| (node, known.remove(&node).unwrap_or_else(|| Peer::new(self.ticks)));
@@ -217,6 +225,9 @@ impl<E: Engine> Eventual<E> {
     fn save_topology(&mut self, out: &mut Io<'_, E>) {
         if let Ok(mut editor) = self.disk.editor() {
             editor.put(TOPOLOGY, &self.topology);
+            if self.topology.names_disks && self.names.name_own(self.run) {
+                self.save_names();
+            }
             self.standing.complete_from = self.standing.epoch.plus(2);
             self.save_standing(out);
         }
@@ -306,7 +317,7 @@ impl<E: Engine> Eventual<E> {
                 let refusal =
                     if let Body::Refused(_, why) = message.body { Some(why) } else { None };
                 self.on_answer(from, id, refusal.map_or(Answer::Stored, Answer::Refused));
-                self.on_handoff_answer(from, id, refusal.is_none(), out);
+                self.on_handoff_answer(from, id, refusal, out);
                 return self.on_repair_answer(from, id, &message.body, out);
             }
         };
@@ -318,11 +329,12 @@ impl<E: Engine> Eventual<E> {
         out.arm(Timer::Tick, interval..interval);
         self.ticks += 1;
         self.clock.wall = self.clock.wall.map(|wall| wall.after(interval.as_millis() as u64));
-        match self.disk.is_open() {
-            true => self.tick_disk(out),
-            false => self.open(out),
+        if self.disk.is_open() {
+            self.tick_disk(out);
+        } else if self.salvage.is_none() {
+            self.open(out);
         }
-        self.replace_damaged(out);
+        self.tick_salvage();
         self.tick_epochs(out);
         self.tick_handoffs(out);
         self.tick_repairs(out);
@@ -384,6 +396,10 @@ impl<E: Engine> Protocol for Eventual<E> {
             calm_from: Epoch::default(),
             undelivered: BTreeSet::new(),
             newest_at_start: Stamp::default(),
+            names: Names::default(),
+            origin: Origin::default(),
+            salvage: None,
+            salvage_retry: Retry::default(),
             hint_bytes: 0,
             space: Space::Free,
             is_in_backup: false,

@@ -8,6 +8,7 @@ use quorate_core::UnixMillis;
 use super::address::{Address, Partition, Span};
 use super::codec::{Codec, Malformed, fields, public};
 use super::element::{Actor, Element, Epoch, Writer};
+use super::names::DiskReport;
 use super::tree::Branch;
 
 /// One start of a node.
@@ -69,6 +70,8 @@ pub struct Report {
     pub(super) is_complete: bool,
     pub(super) is_purging: bool,
     pub(super) is_damaged: bool,
+    /// Only if the topology [names disks](super::Topology::names_disks).
+    pub(super) disk: Option<DiskReport>,
 }
 
 /// Which elements are wanted.
@@ -198,7 +201,7 @@ variants!(Purpose: Write, ReadRepair, Repair, Handoff);
 variants!(Refusal: OutOfStep, Full, HintsFull, Storage);
 fields!(Run: 0);
 fields!(Exchange: 0);
-fields!(Report: version, actor, time, epoch, is_done, wants_epochs, is_complete, is_purging, is_damaged);
+fields!(Report: version, actor, time, epoch, is_done, wants_epochs, is_complete, is_purging, is_damaged; disk);
 fields!(Read: partition, spans, intent);
 fields!(Page: elements, next);
 fields!(Delivery: purpose, version, read_in, elements);

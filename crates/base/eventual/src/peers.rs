@@ -75,7 +75,11 @@ impl<E: Engine> Eventual<E> {
     /// Whether a node has been sent all that it is a home of.
     pub(super) fn is_complete(&self, node: NodeId) -> bool {
         match self.peers.get(&node) {
-            Some(peer) => peer.report.is_some_and(|(report, _)| report.is_complete),
+            Some(peer) => peer.report.is_some_and(|(report, at)| {
+                // A node whose log takes no record still answers reads, but sends no heartbeat and gets no repair.
+                let is_recent = self.ticks - at <= self.config.ticks(self.config.request_timeout);
+                report.is_complete && (is_recent || self.config.mutants.has("trusts_old_heartbeat"))
+            }),
             None => self.standing.is_complete(),
         }
     }
@@ -91,14 +95,19 @@ impl<E: Engine> Eventual<E> {
             is_complete: self.standing.is_complete(),
             is_purging: self.cleanup.is_purging(),
             is_damaged: self.failure().is_some_and(EngineError::is_damage),
+            disk: None,
         }
     }
 
     pub(super) fn send_heartbeats(&mut self, out: &mut Io<'_, E>) {
         let report = self.report();
         for peer in Vec::from_iter(self.peers.keys().copied()) {
-            self.send(peer, Body::Heartbeat(report), out);
+            self.send_heartbeat(peer, report, out);
         }
+    }
+
+    fn send_heartbeat(&mut self, to: NodeId, report: Report, out: &mut Io<'_, E>) {
+        self.send(to, Body::Heartbeat(Report { disk: self.disk_report(to), ..report }), out);
     }
 
     /// Sends a message, unless the peer's run is unknown. The caller sends again what gets no answer.
@@ -124,7 +133,7 @@ impl<E: Engine> Eventual<E> {
         }
     }
 
-    /// Notes the sender of a message, and returns whether the message is for this run.
+    /// Notes the sender of a message, and returns whether this run acts on the message.
     pub(super) fn admit(&mut self, from: NodeId, message: &Message, out: &mut Io<'_, E>) -> bool {
         let Some(peer) = self.peers.get_mut(&from) else { return false };
         let is_new = peer.run.replace(message.from_run) != Some(message.from_run);
@@ -135,16 +144,20 @@ impl<E: Engine> Eventual<E> {
             peer.compares_at = self.ticks;
         }
         let is_for_me = message.to_run == self.run;
-        if is_for_me {
+        if is_for_me && let Body::Heartbeat(report) = &message.body {
+            self.note_disks(from, report, out);
+        }
+        let is_admitted = is_for_me && !self.awaits_origin(message.epoch);
+        if is_admitted {
             self.follow_epoch(message.epoch, out);
         }
         if is_new {
             self.disturb();
             self.handoffs.restart();
-            self.send(from, Body::Heartbeat(self.report()), out);
+            self.send_heartbeat(from, self.report(), out);
             self.ask_again(from, out);
         }
-        is_for_me
+        is_admitted
     }
 
     pub(super) fn on_heartbeat(&mut self, from: NodeId, report: Report) {

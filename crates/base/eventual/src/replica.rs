@@ -54,13 +54,14 @@ impl<E: Engine> Eventual<E> {
         Ok(page)
     }
 
-    /// Merges elements. They are durable with the last record that is persisted on return.
+    /// Merges elements. They are durable with the last record that is persisted on return. A full disk takes only their
+    /// removals.
     pub(super) fn serve_store(
         &mut self,
         delivery: &Delivery,
         out: &mut Io<'_, E>,
     ) -> Result<(), Refusal> {
-        let mutants = self.config.mutants;
+        let (mutants, is_full) = (self.config.mutants, self.space == Space::DiskFull);
         let is_late = delivery.read_in.plus(1) < self.standing.epoch;
         // With two topologies, two nodes could hand an element to each other, and both delete it.
         let needs_version = matches!(delivery.purpose, Purpose::Repair | Purpose::Handoff);
@@ -83,10 +84,10 @@ impl<E: Engine> Eventual<E> {
             {
                 return Err(Refusal::OutOfStep);
             }
-            let is_limited = is_write || self.space == Space::DiskFull;
+            let is_limited = is_write || (is_full && mutants.has("full_disk_refuses_repairs"));
             self.check_room(partition, is_limited && element.is_live())?;
         }
-        let horizon = self.horizon();
+        let (horizon, mut has_left_out) = (self.horizon(), false);
         let merged = delivery.elements.iter().try_for_each(|element| {
             if self.disk.is_record_due() {
                 self.commit(out);
@@ -95,13 +96,25 @@ impl<E: Engine> Eventual<E> {
                 self.hint_bytes += element.size() as u64;
             }
             self.disk.editor()?.update(&element.address, |stored: &mut Element| {
-                stored.merge(element);
+                match is_full {
+                    true => has_left_out |= stored.merge_removals(element),
+                    false => stored.merge(element),
+                }
                 // A replica that drops its tombstones a little later must not hand them back.
                 stored.writes.retain(|it| it.is_live() || it.removed_in() > horizon);
             })
         });
+        if has_left_out {
+            self.fall_behind(out);
+        }
         self.commit(out);
-        Ok(merged?)
+        merged?;
+        // A comparison must end, or no tombstone would be dropped anywhere. A stand-in must know that this is no copy of its
+        // hint.
+        match has_left_out && delivery.purpose == Purpose::Handoff {
+            true => Err(Refusal::Full),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn serve_compare(
@@ -123,6 +136,9 @@ impl<E: Engine> Eventual<E> {
     }
 
     fn check_room(&mut self, partition: Partition, grows: bool) -> Result<(), Refusal> {
+        if self.disk.index.is_frozen {
+            return Err(Refusal::Storage);
+        }
         if grows && self.space != Space::Free {
             return Err(Refusal::Full);
         }

@@ -227,6 +227,6 @@ pub struct Counters {
     pub tombstones_dropped: u64,
     /// Records that it read from its engine.
     pub records_read: u64,
-    /// How often it emptied a damaged engine.
+    /// How often it replaced a damaged engine by what could be read.
     pub resets: u64,
 }

@@ -1,4 +1,9 @@
 //! The order of the nodes for each partition. The first N are its homes, and the others stand in.
+//!
+//! Zones take turns in that order: first one member of each zone, then a second one of each. So for any N, no zone has more
+//! homes than it must.
+
+use std::collections::BTreeMap;
 
 use quorate_core::NodeId;
 use quorate_placement::consistent_hashing::{Member, place_of, ring};
@@ -24,12 +29,13 @@ impl Ring {
         members.sort_by_key(|member| member.node);
         members.dedup();
         let points = ring(&members, POINTS);
+        let zones = BTreeMap::from_iter(topology.zones.iter().copied());
         let order = |number: u8| {
             let from = points.partition_point(|(point, _)| *point < place_of(number.into()));
             let mut is_met = vec![false; members.len()];
             let around = points[from..].iter().chain(&points[..from]);
             let firsts = around.filter(|(_, at)| !std::mem::replace(&mut is_met[*at], true));
-            firsts.take(members.len()).map(|(_, at)| members[*at].node).collect()
+            by_zones(firsts.take(members.len()).map(|(_, at)| members[*at].node), &zones)
         };
         Ring { orders: (0..=u8::MAX).map(order).collect() }
     }
@@ -47,4 +53,14 @@ impl Ring {
         let order = self.order(partition);
         &order[..order.len().min(n.into())]
     }
+}
+
+/// Lets the zones take turns, and otherwise keeps the order.
+fn by_zones(nodes: impl Iterator<Item = NodeId>, zones: &BTreeMap<NodeId, u32>) -> Vec<NodeId> {
+    let mut met = BTreeMap::<u32, usize>::new();
+    let mut turn_in = |zone: &u32| *met.entry(*zone).and_modify(|turn| *turn += 1).or_default();
+    let mut turns =
+        Vec::from_iter(nodes.map(|node| (zones.get(&node).map_or(0, &mut turn_in), node)));
+    turns.sort_by_key(|(turn, _)| *turn);
+    turns.into_iter().map(|(_, node)| node).collect()
 }

@@ -4,8 +4,8 @@
 //! |---|---|
 //! | `c` actor, address | the actor's own total of a counter; not in the log, since an actor ends with its run |
 //! | `e` prefix, position, key, member | the writes of an element |
-//! | `g` epoch, address | nothing: the element has a tombstone of that epoch |
-//! | `m` name | the number of the last record, the topology, the epoch |
+//! | `g` epoch, address | nothing: the element has a tombstone of that epoch, or after a salvage of an earlier one |
+//! | `m` name | the number of the last record, the topology, the epoch, the names of disks |
 //! | `t` depth, prefix, position | the summary of a branch |
 //!
 //! Each change of an element is one batch with its index entries and branches, so they agree after any crash.
@@ -25,7 +25,7 @@ use super::tree::{Branch, LEAF_ELEMENTS, Summary};
 
 const TOMBSTONES: u8 = b'g';
 /// A page ends with the element that takes it beyond this size.
-const PAGE_BYTES: usize = 256 << 10;
+pub(super) const PAGE_BYTES: usize = 256 << 10;
 
 /// What is known of an engine without reading it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -40,6 +40,8 @@ pub(super) struct Index {
     pub(super) records_read: u64,
     /// The last error of a read.
     pub(super) failure: Option<EngineError>,
+    /// Whether a salvage copies the elements. It would miss a change.
+    pub(super) is_frozen: bool,
 }
 
 /// An engine that is being read.
@@ -74,7 +76,7 @@ pub(super) fn tombstone_address(key: &Bytes) -> Result<Address> {
     Address::parse(key.slice(key.len().min(9)..)).map_err(damage)
 }
 
-fn tombstone_key(epoch: Epoch, address: &[u8]) -> Bytes {
+pub(super) fn tombstone_key(epoch: Epoch, address: &[u8]) -> Bytes {
     let mut key = vec![TOMBSTONES];
     key.put_u64(epoch.0);
     key.extend_from_slice(address);
@@ -215,6 +217,9 @@ impl<E: Engine> Editor<'_, E> {
         if new == old {
             return Ok(());
         }
+        if self.index.is_frozen {
+            return Err(damage(Malformed("it is being salvaged")));
+        }
         let path = self.path_to(address)?;
         let value = new.writes.to_bytes();
         let (before, after) =
@@ -248,6 +253,13 @@ impl<E: Engine> Editor<'_, E> {
     pub(super) fn put(&mut self, key: &'static [u8], value: &impl Codec) {
         let mut batch = Batch::default();
         batch.put(key, value.to_bytes());
+        self.write(batch);
+    }
+
+    /// Deletes a key that is no element.
+    pub(super) fn delete(&mut self, key: Bytes) {
+        let mut batch = Batch::default();
+        batch.delete(key);
         self.write(batch);
     }
 

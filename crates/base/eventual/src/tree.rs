@@ -4,11 +4,13 @@
 //! A branch is split when it gets more than [`LEAF_ELEMENTS`]. Digests below a leaf are computed from its elements, so two
 //! replicas can compare any branch, however their trees have grown.
 
+use std::collections::BTreeMap;
+
 use bytes::{BufMut, Bytes};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::PrefixId;
-use super::address::{Partition, Span};
+use super::address::{Address, Partition, Span};
 use super::codec::{Codec, Malformed, fields};
 use super::element::Element;
 
@@ -17,6 +19,8 @@ pub(super) const LEAF_ELEMENTS: u64 = 32;
 const BRANCHES: u8 = b't';
 const ROOT_DEPTH: u8 = 2;
 const DEPTH_MAX: u8 = 16;
+/// A [`Builder`] keeps its branches in memory. So it splits none that has less than this part of the elements so far.
+const BUILT_LEAVES: u64 = 8192;
 
 /// The positions of a prefix that begin with the same hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -125,6 +129,53 @@ impl Summary {
         self.elements = operation(self.elements, other.elements);
         self.bytes = operation(self.bytes, other.bytes);
         self.tombstones = operation(self.tombstones, other.tombstones);
+    }
+}
+
+type Children = Vec<(Branch, Summary)>;
+
+/// Builds the trees of elements that come in order. Its leaves may be larger than usual, and are split by their next change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Builder {
+    /// The branches above the last element from its root on, each with its finished children.
+    open: Vec<(Branch, Summary, Children)>,
+    /// The branches that get a record, in the order of their keys.
+    built: BTreeMap<(u8, Branch), Summary>,
+    elements: u64,
+}
+
+impl Builder {
+    pub(super) fn add(&mut self, address: &Address, element: &Summary) {
+        let root = Branch::root(address.partition());
+        let path = std::iter::successors(Some(root), |it| it.child(address.position()));
+        let shared = path.clone().zip(&self.open).take_while(|(new, old)| *new == old.0).count();
+        self.close(shared);
+        self.open.extend(path.skip(shared).map(|branch| (branch, Summary::default(), Vec::new())));
+        self.open.iter_mut().for_each(|(_, summary, _)| summary.add(element));
+        self.elements += 1;
+    }
+
+    /// The branches in the order of their keys.
+    pub(super) fn finish(mut self) -> impl Iterator<Item = (Branch, Summary)> {
+        self.close(0);
+        self.built.into_iter().map(|((_, branch), summary)| (branch, summary))
+    }
+
+    fn close(&mut self, kept: usize) {
+        let leaf_elements = LEAF_ELEMENTS.max(self.elements / BUILT_LEAVES);
+        while self.open.len() > kept
+            && let Some((branch, mut summary, children)) = self.open.pop()
+        {
+            let is_large = summary.elements > leaf_elements && !children.is_empty();
+            summary.is_split = is_large || children.iter().any(|(_, child)| child.is_split);
+            if summary.is_split {
+                self.built.extend(children.into_iter().map(|(it, below)| ((it.depth, it), below)));
+            }
+            match self.open.last_mut() {
+                Some((.., siblings)) => siblings.push((branch, summary)),
+                None => self.built.extend([((branch.depth, branch), summary)]),
+            }
+        }
     }
 }
 

@@ -121,10 +121,11 @@ impl<E: Engine> Models<E> {
         }
     }
 
-    /// The next directory, if this node leads root and the members have changed.
+    /// The next directory, if this node leads root and the members or their zones have changed.
     pub(crate) fn due_ring(&self, host: &Host) -> Option<Directory> {
         let root = self.roots.0.get(&ROOT).filter(|root| root.raft().is_leader())?;
-        host.directory().due_ring(root.raft().committed_membership())
+        let has_zones = root.store().level() >= levels::RING_ZONES;
+        host.directory().due_ring(root.raft().committed_membership(), has_zones)
     }
 
     pub(crate) fn note_eventual_time(&mut self, steady: UnixMillis, host: &Host) {
@@ -171,7 +172,11 @@ impl<E: Engine> Models<E> {
         let directory = cx.host.directory();
         let next = match change {
             Change::Declare(prefix) => {
-                match directory.declare_eventual(&prefix, root.raft().committed_membership()) {
+                let members = root.raft().committed_membership();
+                match directory.declare_eventual(&prefix, members) {
+                    Ok(next) if root.store().level() >= levels::RING_ZONES => {
+                        next.map(|next| next.with_ring_zones(members))
+                    }
                     Ok(next) => next,
                     Err(refusal) => return Some(EventualResponse::Refused(refusal)),
                 }

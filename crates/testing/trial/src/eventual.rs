@@ -7,10 +7,12 @@
 //! |---|---|---|
 //! | `clients.rs` | declares prefixes, writes and reads through any node | W disks have a write; homes converge; hints and tombstones go |
 //! | `history.rs` | remembers each write | nothing is lost, doubled, invented or brought back |
-//! | `operator.rs` | adds and removes members, and damages an engine | |
+//! | `operator.rs` | adds and removes members | |
+//! | `disks.rs` | damages engines and single keys, puts early copies back, and fills disks | |
 //! | [`price`] | measures each choice of consistency | |
 
 mod clients;
+mod disks;
 mod history;
 mod operator;
 pub mod price;
@@ -28,6 +30,7 @@ use crate::losses::LostDisks;
 use crate::testbed::Testbed;
 pub(crate) use clients::EventualClients;
 use clients::Losses;
+use disks::{DiskTroubles, Trouble};
 use operator::Operator;
 
 /// Separates these draws from all others of the seed.
@@ -42,7 +45,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 struct Setting {
     has_lost_disks: bool,
     has_member_changes: bool,
-    has_damage: bool,
+    trouble: Option<Trouble>,
     has_outages: bool,
     has_wrong_clock: bool,
 }
@@ -52,8 +55,17 @@ impl Setting {
         let mut rng = Rng::for_purpose(seed, PURPOSE);
         let [has_lost_disks, has_member_changes, has_outages, has_wrong_clock] =
             [50, 40, 15, 25].map(|chance| rng.below(100) < chance);
-        let has_damage = seed % 4 == 2;
-        Setting { has_lost_disks, has_member_changes, has_damage, has_outages, has_wrong_clock }
+        let trouble = match seed % 8 {
+            0 | 6 => Some(Trouble::RottenKeys),
+            2 => Some(Trouble::RottenEngine),
+            4 => Some(Trouble::FullDisks),
+            5 => Some(Trouble::EarlyCopy),
+            _ => None,
+        };
+        // An early copy is the only loss of its run, so that each removal must survive it.
+        let [has_lost_disks, has_member_changes] = [has_lost_disks, has_member_changes]
+            .map(|it| it && trouble != Some(Trouble::EarlyCopy));
+        Setting { has_lost_disks, has_member_changes, trouble, has_outages, has_wrong_clock }
     }
 }
 
@@ -87,7 +99,10 @@ pub fn describe(seed: u64) -> String {
     let options = [
         (setting.has_lost_disks, ", lost disks"),
         (setting.has_member_changes, ", member changes"),
-        (setting.has_damage, ", a damaged engine"),
+        (setting.trouble == Some(Trouble::RottenEngine), ", a damaged engine"),
+        (setting.trouble == Some(Trouble::RottenKeys), ", damaged keys"),
+        (setting.trouble == Some(Trouble::EarlyCopy), ", an early copy of a disk"),
+        (setting.trouble == Some(Trouble::FullDisks), ", full disks"),
         (setting.has_outages, ", engine outages"),
         (setting.has_wrong_clock, ", a wrong clock"),
     ];
@@ -110,13 +125,14 @@ pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tal
     let mut testbed = Testbed::new(plan, 1, LEVEL);
     testbed.is_traced = is_traced;
     testbed.initial_members -= usize::from(setting.has_member_changes);
-    let disks = setting.has_damage.then(|| testbed.engine_disks());
+    let has_early_copy = setting.trouble == Some(Trouble::EarlyCopy);
     let clients = EventualClients::new(plan, losses.clone(), setting.has_wrong_clock);
     let lost_disks = LostDisks::new(seed, ELECTION_TIMEOUT / 10, testbed.word.clone());
-    let parts = Ensemble::of(clients)
-        .with(Operator::new(setting.has_member_changes, disks, losses))
+    let parts = Ensemble::of(clients.with_early_keys(has_early_copy))
+        .with(Operator::new(setting.has_member_changes))
+        .with(DiskTroubles::new(setting.trouble, testbed.engine_disks(), losses))
         .with_if(setting.has_outages, testbed.outages())
-        .with_if(setting.has_lost_disks, lost_disks);
+        .with_if(setting.has_lost_disks || has_early_copy, lost_disks);
     testbed.run(parts, &|config| {
         config.raft.election_timeout = ELECTION_TIMEOUT;
         config.raft.heartbeat_interval = ELECTION_TIMEOUT / 10;

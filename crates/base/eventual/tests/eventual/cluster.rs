@@ -40,6 +40,8 @@ pub(crate) struct Node {
     outside: Outside,
     pub(crate) disk: Disk,
     pub(crate) is_stalled: bool,
+    /// Whether its long work goes on only with each tick.
+    pub(crate) is_slow: bool,
     pub(crate) clock_ahead_ms: u64,
 }
 
@@ -107,6 +109,11 @@ impl Cluster {
     }
 
     pub(crate) fn with(count: u64, adjust: impl Fn(&mut Config)) -> Self {
+        Cluster::starting(count, true, adjust).completed()
+    }
+
+    /// Members that are still in epoch 0. Without the names of disks, they are those of feature level 12.
+    pub(crate) fn starting(count: u64, names_disks: bool, adjust: impl Fn(&mut Config)) -> Self {
         let prefix = |((text, quorum), id): ((&str, u8), u32)| Prefix {
             id: PrefixId(id),
             bytes: bytes(text),
@@ -118,12 +125,23 @@ impl Cluster {
                 (Duration::from_millis(200), Duration::from_secs(1));
             adjust(&mut config);
             let (outside, disk) = Default::default();
-            (me, Node { config, host: None, outside, disk, is_stalled: false, clock_ahead_ms: 0 })
+            (
+                me,
+                Node {
+                    config,
+                    host: None,
+                    outside,
+                    disk,
+                    is_stalled: false,
+                    is_slow: false,
+                    clock_ahead_ms: 0,
+                },
+            )
         };
         let prefixes = PREFIXES.into_iter().zip(0..).map(prefix).collect();
         let mut cluster = Cluster {
             nodes: (1..=count).map(NodeId).map(node).collect(),
-            topology: Topology { prefixes, ..Topology::default() },
+            topology: Topology { prefixes, names_disks, ..Topology::default() },
             holds: Box::new(|_, _, _| false),
             held: Vec::new(),
             replies: BTreeMap::new(),
@@ -135,8 +153,12 @@ impl Cluster {
         cluster.ids().into_iter().for_each(|node| cluster.boot(node));
         let members = cluster.ids().into_iter().map(|node| Member { node, is_on_ring: true });
         cluster.reconfigure(|topology| topology.members = members.collect());
-        cluster.until("the members are complete", |it| it.stats().all(|stats| stats.is_complete));
         cluster
+    }
+
+    pub(crate) fn completed(mut self) -> Self {
+        self.until("the members are complete", |it| it.stats().all(|stats| stats.is_complete));
+        self
     }
 
     pub(crate) fn ids(&self) -> Vec<NodeId> {
@@ -240,11 +262,12 @@ impl Cluster {
     }
 
     fn turn(&mut self, from: NodeId) -> bool {
-        let Node { config, host: Some(host), outside, disk, is_stalled, .. } = self.node(from)
+        let Node { config, host: Some(host), outside, disk, is_stalled, is_slow, .. } =
+            self.node(from)
         else {
             return false;
         };
-        let has_work = std::mem::take(&mut outside.has_work);
+        let has_work = std::mem::take(&mut outside.has_work) && !*is_slow;
         if has_work {
             host.step(config, Input::Fire(Timer::Work), outside);
         }

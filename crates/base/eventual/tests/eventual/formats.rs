@@ -5,7 +5,8 @@ use std::fmt::Write;
 
 use bytes::Bytes;
 use quorate_core::{Mutants, NodeId};
-use quorate_eventual::{Command, Element, Message, Record, Topology};
+use quorate_engine::View;
+use quorate_eventual::{Body, Command, Element, Message, Record, Topology};
 
 use crate::cluster::{Cluster, all, bytes};
 
@@ -25,7 +26,7 @@ fn read_back(kind: &str, bytes: Bytes) -> Option<Vec<u8>> {
 
 /// One of each kind, from a short run.
 fn samples() -> BTreeMap<String, Vec<u8>> {
-    let mut cluster = Cluster::new(Mutants::NONE);
+    let mut cluster = Cluster::starting(5, false, |_| {}).completed();
     let [home, other, ..] = cluster.order("q:k");
     let mut samples = BTreeMap::new();
     cluster.topology.encode(samples.entry("topology".to_owned()).or_default());
@@ -50,10 +51,37 @@ fn samples() -> BTreeMap<String, Vec<u8>> {
     samples
 }
 
+/// What has a tail from feature level 13 on.
+fn samples_of_level_13() -> Vec<(String, Vec<u8>)> {
+    let mut cluster = zoned();
+    cluster.messages = Some(Vec::new());
+    cluster.tick(2);
+    let [mut topology, mut heartbeat] = [Vec::new(), Vec::new()];
+    cluster.topology.encode(&mut topology);
+    let mut messages = cluster.messages.iter().flatten();
+    let last =
+        messages.rfind(|it| matches!(it.body, Body::Heartbeat(_))).expect("two ticks have one");
+    last.encode(&mut heartbeat);
+    let names = cluster.machine(NodeId(1)).engine().get(b"md").expect("it can be read");
+    for (kind, bytes) in [("topology", &topology), ("Heartbeat", &heartbeat)] {
+        assert_eq!(read_back(kind, bytes.clone().into()).as_ref(), Some(bytes));
+    }
+    let names = names.expect("the disk has a name").to_vec();
+    let samples = [("topology-13", topology), ("Heartbeat-13", heartbeat), ("names-13", names)];
+    samples.map(|(kind, bytes)| (kind.to_owned(), bytes)).into()
+}
+
+fn zoned() -> Cluster {
+    let mut cluster = Cluster::new(Mutants::NONE);
+    let zones = [(2, 1), (3, 1), (4, 1), (5, 2)].map(|(node, zone)| (NodeId(node), zone));
+    cluster.reconfigure(|topology| topology.zones = zones.into());
+    cluster
+}
+
 #[test]
 fn the_formats_and_the_ring_are_as_recorded() {
     let mut text = String::new();
-    for (kind, bytes) in samples() {
+    for (kind, bytes) in samples().into_iter().chain(samples_of_level_13()) {
         let digits: String = bytes
             .iter()
             .flat_map(|byte| [byte >> 4, byte & 15])
@@ -61,11 +89,12 @@ fn the_formats_and_the_ring_are_as_recorded() {
             .collect();
         writeln!(text, "{kind} {digits}").expect("a string takes all");
     }
-    let cluster = Cluster::new(Mutants::NONE);
-    let homes =
-        ["q:a", "q:b", "q:c", "q:d"].map(|key| cluster.machine(NodeId(1)).homes(key.as_bytes()));
-    writeln!(text, "homes {:?}", homes.map(|homes| Vec::from_iter(homes.iter().map(|it| it.0))))
-        .expect("a string takes all");
+    for (kind, cluster) in [("homes", Cluster::new(Mutants::NONE)), ("homes-13", zoned())] {
+        let homes = |key: &str| cluster.machine(NodeId(1)).homes(key.as_bytes());
+        let ids = |key| Vec::from_iter(homes(key).iter().map(|it| it.0));
+        writeln!(text, "{kind} {:?}", ["q:a", "q:b", "q:c", "q:d"].map(ids))
+            .expect("a string takes all");
+    }
     if std::env::var_os("QUORATE_RECORD").is_some() {
         #[allow(clippy::disallowed_methods, reason = "the test records its own result")]
         std::fs::write(RECORDED, &text).expect("it can be written");

@@ -1,17 +1,19 @@
 //! A scenario for each guarantee, and the mutants that it catches.
 
+use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId};
-use quorate_eventual::{Body, Command, Error, MUTANTS, Purpose, Reply};
+use quorate_eventual::{Body, Command, Element, Error, MUTANTS, Purpose, Reply};
 
 use crate::cluster::{Cluster, Disk, all, bytes};
 use crate::costs;
+use crate::disks::*;
 
-const LOST: &str = "an acknowledged write is lost";
-const RETURNS: &str = "a deleted value returns";
-const MISCOUNTED: &str = "an increment is lost or doubled";
+pub(crate) const LOST: &str = "an acknowledged write is lost";
+pub(crate) const RETURNS: &str = "a deleted value returns";
+pub(crate) const MISCOUNTED: &str = "an increment is lost or doubled";
 const DAY_MS: u64 = 86_400_000;
 
 /// Makes a test of each scenario, which also demands that each of its mutants fails with these words.
@@ -54,6 +56,21 @@ scenarios! {
     a_tombstone_waits_for_a_hint: "ignores_hints" by RETURNS;
     a_late_message_brings_nothing_back: "takes_late_elements" by RETURNS;
     an_old_disk_brings_nothing_back: "trusts_old_disk" by RETURNS;
+    an_early_copy_brings_nothing_back: "trusts_early_copy" by RETURNS;
+    an_early_copy_is_found_out_although_it_meets_a_new_disk_first: "asks_one_member_about_its_disk" by RETURNS;
+    a_new_disk_keeps_what_it_took_alone: "takes_new_disk_for_copy" by LOST;
+    damage_during_a_refill_costs_only_what_is_unreadable: "empties_damaged_engine" by LOST;
+    two_damaged_homes_complete_each_other: "empties_damaged_engine" by LOST;
+    a_salvage_misses_no_write: "stores_during_salvage" by LOST;
+    an_engine_that_does_not_open_is_salvaged_with_its_log: "salvages_without_the_log" by LOST;
+    a_damaged_old_disk_brings_nothing_back: "trusts_engine_of_unknown_age" by RETURNS;
+    a_salvaged_home_does_not_answer_alone: "is_complete_after_salvage" by "stale";
+    an_old_disk_is_kept_beside_a_damaged_home: "trusts_damaged_home" by LOST;
+    a_stale_home_with_a_full_disk_holds_up_no_deletion: "full_disk_refuses_repairs" by "tombstones go",
+        "hints_wait_for_full_disk" by "tombstones go", "full_disk_stays_complete" by "stale";
+    a_hint_stays_while_fewer_than_w_homes_have_room: "counts_full_disk_for_hint" by LOST;
+    a_home_whose_log_is_full_does_not_answer_alone: "trusts_old_heartbeat" by "stale";
+    keys_move_until_they_survive_the_loss_of_two_zones: "ignores_zones" by LOST;
 }
 
 #[test]
@@ -72,7 +89,7 @@ fn catch(scenario: fn(Mutants), mutant: &'static str, words: &str) {
     assert!(message.contains(words), "{mutant} is caught for another reason: {message}");
 }
 
-fn is_store(body: &Body, purpose: Purpose) -> bool {
+pub(crate) fn is_store(body: &Body, purpose: Purpose) -> bool {
     matches!(body, Body::Store(_, delivery) if delivery.purpose == purpose)
 }
 
@@ -251,7 +268,7 @@ fn a_wrong_clock_is_ignored(mutants: Mutants) {
 }
 
 /// Deletes `q:k`, and waits for longer than a tombstone lives in a sound cluster.
-fn delete_and_wait(cluster: &mut Cluster, node: NodeId) {
+pub(crate) fn delete_and_wait(cluster: &mut Cluster, node: NodeId) {
     assert_eq!(cluster.execute(node, "q:k", Command::Delete), Reply::Integer(1));
     cluster.tick(60);
 }
@@ -314,4 +331,24 @@ fn an_old_disk_brings_nothing_back(mutants: Mutants) {
     cluster.ends_with("q:k", None, RETURNS);
     cluster.ends_with("o:kept", Some("old"), LOST);
     cluster.ends_with("o:alone", Some("new"), LOST);
+}
+
+fn keys_move_until_they_survive_the_loss_of_two_zones(mutants: Mutants) {
+    let mut cluster = Cluster::with(6, |config| config.mutants = mutants);
+    let keys = Vec::from_iter((0..20).map(|number| format!("q:{number}")));
+    keys.iter().for_each(|key| cluster.set(NodeId(1), key, "v"));
+    // The zones have three members, two, and one.
+    let zones = Vec::from_iter(cluster.ids().into_iter().zip([1, 1, 1, 2, 2, 3]));
+    cluster.reconfigure(|topology| topology.zones = zones.clone());
+    cluster.converge();
+    for zone in 1..=3 {
+        let members = zones.iter().filter(|it| it.1 == zone);
+        let elements = Vec::from_iter(members.flat_map(|(node, _)| cluster.elements(*node)));
+        let distinct = BTreeSet::from_iter(elements.iter().map(Element::key));
+        assert_eq!(
+            [elements.len(), distinct.len()],
+            [keys.len(); 2],
+            "{LOST} with the other zones"
+        );
+    }
 }

@@ -3,6 +3,7 @@
 mod cluster;
 mod commands;
 mod costs;
+mod disks;
 mod formats;
 mod guarantees;
 mod operations;

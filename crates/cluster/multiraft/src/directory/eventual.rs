@@ -1,4 +1,5 @@
-//! The prefixes of Redis keys that are eventual, and the members of their ring. All of it belongs to feature level 12.
+//! The prefixes of Redis keys that are eventual, and the members of their ring. They belong to feature level 12, and the zones
+//! to 13.
 //!
 //! A declaration takes several changes of the directory, so that no linearizable write can slip under its prefix:
 //!
@@ -41,6 +42,9 @@ pub struct EventualKeys {
     /// recovered or restored since may have forgotten them.
     #[prost(uint64, optional, tag = "5")]
     confirmed_at: Option<u64>,
+    /// The zone of each of `members`, or 0 for none. Empty below feature level 13.
+    #[prost(uint32, repeated, tag = "6")]
+    zones: Vec<u32>,
 }
 
 /// One prefix.
@@ -145,6 +149,12 @@ impl EventualKeys {
         self.off_ring.iter().copied().map(NodeId)
     }
 
+    /// The nodes on the ring that have a zone, each with its number. None below feature level 13.
+    pub fn zones(&self) -> Option<Vec<(NodeId, u32)>> {
+        let zones = self.members().zip(self.zones.iter().copied()).filter(|(_, zone)| *zone > 0);
+        (!self.zones.is_empty()).then(|| zones.collect())
+    }
+
     /// The prefixes whose keys are eventual.
     pub fn active(&self) -> impl Iterator<Item = &EventualPrefix> {
         self.prefixes.iter().filter(|it| it.state() == PrefixState::Active)
@@ -164,6 +174,15 @@ impl EventualKeys {
             members,
             off_ring,
             confirmed_at: None,
+            // The new members tell their zones when they have started.
+            zones: Vec::new(),
+        }
+    }
+
+    fn set_ring(&mut self, ring: (Vec<u64>, Vec<u64>), root: &Membership, has_zones: bool) {
+        (self.members, self.off_ring) = ring;
+        if has_zones || !self.zones.is_empty() {
+            self.zones = zones_of(&self.members, root);
         }
     }
 }
@@ -210,7 +229,7 @@ impl Directory {
             return Err(EventualRefusal::TooMany);
         }
         Ok(Some(self.with_eventual(|keys| {
-            (keys.members, keys.off_ring) = (members, off_ring);
+            keys.set_ring((members, off_ring), root, false);
             keys.prefixes.push(EventualPrefix {
                 state: PrefixState::Pending.into(),
                 since: keys.version,
@@ -237,14 +256,23 @@ impl Directory {
         Some(self.with_eventual(|keys| drop(keys.prefixes.remove(place))))
     }
 
-    /// The next directory, if the ring lacks a member that holds data, or has one that is draining or gone.
-    pub fn due_ring(&self, root: &Membership) -> Option<Directory> {
+    /// The next directory, if the ring lacks a member that holds data, has one that is draining or gone, or has other zones
+    /// than the members. `has_zones` says that the cluster has feature level 13. A ring that has zones keeps them.
+    pub fn due_ring(&self, root: &Membership, has_zones: bool) -> Option<Directory> {
         let keys = self.eventual()?;
-        let (members, off_ring) = self.due_ring_members(root);
-        let is_due =
-            !members.is_empty() && (&members, &off_ring) != (&keys.members, &keys.off_ring);
-        is_due
-            .then(|| self.with_eventual(|keys| (keys.members, keys.off_ring) = (members, off_ring)))
+        let ring = self.due_ring_members(root);
+        let is_due = (&ring.0, &ring.1) != (&keys.members, &keys.off_ring)
+            || ((has_zones || !keys.zones.is_empty()) && zones_of(&ring.0, root) != keys.zones);
+        (is_due && !ring.0.is_empty())
+            .then(|| self.with_eventual(|keys| keys.set_ring(ring, root, has_zones)))
+    }
+
+    /// The result of [`Self::declare_eventual`] in a cluster with feature level 13: the ring has zones before it has keys.
+    pub fn with_ring_zones(mut self, root: &Membership) -> Directory {
+        if let Some(keys) = &mut self.eventual {
+            keys.zones = zones_of(&keys.members, root);
+        }
+        self
     }
 
     /// Whether the Redis shards are to be told the active prefixes again.
@@ -312,6 +340,12 @@ fn ring_members(root: &Membership, draining: &[u64]) -> (Vec<u64>, Vec<u64>) {
     root.nodes().into_iter().map(|node| node.0).partition(is_on_ring)
 }
 
+fn zones_of(members: &[u64], root: &Membership) -> Vec<u32> {
+    let holders = holders(root);
+    let zone = |node: &u64| holders.iter().find(|it| it.node.0 == *node)?.zone;
+    members.iter().map(|node| zone(node).map_or(0, |zone| zone.0 as u32 + 1)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -362,7 +396,14 @@ mod tests {
         assert_eq!(again.decide_eventual(&first(&pending), true), None);
         let active = again.decide_eventual(&first(&again), true).unwrap();
         assert_eq!(active.decide_eventual(&first(&active), false), None, "it is active for good");
-        assert_eq!(active.due_ring(&root(3)), None);
-        assert_eq!(active.due_ring(&root(4)).unwrap().eventual().unwrap().members().count(), 4);
+        assert_eq!(active.due_ring(&root(3), false), None);
+        let zoned = active.due_ring(&root(3), true).unwrap();
+        assert_eq!(active.eventual().unwrap().zones(), None);
+        assert_eq!(zoned.eventual().unwrap().zones(), Some(Vec::new()));
+        assert_eq!(zoned.due_ring(&root(3), true), None);
+        assert_eq!(
+            active.due_ring(&root(4), false).unwrap().eventual().unwrap().members().count(),
+            4
+        );
     }
 }

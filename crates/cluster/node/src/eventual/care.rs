@@ -15,7 +15,7 @@ use super::EventualHost;
 #[derive(Default)]
 pub(super) struct Damages {
     last: Option<Damage>,
-    /// How often the machine has emptied its engine.
+    /// How often the machine has replaced its engine.
     resets: u64,
     /// Whether it has damage that it has not given up yet.
     is_damaged: bool,

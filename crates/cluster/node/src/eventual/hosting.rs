@@ -247,5 +247,7 @@ pub(super) fn topology(keys: &EventualKeys) -> Topology {
     };
     let (members, prefixes) =
         (members.chain(others).collect(), keys.active().map(prefix).collect());
-    Topology { version: keys.version, members, prefixes }
+    // The zones and the names of disks come with the same feature level.
+    let (names_disks, zones) = keys.zones().map_or((false, Vec::new()), |zones| (true, zones));
+    Topology { version: keys.version, members, prefixes, zones, names_disks }
 }

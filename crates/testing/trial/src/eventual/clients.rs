@@ -1,7 +1,8 @@
 //! The clients of eventual keys, and what must hold of the replicas.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -28,9 +29,24 @@ const OPERATOR: u64 = 1;
 /// After so many requests, clients go on to the next keys. So most keys are left alone while their tombstones go.
 const REQUESTS_PER_GENERATION: u32 = 60;
 const DAY_MS: u64 = 86_400_000;
+/// Which actions of the clients write keys that an early copy of a disk has, and how many actions later each is deleted.
+const EARLY_WRITES: Range<u32> = 10..30;
+const EARLY_LIFE: u32 = 80;
 
-/// How many disks, engines and members were lost so far.
-pub(crate) type Losses = Rc<Cell<u32>>;
+/// How many disks, engines and members were lost so far, and how many copies of single keys. Clones share the counts.
+#[derive(Clone, Default)]
+pub(crate) struct Losses(Rc<RefCell<BTreeMap<Option<Bytes>, u32>>>);
+
+impl Losses {
+    /// Counts losses of one key, or of all.
+    pub(super) fn add(&self, key: Option<Bytes>, count: u32) {
+        *self.0.borrow_mut().entry(key).or_default() += count;
+    }
+
+    fn of(&self, key: &Bytes) -> u32 {
+        [None, Some(key.clone())].iter().filter_map(|it| self.0.borrow().get(it).copied()).sum()
+    }
+}
 
 /// See the module.
 pub(crate) struct EventualClients {
@@ -41,6 +57,8 @@ pub(crate) struct EventualClients {
     requests: u32,
     pause_max: Duration,
     has_wrong_clock: bool,
+    /// How often the clients have acted, if they write keys for an early copy.
+    actions: Option<u32>,
     losses: Losses,
     /// The machines that were in the cluster when it was last looked at.
     machines: Vec<NodeId>,
@@ -61,7 +79,7 @@ enum Purpose {
 }
 
 /// Sends a request about eventual keys to a node, unless that is down.
-fn submit(
+pub(super) fn submit(
     node: NodeId,
     request: EventualRequest,
     clients: &mut Clients<'_, Node>,
@@ -155,12 +173,29 @@ impl EventualClients {
             requests,
             pause_max: plan.bounds.safety * 5 / 2 / requests.max(1) + Duration::from_millis(1),
             has_wrong_clock,
+            actions: None,
             losses,
             machines: Vec::new(),
             checked: BTreeSet::new(),
             unsettled: Some("no prefix is declared".into()),
             violation: None,
             tallies: Tallies::new(),
+        }
+    }
+
+    /// Has them also write some keys once at the beginning, and delete them later.
+    pub(super) fn with_early_keys(self, has_them: bool) -> Self {
+        EventualClients { actions: has_them.then_some(0), ..self }
+    }
+
+    fn write_early_key(&mut self, action: u32, clients: &mut Clients<'_, Node>) {
+        let value = Bytes::from("early");
+        let (number, write) = match action.checked_sub(EARLY_LIFE) {
+            None => (action, (Command::Set(value.clone()), Effect::Put(Bytes::new(), value))),
+            Some(number) => (number, (Command::Delete, Effect::Remove(None))),
+        };
+        if EARLY_WRITES.contains(&number) {
+            self.send(clients.any_machine(), format!("qs-{number}").into(), Some(write), clients);
         }
     }
 
@@ -189,22 +224,33 @@ impl EventualClients {
     }
 
     fn act(&mut self, clients: &mut Clients<'_, Node>) {
+        if let Some(action) = self.actions {
+            self.actions = Some(action + 1);
+            self.write_early_key(action, clients);
+        }
         let (node, rng) = (clients.any_machine(), clients.rng());
         let (prefix, of) = (rng.pick(&PREFIXES).0, rng.pick(&["s", "c", "m", "h"]));
         let key = Bytes::from(format!("{prefix}{of}{}", self.asked / REQUESTS_PER_GENERATION));
         // The requests of a burst meet at one node and key.
         for _ in 0..*rng.pick(&[1, 1, 1, 1, 1, 3]) {
-            self.send(node, key.clone(), clients);
+            let write = self.draw(&key, clients.rng());
+            self.send(node, key.clone(), write, clients);
         }
     }
 
-    fn send(&mut self, node: NodeId, key: Bytes, clients: &mut Clients<'_, Node>) {
-        let (command, effect) = self.draw(&key, clients.rng()).unzip();
+    fn send(
+        &mut self,
+        node: NodeId,
+        key: Bytes,
+        write: Option<(Command, Effect)>,
+        clients: &mut Clients<'_, Node>,
+    ) {
+        let (command, effect) = write.unzip();
         let command = command.unwrap_or_else(|| read_of(&key));
         let ahead_ms = if self.has_wrong_clock && node == NodeId(2) { DAY_MS } else { 0 };
         self.asked += 1;
         if let Some(id) = ask(node, key.clone(), command, ahead_ms, clients) {
-            let place = effect.map(|it| self.history.begin(key.clone(), it, self.losses.get()));
+            let place = effect.map(|it| self.history.begin(key.clone(), it, self.losses.of(&key)));
             self.open.insert((node, id), (key, place.map_or(Purpose::Read, Purpose::Write)));
         }
     }
@@ -212,14 +258,14 @@ impl EventualClients {
     fn operate(&mut self, clients: &mut Clients<'_, Node>) {
         let before = std::mem::replace(&mut self.machines, clients.machines());
         let left = before.len().saturating_sub(self.machines.len());
-        self.losses.set(self.losses.get() + left as u32);
+        self.losses.add(None, left as u32);
         if !declare(&PREFIXES, clients) {
             return;
         }
         let cluster = clients.cluster();
         let (directory, root) =
             (members::directory(&cluster), members::committed(DEFAULT_GROUP, &cluster));
-        let is_ring_due = root.is_none_or(|root| directory.due_ring(root).is_some());
+        let is_ring_due = root.is_none_or(|root| directory.due_ring(root, false).is_some());
         self.unsettled = match is_ring_due {
             true => Some("the ring does not follow the members".into()),
             false if self.asked < self.requests || !clients.is_calm() => {
@@ -285,7 +331,7 @@ impl EventualClients {
         let writes = self.history.of(key);
         // A removed element may be gone already.
         if writes.iter().any(|it| matches!(it.effect, Effect::Remove(_)))
-            || writes[place].losses_before != self.losses.get()
+            || writes[place].losses_before != self.losses.of(key)
         {
             return Ok(());
         }
@@ -338,7 +384,7 @@ impl EventualClients {
             (Purpose::FinalRead, Ok(reply)) => {
                 let found = found_in(&key, reply)?;
                 let [kept, gone] =
-                    self.history.check_end(&key, &found, w_of(&key), self.losses.get())?;
+                    self.history.check_end(&key, &found, w_of(&key), self.losses.of(&key))?;
                 self.count("eventual writes that had to be there", kept);
                 self.count("eventual writes that had to be gone", gone);
                 self.checked.insert(key);
@@ -372,7 +418,8 @@ impl EventualClients {
 
 impl Part for EventualClients {
     fn tally(&self) -> Vec<(&'static str, u64)> {
-        let losses = ("disks or members lost under eventual keys", self.losses.get().into());
+        let losses = self.losses.0.borrow().get(&None).copied().unwrap_or(0);
+        let losses = ("disks or members lost under eventual keys", losses.into());
         self.tallies.clone().into_iter().chain([losses]).collect()
     }
 }
@@ -420,7 +467,7 @@ impl Workload<Node> for EventualClients {
     }
 
     fn lost_memory(&mut self, _: NodeId, _: Loss, _: &mut Clients<'_, Node>) {
-        self.losses.set(self.losses.get() + 1);
+        self.losses.add(None, 1);
     }
 
     fn healed(&mut self, clients: &mut Clients<'_, Node>) {

@@ -1,17 +1,15 @@
-//! The operator of a cluster without shards: it adds the last node, removes any member, and finds an engine damaged.
+//! The operator of a cluster without shards: it adds the last node, and removes any member.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
-use quorate_node::eventual::EVENTUAL;
 use quorate_node::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Clients, Cluster, Workload};
 
 use super::NODES;
-use super::clients::{Losses, leader};
-use crate::engine_disks::Disks;
+use super::clients::leader;
 use crate::ensemble::Part;
 use crate::members;
 
@@ -22,21 +20,13 @@ const PAUSES_PER_STEP: u64 = 15;
 /// See the module.
 pub(super) struct Operator {
     changes_members: bool,
-    /// The engines, as long as one of them is still to be damaged.
-    disks: Option<BTreeMap<NodeId, Disks>>,
-    losses: Losses,
     leaver: Option<NodeId>,
     has_left: bool,
-    damaged: u64,
 }
 
 impl Operator {
-    pub(super) fn new(
-        changes_members: bool,
-        disks: Option<BTreeMap<NodeId, Disks>>,
-        losses: Losses,
-    ) -> Self {
-        Operator { changes_members, disks, losses, leaver: None, has_left: false, damaged: 0 }
+    pub(super) fn new(changes_members: bool) -> Self {
+        Operator { changes_members, leaver: None, has_left: false }
     }
 
     fn next_change(&mut self, clients: &mut Clients<'_, Node>) -> Option<MemberChange> {
@@ -62,24 +52,11 @@ impl Operator {
         }
         None
     }
-
-    fn damage(&mut self, clients: &mut Clients<'_, Node>) {
-        let node = clients.any_node();
-        let disk = self.disks.as_ref().and_then(|disks| disks[&node].of(EVENTUAL));
-        if let Some(disk) = disk.filter(|_| clients.rng().below(2 * PAUSES_PER_STEP) == 0) {
-            disk.rot();
-            (self.disks, self.damaged) = (None, 1);
-            self.losses.set(self.losses.get() + 1);
-        }
-    }
 }
 
 impl Part for Operator {
     fn tally(&self) -> Vec<(&'static str, u64)> {
-        vec![
-            ("members replaced under eventual keys", self.has_left.into()),
-            ("engines of eventual keys damaged", self.damaged),
-        ]
+        vec![("members replaced under eventual keys", self.has_left.into())]
     }
 }
 
@@ -90,9 +67,6 @@ impl Workload<Node> for Operator {
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
         clients.wake_after(PAUSE, token);
-        if !clients.is_healed() {
-            self.damage(clients);
-        }
         if !self.is_done()
             && let Some(change) = self.next_change(clients)
             && let Some(leader) = leader(&clients.cluster())

@@ -46,6 +46,8 @@ caught! {
     counts_on_from_read by "is lost";
     drops_tombstones_early by "has returned";
     skips_anti_entropy by "the homes differ";
+    empties_damaged_engine by "is lost";
+    trusts_early_copy by "has returned";
 }
 
 #[test]

@@ -136,7 +136,10 @@ impl Harness for EventualKeys {
         }
         let members = setup.ids().map(|node| Member { node, is_on_ring: true }).collect();
         let prefixes = vec![Prefix { id: PrefixId(0), bytes: Bytes::new(), quorums }];
-        Ok(EventualKeys { topology: Topology { version: 1, members, prefixes }, mutants })
+        Ok(EventualKeys {
+            topology: Topology { version: 1, members, prefixes, ..Topology::default() },
+            mutants,
+        })
     }
 
     fn config(&self, me: NodeId) -> (Config, Topology) {
