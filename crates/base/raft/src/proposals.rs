@@ -232,6 +232,33 @@ impl Raft {
         self.arm_batch(config, out);
     }
 
+    /// Leader: gives a payload the place right behind [`Raft::payloads_after`] in the log. It is committed there or never,
+    /// so it may depend on all before it. There is no answer, and it is never submitted again. No request may have this name.
+    pub fn propose_in_place(
+        &mut self,
+        config: &Config,
+        request: RequestId,
+        payload: Bytes,
+        out: &mut Out<'_, Self>,
+    ) {
+        self.stir();
+        let Role::Leader(leader) = &mut self.role else { return };
+        let origin = Some(Origin { node: config.me, boot: self.boot, request });
+        leader.batch.push(Entry { term: self.term, origin, payload, membership: None });
+        self.arm_batch(config, out);
+    }
+
+    /// The payloads in the log after an index that is not before its base, and those of other members that a leader has taken
+    /// for its next batch.
+    pub fn payloads_after(&self, config: &Config, index: Index) -> impl Iterator<Item = &Bytes> {
+        let logged =
+            (index.0 + 1..=self.log.last_index().0).filter_map(|at| self.log.get(Index(at)));
+        let batch = if let Role::Leader(leader) = &self.role { &leader.batch[..] } else { &[] };
+        let me = config.me;
+        let taken = batch.iter().filter(move |entry| entry.origin.is_some_and(|it| it.node != me));
+        logged.chain(taken).map(|entry| &entry.payload)
+    }
+
     /// Leader: moves our own proposals and those of others into the log, durably.
     pub(super) fn append_batch(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         let is_stuck = self.is_stuck(config);

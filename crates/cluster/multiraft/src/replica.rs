@@ -284,6 +284,11 @@ impl<S: StateMachine> Replica<S> {
         self.step(Input::Ask { id, request: raft::Request::Propose(payload) }, cx);
     }
 
+    /// See [`Raft::propose_in_place`].
+    pub fn propose_in_place(&mut self, name: RequestId, payload: Bytes, cx: &mut Context<'_>) {
+        self.with_raft(cx, |raft, config, out| raft.propose_in_place(config, name, payload, out));
+    }
+
     /// Begins a linearizable read.
     pub fn read(&mut self, id: RequestId, query: S::Query, cx: &mut Context<'_>) {
         self.queries.insert(id, query);

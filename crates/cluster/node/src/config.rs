@@ -27,8 +27,8 @@ pub struct Config {
     pub upkeep_interval: Duration,
     /// How much earlier the process may fire that timer, to make up for one that was late.
     pub tick_catch_up: Duration,
-    /// Whether root's leader holds time back from the lease clock until a lease is about to end. Then leases end less late.
-    pub reserves_lease_time: bool,
+    /// Whether root's leader revokes a lease when its time is over. Otherwise the lease clock ends it, a second later.
+    pub ends_leases_on_time: bool,
     /// After how many entries a store is made durable, however little they changed.
     pub flush_entries: u64,
     /// How many bytes may be new in a store until they are made durable. The first time, each member begins earlier.
@@ -81,7 +81,7 @@ impl Config {
             raft,
             upkeep_interval: Duration::from_millis(100),
             tick_catch_up: Duration::ZERO,
-            reserves_lease_time: false,
+            ends_leases_on_time: false,
             flush_entries: 1_000_000,
             flush_bytes: 64 << 20,
             log_bytes_max: 256 << 20,
@@ -132,7 +132,7 @@ impl Config {
             raft: self.raft.clone(),
             tick_interval: self.upkeep_interval,
             tick_catch_up: self.tick_catch_up,
-            reserves_lease_time: self.reserves_lease_time,
+            ends_leases_on_time: self.ends_leases_on_time,
             quota_bytes: self.quota_bytes,
             lease_ttl_seconds_min: self.lease_ttl_seconds_min,
             operations_max: self.operations_max,

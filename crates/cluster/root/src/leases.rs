@@ -1,10 +1,7 @@
 //! Ends leases: the leader counts time, and every replica ends the leases that are over when it applies a tick.
 //! [`quorate_kv::store`]'s `leases.rs` has the argument why none ends early.
 //!
-//! That argument needs only a bound on the time that is counted and not yet on the clock. Within the bound, the leader may choose
-//! when it adds the time. If it adds all at once, each lease lives for nearly all of [`SLACK_MS`] too long. So it keeps a
-//! *reserve*, and adds that when a lease is about to end. Only a lease that is granted or renewed while the reserve is spent
-//! lives that long.
+//! The lease clock ends a lease up to [`SLACK_MS`] late, so the leader revokes most leases before that (`expiries.rs`).
 
 use std::time::Duration;
 
@@ -30,19 +27,12 @@ pub(crate) struct LeaseTime {
     /// The lease clock, to which it is to be added.
     from_ms: u64,
     counted: Duration,
-    /// The time since a tick was last due.
-    since_due: Duration,
-    /// The time that the last tick took until it was applied.
-    commit_took: Duration,
 }
 
 impl LeaseTime {
     /// Takes off what ticks have added to the clock since the last call.
     fn follow(&mut self, clock_ms: u64) {
         let added = Duration::from_millis(clock_ms.saturating_sub(self.from_ms));
-        if !added.is_zero() {
-            self.commit_took = self.since_due;
-        }
         self.counted = self.counted.saturating_sub(added);
         self.from_ms = clock_ms;
     }
@@ -53,33 +43,21 @@ impl<E: Engine> Root<E> {
     pub(crate) fn count_time(&mut self) {
         let (term, from_ms) = (self.raft().term(), self.store().lease_clock_ms());
         if !self.raft().is_leader() || self.lease_time.term != term {
-            self.lease_time = LeaseTime { term, from_ms, ..LeaseTime::default() };
+            self.lease_time = LeaseTime { term, from_ms, counted: Duration::ZERO };
             return;
         }
         let (interval, longest) = (self.config.tick_interval, self.counted_max());
         let time = &mut self.lease_time;
         time.follow(from_ms);
-        time.counted = (time.counted + interval).min(longest);
-        time.since_due += interval;
-    }
-
-    /// A lease may be renewed just before the next timer, whose whole interval is counted after that. The timer after that may
-    /// come early.
-    fn counted_max(&self) -> Duration {
-        let uncounted = self.config.tick_interval + self.config.tick_catch_up;
-        Duration::from_millis(SLACK_MS).saturating_sub(uncounted)
-    }
-
-    /// How much of the counted time is not to be proposed yet. `period` is the time between two ticks.
-    fn reserve(&self, period: Duration) -> Duration {
-        let LeaseTime { from_ms, counted, commit_took, .. } = self.lease_time;
-        // One tick may be too short for the whole reserve, so this looks ahead to the next.
-        let soon_ms = from_ms.saturating_add((counted + period).as_millis() as u64);
-        if !self.config.reserves_lease_time || self.store().first_expired(soon_ms).is_some() {
-            return Duration::ZERO;
+        let passed = interval.min(longest.saturating_sub(time.counted));
+        time.counted += passed;
+        if !self.is_corrupt() {
+            self.replica.state.expiries.pass(passed);
         }
-        // Time beyond the bound is lost, so there must be room until the next tick is applied.
-        self.counted_max().saturating_sub(period + commit_took + self.config.tick_interval)
+    }
+
+    fn counted_max(&self) -> Duration {
+        Duration::from_millis(SLACK_MS).saturating_sub(self.config.uncounted_max())
     }
 
     /// Proposes what is due: the balancer's steps, a higher feature level, or the time that was counted for leases.
@@ -93,9 +71,7 @@ impl<E: Engine> Root<E> {
         }
         let from_ms = self.store().lease_clock_ms();
         self.lease_time.follow(from_ms);
-        let period = std::mem::take(&mut self.lease_time.since_due);
-        let due = self.lease_time.counted.saturating_sub(self.reserve(period));
-        let by_ms = (due.as_millis() as u64).min(TICK_MS_MAX);
+        let by_ms = (self.lease_time.counted.as_millis() as u64).min(TICK_MS_MAX);
         let term = self.raft().term();
         let is_mine = self.raft().is_leader() && self.lease_time.term == term;
         let is_behind =
@@ -104,9 +80,7 @@ impl<E: Engine> Root<E> {
         let is_counting = is_mine && !self.is_corrupt();
         let has_leases = self.store().leases() > 0;
         if !is_counting || !has_leases {
-            // Without leases any amount within the bound is right, and the next lease finds the reserve full.
-            let is_full = is_counting && self.config.reserves_lease_time;
-            self.lease_time.counted = if is_full { self.counted_max() } else { Duration::ZERO };
+            self.lease_time.counted = Duration::ZERO;
         }
         if !is_counting || !has_leases || (by_ms == 0 && !is_behind) {
             let term = term.0;

@@ -11,6 +11,7 @@ pub mod backup;
 mod balancing;
 mod directory;
 pub mod error;
+mod expiries;
 mod leases;
 pub mod levels;
 mod long_polls;
@@ -47,7 +48,7 @@ pub struct Config {
     pub raft: quorate_raft::Config,
     pub tick_interval: Duration,
     pub tick_catch_up: Duration,
-    pub reserves_lease_time: bool,
+    pub ends_leases_on_time: bool,
     pub quota_bytes: Option<u64>,
     pub lease_ttl_seconds_min: i64,
     pub operations_max: usize,
@@ -64,5 +65,11 @@ impl Config {
     /// The deliberate bugs that are switched on.
     pub fn mutants(&self) -> Mutants {
         self.raft.mutants
+    }
+
+    /// How much of the time before a renewal may be counted after it. A lease may be renewed just before the next timer, whose
+    /// whole interval counts. The timer after that may come early.
+    fn uncounted_max(&self) -> Duration {
+        self.tick_interval + self.tick_catch_up
     }
 }

@@ -196,6 +196,7 @@ impl<E: Engine> Root<E> {
     fn tick(&mut self, cx: &mut Context<'_>) {
         self.replica.retry(cx);
         self.count_time();
+        self.revoke_overdue(cx);
         self.count_silences();
         // Earlier versions refuse a disk with unwritten deletions.
         let has_written = self.failure().is_none() && !self.store().has_unwritten_deletions();

@@ -15,6 +15,7 @@ use quorate_multiraft::model::{Committed, Digest, StateMachine, Stop, Storage};
 use quorate_raft::Raft;
 
 use crate::error::Error;
+use crate::expiries::Expiries;
 use crate::long_read::{LongAnswer, LongRead};
 use crate::requests::{concerns_keys, reads_keys};
 use crate::stats::Stats;
@@ -25,6 +26,7 @@ pub(crate) struct State<E: Engine> {
     config: Arc<Config>,
     pub(crate) store: Store<E>,
     pub(crate) stats: Stats,
+    pub(crate) expiries: Expiries,
     /// Compactions whose answer waits until their garbage is gone, in the order of the log.
     compactions: VecDeque<(Revision, RequestId, Answer)>,
     /// Whether one was applied in this step.
@@ -41,6 +43,7 @@ impl<E: Engine> State<E> {
             config,
             store,
             stats: Stats::default(),
+            expiries: Expiries::default(),
             compactions: VecDeque::new(),
             has_compacted: false,
             unread: Vec::new(),
@@ -163,6 +166,7 @@ impl<E: Engine> StateMachine for State<E> {
             Err(error) => return Ok(Some(Answer::Done { term, outcome: Err(error.into()) })),
         };
         self.has_compacted |= matches!(command, Command::Compact(_));
+        self.expiries.note(&self.config, entry.raft, &command, &applied.response);
         let Some(id) = entry.id else { return Ok(None) };
         if !applied.is_whole() {
             self.unread.push((id, term, applied));
@@ -254,6 +258,7 @@ impl<E: Engine> Storage for State<E> {
     fn install(&mut self, import: Self::Import) -> Result<bool, EngineError> {
         let is_installed = import.install(&mut self.store);
         if is_installed {
+            self.expiries.forget();
             self.answer_compactions(Revision::LAST);
         }
         Ok(is_installed)

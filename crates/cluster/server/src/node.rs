@@ -576,7 +576,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     node.evaluator = Some(&quorate_api_redis::LuaEvaluator);
     node.spawn = |work| drop(tokio::task::spawn_blocking(work));
     node.has_clock_readings = true;
-    (node.tick_catch_up, node.reserves_lease_time) = (crate::codec::TICK_CATCH_UP, true);
+    (node.tick_catch_up, node.ends_leases_on_time) = (crate::codec::TICK_CATCH_UP, true);
     node.flush_entries = config.snapshot_count;
     node.quota_bytes = config.quota_bytes;
     // As in etcd: long enough for another leader to be found before it is over.

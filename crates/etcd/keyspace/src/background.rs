@@ -140,6 +140,12 @@ impl<E: Engine> Ranges<E> {
                 endings::end(&task, Ender::Clock(&silence), id).await.map(drop)
             });
         }
+        for &id in root.newly_overdue() {
+            let silence = self.background.silence.clone();
+            self.start_job(root, Job::Expiry(id), async move |task| {
+                endings::end(&task, Ender::Leader(&silence), id).await.map(drop)
+            });
+        }
     }
 
     fn start_survey(&mut self, root: &Root<E>) {

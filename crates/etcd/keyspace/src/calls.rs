@@ -106,6 +106,10 @@ impl<E: Engine> Ranges<E> {
             // Any query will do that needs no user.
             Call::CatchUp => Admitted::Read(None, Query::Auth(AuthQuery::TokenKey)),
             Call::Propose(entry) => Admitted::Propose(entry),
+            Call::EndOverdue(lease, entry) => {
+                root.end_overdue(vec![(lease, entry)], cx);
+                return self.tasks.answer(id, Ok(Answer::Done));
+            }
             Call::ChangeDirectory(next) => root.plan(Ok(*next)),
             Call::View(leases) => {
                 let view = view_of(root, cx.host.directory(), leases);

@@ -14,10 +14,11 @@ use quorate_engine::Engine;
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{
-    Batch, Cover, LeaseEnd, LedgerCommand, Needs, Reservation, Span, Survey, Write,
+    Attempt, Batch, Commit, Cover, LeaseEnd, LedgerCommand, Needs, Reservation, Span, Survey, Write,
 };
 use quorate_kv::request::{Command, KeyRange, LeaseId, LeaseRevokeResponse, Response, Revision};
 use quorate_kv::store::{FOOTPRINT_SPANS, Store};
+use quorate_kv::wire;
 use quorate_root::error::Error;
 
 use crate::KeyMap;
@@ -37,8 +38,10 @@ const KEY_BYTES_MAX: usize = 32 << 10;
 pub(crate) enum Ender<'a> {
     /// A client revokes it.
     User(Option<&'a Principal>),
-    /// Its time is over.
+    /// Its time is over by the lease clock.
     Clock(&'a Silence),
+    /// Root's leader has found it overdue before that. If this attempt fails, the lease clock ends it.
+    Leader(&'a Silence),
 }
 
 /// The shards that have not answered, so that the next lease does not wait for them again.
@@ -96,8 +99,9 @@ pub(crate) async fn end(task: &Task, ender: Ender<'_>, id: LeaseId) -> Result<Re
     let own = Silence::default();
     let (user, is_expiry, silence) = match ender {
         Ender::User(user) => (user, false, &own),
-        Ender::Clock(silence) => (None, true, silence),
+        Ender::Clock(silence) | Ender::Leader(silence) => (None, true, silence),
     };
+    let is_by_clock = matches!(ender, Ender::Clock(_));
     let claim = || Reservation { ending: Some(id.0), ..Reservation::default() };
     task.contend(claim, async |before| {
         let view = task.view(true, Some(vec![id])).await?;
@@ -107,7 +111,7 @@ pub(crate) async fn end(task: &Task, ender: Ender<'_>, id: LeaseId) -> Result<Re
         };
         // One that was renewed just in time has more than nothing left.
         let left = view.leases.get(&id).and_then(|lease| lease.left_seconds);
-        if left.is_none_or(|left| is_expiry && left > 0) {
+        if left.is_none_or(|left| is_by_clock && left > 0) {
             return Err(StoreError::LeaseNotFound.into());
         }
         let mut found = find(task, &view, id, task.has_batches.then_some(silence)).await?;
@@ -130,11 +134,26 @@ pub(crate) async fn end(task: &Task, ender: Ender<'_>, id: LeaseId) -> Result<Re
             commit.writes.push(Write { span, is_deletion: true, lease: None });
         }
         commit.shards = shards.into_iter().collect();
-        commit.ending = Some(LeaseEnd { lease: id.0, witness: found.witness, is_expiry });
+        commit.ending =
+            Some(LeaseEnd { lease: id.0, witness: found.witness, is_expiry: is_by_clock });
+        if let Ender::Leader(_) = ender {
+            task.call(Call::EndOverdue(id, entry_of(task, commit))).await?;
+            return Ok(Response::Ticked);
+        }
         let revision = commit_at_root(task, user, commit).await?;
         Ok(Response::LeaseRevoke(LeaseRevokeResponse { revision }))
     })
     .await
+}
+
+/// An entry of root's log that has only this commit. It yields to reservations, if the cluster has those.
+fn entry_of(task: &Task, commit: Commit) -> Bytes {
+    wire::encode(&Command::Ledger(if task.has_batches {
+        let attempts = vec![Attempt::new(commit, None, None)];
+        LedgerCommand::Batch(Box::new(Batch { attempts, ..Batch::default() }))
+    } else {
+        LedgerCommand::Commit(Box::new(commit))
+    }))
 }
 
 /// Tells root the footprints of leases that are older than its notes.

@@ -44,6 +44,8 @@ pub(crate) enum Call {
     LastCommits,
     /// Propose this to root.
     Propose(Bytes),
+    /// Propose this end of a lease, if the lease is [still overdue](Root::end_overdue). The outcome is not awaited.
+    EndOverdue(LeaseId, Bytes),
     /// Propose the next directory.
     ChangeDirectory(Box<Directory>),
     /// Ask any replica of a shard.

@@ -113,7 +113,7 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
     let mut configs: Vec<node::Config> =
         nodes.clone().map(|me| config(&setting, me, lease, suspect)).collect();
     configs.iter_mut().for_each(|it| it.raft.is_thrifty = is_thrifty(seed, it.raft.me));
-    configs.iter_mut().for_each(|it| it.reserves_lease_time = it.raft.is_thrifty);
+    configs.iter_mut().for_each(|it| it.ends_leases_on_time = it.raft.is_thrifty);
     let next_configs =
         configs.iter().map(|config| node::Config { level: NEXT, ..config.clone() }).collect();
     let target = hunted.map(|hunted| match hunted {

@@ -137,7 +137,7 @@ impl Testbed {
         raft.awaits_founders = true;
         raft.is_thrifty = crate::campaign::is_thrifty(self.plan.replay.seed, me);
         let mut config = Config::new(vec![DEFAULT_GROUP], raft);
-        config.reserves_lease_time = config.raft.is_thrifty;
+        config.ends_leases_on_time = config.raft.is_thrifty;
         (config.event_loop, config.event_loops) = (event_loop, self.machines.loops as u32);
         config.groups.retain(|_| event_loop == EventLoop::FIRST);
         config

@@ -14,10 +14,10 @@ struct Leader {
 }
 
 impl Leader {
-    fn new(upkeep_interval: Duration, reserves_lease_time: bool) -> Self {
+    fn new(upkeep_interval: Duration, ends_leases_on_time: bool) -> Self {
         let mut node = Driven::boot_with(1, Durable::in_memory(&GROUPS), |config| {
             config.upkeep_interval = upkeep_interval;
-            config.reserves_lease_time = reserves_lease_time;
+            config.ends_leases_on_time = ends_leases_on_time;
         });
         node.fire(Timer::Group(GROUP, raft::Timer::Election));
         node.settle();
@@ -67,11 +67,12 @@ impl Leader {
 
 #[test]
 fn a_lease_that_is_renewed_ahead_of_a_late_tick_lives_for_its_time() {
-    for (interval, reserves) in [20, 100, 500].into_iter().flat_map(|ms| [(ms, false), (ms, true)])
+    for (interval, is_on_time) in
+        [20, 100, 500].into_iter().flat_map(|ms| [(ms, false), (ms, true)])
     {
         let interval = Duration::from_millis(interval);
         for (before, after) in [(0, 0), (1, 1), (5, 0), (0, 5), (5, 5), (60, 60)] {
-            let mut leader = Leader::new(interval, reserves);
+            let mut leader = Leader::new(interval, is_on_time);
             leader.ask(RequestBody::Command(Command::LeaseRenew(LEASE)));
             leader.wait(before);
             leader.ask(RequestBody::Tick);
@@ -143,19 +144,40 @@ fn a_lease_ends_soon_after_its_time_however_long_that_is() {
         // Alone, and beside a lease that keeps the clock running.
         for grants in [&[(at, 2)][..], &[(at, 60)], &[(at + 20, 2), (0, 9)]] {
             let late = lateness(grants, 2, 0)[0];
-            assert!((0..=4).contains(&late), "{grants:?}: {late}00 ms late");
+            assert!((0..=1).contains(&late), "{grants:?}: {late}00 ms late");
         }
     }
 }
 
 #[test]
-fn no_lease_ends_early_while_others_spend_the_reserve_or_commits_are_slow() {
+fn leases_end_on_time_while_others_end_or_commits_are_slow() {
     for (pause, commit) in [(1, 0), (2, 0), (3, 0), (2, 1), (3, 2)] {
         for step in [1, 3, 7, 13] {
             let grants = Vec::from_iter((0..12).map(|place| (place * step, 2 + place % 3)));
             let late = lateness(&grants, pause, commit);
             let case = format!("{late:?} with {pause}, {commit} and {step}");
-            assert!(late.iter().all(|late| (0..=20).contains(late)), "{case}");
+            // The grant and the revocation each wait for a commit.
+            let most = i64::from(1 + 2 * commit);
+            assert!(late.iter().all(|late| (0..=most).contains(late)), "{case}");
         }
+    }
+}
+
+#[test]
+fn a_renewal_that_is_not_applied_when_the_time_runs_out_keeps_its_lease() {
+    for is_in_the_log in [false, true] {
+        let mut leader = Leader::new(Duration::from_millis(100), true);
+        (0..98).for_each(|_| leader.pass_interval());
+        leader.ask(RequestBody::Command(Command::LeaseRenew(LEASE)));
+        let renewal = RequestId(leader.asked);
+        if is_in_the_log {
+            leader.node.fire(Timer::Flush);
+        }
+        leader.wait(2);
+        leader.node.settle();
+        let answer = &leader.node.deeds.answers[&renewal];
+        let is_renewed = matches!(answer, NodeResponse::Done { outcome: Ok(_), .. });
+        assert_eq!(is_renewed, is_in_the_log, "{answer:?}");
+        assert_eq!(leader.time_to_end() >= TTL, is_renewed);
     }
 }

@@ -5,7 +5,7 @@
 //! revision.
 //!
 //! *Time* is a number in the store, the lease clock, which entries of the log advance ([`TickRequest`]). So all replicas
-//! agree on it, and only it decides whether a lease is over. The leader measures time by its own timers, and proposes ticks.
+//! agree on it, and on whether a lease is over. The leader measures time by its own timers, and proposes ticks.
 //! Time without a leader, or with one that cannot commit or is paused, does not count, because no lease can be renewed then.
 //! A tick counts only in the term in which it was measured, and only if the clock is still where the measurement began. So
 //! no time counts twice, even if a tick is repeated.
@@ -13,8 +13,8 @@
 //! Time that passed before a lease was granted may be added to the clock afterwards: the tick that is under way, the time
 //! that the leader has measured since, and the interval of its running timer. The leader keeps their sum within [`SLACK_MS`],
 //! and a deadline is that much later than the time to live. A lease lives at least for its time to live and, while the leader
-//! is healthy, at most [`SLACK_MS`] and two ticks longer. The leader's reserve (`leases.rs` of root) saves most of that.
-//! A change of leader adds the time that it takes.
+//! is healthy, at most [`SLACK_MS`] and two ticks longer. A change of leader adds the time that it takes. The leader
+//! revokes most leases sooner, when their time to live is over (`expiries.rs` of root).
 //!
 //! | key | value | what for |
 //! |---|---|---|
