@@ -174,3 +174,41 @@ def test_nodes_that_are_killed_while_they_copy_a_shard_lose_nothing(cluster):
     for node in nodes:
         with read(node, "RangeStream") as pairs:
             assert list(pairs) == list(values.items())
+
+
+@pytest.mark.full
+def test_a_dead_shard_holds_up_only_the_watches_of_its_keys(cluster):
+    # Without enough keys to go by, the second of three shards has the keys from "H" to "a".
+    nodes = cluster.start(3, ["--shards", "3"])
+    cluster.until("each shard has one replica", lambda: nodes[0].command("shards", "placement", "--replicas", "1") is not None)
+    await_ranges(cluster, nodes[0], 3, 1)
+    cluster.until("the balancer is off", lambda: nodes[0].command("shards", "placement", "--balancer", "off") is not None)
+    await_ranges(cluster, nodes[0], 3, 1)
+    by_id = {node.member_id(): node for node in nodes}
+    doomed = by_id[int(ranges(nodes[0])[1]["members"][0])]
+    node = next(node for node in nodes if node is not doomed)
+    for shard in ranges(node)[::2]:
+        if by_id[int(shard["members"][0])] is doomed:
+            etcd(cluster, node, "shards/move", id=shard["id"], to=node.member_id(), **{"from": doomed.member_id()})
+    await_ranges(cluster, node, 3, 1)
+    etcd(cluster, node, "lease/grant", ID=1, TTL=600)
+    bound = [{"request_put": {"key": b64(key), "lease": 1}} for key in ("0", "M1", "M2", "z")]
+    first = int(etcd(cluster, node, "kv/txn", success=bound)["header"]["revision"])
+
+    def keys(responses, count):
+        found = []
+        while len(found) < count:
+            found += [base64.b64decode(event["kv"]["key"]).decode() for event in next(responses)["events"]]
+        return found
+
+    with watch(node, "0") as low, watch(node, "z") as high, watch(node, "M1") as inside:
+        doomed.kill()
+        # The end of the lease is a commit for the dead shard too.
+        etcd(cluster, node, "lease/revoke", ID=1)
+        for key in ("0", "z"):
+            put(cluster, node, key, b"")
+        assert (keys(low, 2), keys(high, 2)) == (["0"] * 2, ["z"] * 2)
+        with watch(node, "z", start_revision=first) as late:
+            assert keys(late, 3) == ["z"] * 3
+        doomed.start()
+        assert keys(inside, 1) == ["M1"]

@@ -384,7 +384,7 @@ impl NodeClient {
         self.ask_ranges(RangesRequest::Confirm { member }).await.map(|_| ())
     }
 
-    async fn ask_ranges(&self, request: RangesRequest) -> Result<RangesReply, Error> {
+    pub(crate) async fn ask_ranges(&self, request: RangesRequest) -> Result<RangesReply, Error> {
         match self.send(RequestBody::Ranges(request)).await? {
             NodeResponse::Ranges(outcome) => outcome,
             other => Err(refusal(other)),

@@ -9,8 +9,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_core::Mutants;
-use quorate_kv::watch::{History, Hub, Limits, Notice, Refusal, StreamId, Watch};
+use quorate_kv::watch::{History, Hub, Limits, Notice, Refusal, SilentShard, StreamId, Watch};
 use quorate_node::error::Error;
+use quorate_node::ranges::{RangesReply, RangesRequest};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -182,8 +183,19 @@ impl Serving {
         let mut awaited = None;
         // When the node may be asked for its present history. It outlasts the turns, or frequent orders would postpone it.
         let mut ask_at = Instant::now();
+        // The next list of silent shards, while there are some.
+        let mut silent = None;
         loop {
-            let has_more = self.work();
+            let mut has_more = self.work();
+            if let Some(hub) = self.hub.as_mut().filter(|hub| self.is_unread && hub.is_sharded()) {
+                silent = None;
+                has_more = silent_shards(&node, Duration::ZERO)
+                    .await
+                    .is_some_and(|it| hub.explain_failure(it));
+            }
+            if silent.is_none() && self.hub.as_ref().is_some_and(Hub::has_silent_shards) {
+                silent = Some(Box::pin(silent_shards(&node, PAUSE)));
+            }
             self.count();
             let needs_history = self.hub.as_ref().is_some_and(Hub::needs_history);
             if awaited.is_none()
@@ -217,6 +229,12 @@ impl Serving {
                         Err(Error::Stopped) => return,
                         // The store cannot be read now.
                         Err(_) => tokio::time::sleep(PAUSE).await,
+                    }
+                }
+                shards = async { silent.as_mut().expect("it is awaited").await }, if silent.is_some() => {
+                    silent = None;
+                    if let Some((hub, shards)) = self.hub.as_mut().zip(shards) {
+                        hub.set_silent(shards);
                     }
                 }
                 _ = ticks.tick() => {
@@ -316,6 +334,15 @@ impl Serving {
         self.watched.streams.store(self.streams.len() as u64, Relaxed);
         self.watched.watches.store(hub.map_or(0, Hub::watches) as u64, Relaxed);
         self.watched.behind.store(hub.map_or(0, Hub::watches_behind) as u64, Relaxed);
+    }
+}
+
+/// The shards that do not give their changes after a pause; none if the node cannot tell.
+async fn silent_shards(node: &NodeClient, pause: Duration) -> Option<Vec<SilentShard>> {
+    tokio::time::sleep(pause).await;
+    match node.ask_ranges(RangesRequest::Silent).await.ok()? {
+        RangesReply::Silent(shards) => Some(shards),
+        other => unreachable!("the node answered a question about silent shards with {other:?}"),
     }
 }
 

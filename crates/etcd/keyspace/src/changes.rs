@@ -8,11 +8,12 @@ use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::Span;
 use quorate_kv::request::{Event, KeyRange, RangeEnd, Revision};
 use quorate_kv::store::{Changes, Detail, Ledger, Portion};
+use quorate_kv::watch::SilentShard;
 use quorate_root::error::Error;
 
 use crate::KeyMap;
 use crate::messages::{ChangesWanted, Cursor, Item, Kind, Reply};
-use crate::tasks::Task;
+use crate::tasks::{Call, Task};
 
 /// The keys that some revisions have changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +64,7 @@ pub(crate) async fn read(
     portion: Portion,
     detail: Detail,
     keys: &[KeyRange],
+    is_urgent: bool,
 ) -> Result<Changes, Error> {
     let view = task.view(false, Some(Vec::new())).await?;
     if view.directory.ranges().is_empty() {
@@ -85,7 +87,8 @@ pub(crate) async fn read(
             spans: spans.remove(&group).filter(|_| keys != [KeyRange::all()]).unwrap_or_default(),
             keys_only: detail == Detail::Keys,
         };
-        (group, task.ask(group, Kind::Changes(wanted.clone())), wanted)
+        let call = if is_urgent { Call::Probe } else { Call::Shard };
+        (group, task.ask_by(call(group, Kind::Changes(wanted.clone()))), wanted)
     };
     let asked: Vec<_> = groups.into_iter().map(ask).collect();
     let mut items = Vec::new();
@@ -115,6 +118,30 @@ pub(crate) async fn read(
         events.push(event);
     }
     Ok(Changes { events, upto })
+}
+
+/// The shards of which no replica gives the changes up to the last commit.
+pub(crate) async fn silent(task: &Task) -> Result<Vec<SilentShard>, Error> {
+    let (last_commits, directory) = (task.last_commits().await?, task.directory());
+    let ask = |(group, last): (GroupId, Revision)| {
+        let keys = directory.keys_of(group)?;
+        let wanted = ChangesWanted {
+            from: Cursor { revision: last.0, ..Cursor::default() },
+            upto: last.0,
+            prev_kv: false,
+            spans: vec![Span::of(&KeyRange::only(&keys.start))],
+            keys_only: true,
+        };
+        Some((SilentShard { keys, last }, task.ask_by(Call::Probe(group, Kind::Changes(wanted)))))
+    };
+    let asked: Vec<_> = last_commits.into_iter().filter_map(ask).collect();
+    let mut silent = Vec::new();
+    for (shard, reply) in asked {
+        if let Err(Error::NoLeader | Error::Store(StoreError::Storage(_))) = reply.await {
+            silent.push(shard);
+        }
+    }
+    Ok(silent)
 }
 
 /// Reads on in one shard until the first revision is whole. Returns the first revision that is not, if there is one.

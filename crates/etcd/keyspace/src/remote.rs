@@ -13,7 +13,7 @@ use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Event, KeyRange, KeyValue, LeaseId, RangeEnd, Revision, after};
 use quorate_kv::store::dump::{Dumped, MEMORY_BYTES};
 use quorate_kv::store::{
-    Allowance, AuthDump, Changes, Page, PageRequest, Portion, Store, hash_of_event,
+    Allowance, AuthDump, Changes, Detail, Page, PageRequest, Portion, Store, hash_of_event,
     hash_of_revisions,
 };
 use quorate_kv::watch::{History, Wanted};
@@ -21,7 +21,7 @@ use quorate_root::backup::{Backup, Contents};
 use quorate_root::error::Error;
 use quorate_root::long_read::LongDigest;
 
-use crate::{RangesReply, RangesRequest};
+use crate::{RangesReply, RangesRequest, Written};
 
 /// Asks the node, and waits for the answer.
 pub type Fetch = Arc<dyn Fn(RangesRequest) -> Result<RangesReply, Error> + Send + Sync>;
@@ -36,17 +36,18 @@ fn unread(error: Error) -> EngineError {
     EngineError::Io { action: "read", what: "a shard".into(), why }
 }
 
-/// About so many ranges name the wanted keys in one request. The last one takes in all further keys.
+/// About so many ranges name the wanted keys in one request. Beyond that, each shard has one for all further keys.
 const RANGES_MAX: usize = 4096;
 
 fn changes(
     fetch: &Fetch,
     (from, upto): (Revision, Revision),
     portion: Portion,
-    prev_kv: bool,
+    detail: Detail,
     keys: Vec<KeyRange>,
+    is_urgent: bool,
 ) -> Result<Changes, Error> {
-    match fetch(RangesRequest::Changes { from, upto, portion, prev_kv, keys })? {
+    match fetch(RangesRequest::Changes { from, upto, portion, detail, keys, is_urgent })? {
         RangesReply::Changes(changes) => Ok(changes),
         other => unreachable!("the node answered a request for changes with {other:?}"),
     }
@@ -64,11 +65,21 @@ pub fn wanted_changes(
     prev_kv: bool,
     wanted: Wanted<'_>,
 ) -> Result<Changes, Error> {
-    let written =
+    let (written, parts) =
         match fetch(RangesRequest::Written { from, upto, portion, keys: (wanted.hull)() })? {
-            RangesReply::Written(written) => written,
+            RangesReply::Written { written, parts } => (written, parts),
             other => unreachable!("the node answered a request for written keys with {other:?}"),
         };
+    let read = |revisions, detail, keys| {
+        changes(fetch, revisions, portion, detail, keys, wanted.is_urgent)
+    };
+    let written = match written {
+        Some(written) => written,
+        None => {
+            let met = parts.iter().filter(|part| (wanted.meets)(part)).cloned().collect();
+            Written::of(read((from, upto), Detail::Keys, met)?)
+        }
+    };
     let keys: BTreeMap<&Bytes, bool> =
         written.keys.iter().map(|(_, key)| (key, (wanted.holds)(key))).collect();
     let mut revisions = written.keys.iter().filter(|(_, key)| keys[key]).map(|(at, _)| *at);
@@ -76,7 +87,8 @@ pub fn wanted_changes(
         return Ok(Changes { events: Vec::new(), upto: written.upto });
     };
     let last = revisions.next_back().unwrap_or(first);
-    let mut changes = changes(fetch, (first, last), portion, prev_kv, runs(keys))?;
+    let detail = if prev_kv { Detail::PreviousValues } else { Detail::Values };
+    let mut changes = read((first, last), detail, runs(keys, &parts))?;
     changes.events.retain(|event| (wanted.holds)(&event.kv.key));
     if changes.upto == last {
         changes.upto = written.upto;
@@ -84,15 +96,19 @@ pub fn wanted_changes(
     Ok(changes)
 }
 
-/// Ranges that hold the wanted ones of some keys, and none of the others.
-fn runs(keys: BTreeMap<&Bytes, bool>) -> Vec<KeyRange> {
+/// Ranges that hold the wanted ones of some keys, and none of the others. Each stays within one of the shards' parts, so that no
+/// shard between two keys is asked.
+fn runs(keys: BTreeMap<&Bytes, bool>, parts: &[KeyRange]) -> Vec<KeyRange> {
     let (mut ranges, mut follows_wanted) = (Vec::<KeyRange>::new(), false);
+    let part_of = |key: &Bytes| parts.partition_point(|part| part.start <= *key);
     for (key, is_wanted) in keys {
         let extends =
             std::mem::replace(&mut follows_wanted, is_wanted) || ranges.len() >= RANGES_MAX;
         match ranges.last_mut() {
             _ if !is_wanted => {}
-            Some(last) if extends => last.end = RangeEnd::Before(after(key)),
+            Some(last) if extends && part_of(&last.start) == part_of(key) => {
+                last.end = RangeEnd::Before(after(key))
+            }
             _ => ranges.push(KeyRange::only(key)),
         }
     }
@@ -175,9 +191,15 @@ impl Versions {
         if self.from > self.upto {
             return Ok(None);
         }
-        let changes =
-            changes(&self.fetch, (self.from, self.upto), PORTION, false, vec![self.keys.clone()])
-                .map_err(unread)?;
+        let changes = changes(
+            &self.fetch,
+            (self.from, self.upto),
+            PORTION,
+            Detail::Values,
+            vec![self.keys.clone()],
+            false,
+        )
+        .map_err(unread)?;
         if changes.upto < self.from {
             return Err(unread(Error::NoLeader));
         }

@@ -12,6 +12,7 @@ use quorate_kv::request::{
     Command, KeyRange, LeasesResponse, Query, RangeResponse, Response, Revision,
 };
 use quorate_kv::store::{Changes, Detail, Page, PageRequest, Portion};
+use quorate_kv::watch::SilentShard;
 use quorate_root::error::Error;
 use quorate_root::levels::RANGES;
 use quorate_root::{KeyOperation, KeyRequest, Root};
@@ -61,12 +62,14 @@ pub enum RangesRequest {
         upto: Revision,
         /// How much to give.
         portion: Portion,
-        /// Whether to give what the keys held before.
-        prev_kv: bool,
+        /// How much to give of each change.
+        detail: Detail,
         /// The keys, in order and without overlap.
         keys: Vec<KeyRange>,
+        /// Whether to give up soon if a shard does not answer.
+        is_urgent: bool,
     },
-    /// Give only the keys of such changes. The shards are not asked if root's ledger has them.
+    /// Give the keys of such changes, if root's ledger has them. No shard is asked.
     Written {
         /// The first revision.
         from: Revision,
@@ -77,6 +80,8 @@ pub enum RangesRequest {
         /// The keys.
         keys: KeyRange,
     },
+    /// Find the shards that do not give their changes.
+    Silent,
     /// Give the first page of a range.
     Page(PageRequest),
     /// Give those of some keys that are there.
@@ -100,7 +105,14 @@ pub enum RangesReply {
     /// Changes.
     Changes(Changes),
     /// The keys of changes.
-    Written(Written),
+    Written {
+        /// None if only the shards know them.
+        written: Option<Written>,
+        /// Each shard's part of the range that was asked for, in order.
+        parts: Vec<KeyRange>,
+    },
+    /// The shards that do not give their changes.
+    Silent(Vec<SilentShard>),
     /// Keys with their values.
     Page(Page),
     /// The answer to a client's read of a range that is too long to be gathered.
@@ -179,10 +191,7 @@ impl<E: Engine> Ranges<E> {
         };
         self.start(root, |task| {
             Box::pin(async move {
-                let reply = match known {
-                    Some(written) => Ok(RangesReply::Written(written)),
-                    None => answer_request(&task, request).await,
-                };
+                let reply = answer_request(&task, request, known).await;
                 Output::Ranges(id, reply)
             })
         });
@@ -278,7 +287,12 @@ fn readable(view: &View, at: Revision) -> Result<Revision, StoreError> {
     }
 }
 
-async fn answer_request(task: &Task, request: RangesRequest) -> Result<RangesReply, Error> {
+/// `written` is what the ledger says to [`RangesRequest::Written`].
+async fn answer_request(
+    task: &Task,
+    request: RangesRequest,
+    written: Option<Written>,
+) -> Result<RangesReply, Error> {
     let outcome = match request {
         RangesRequest::List { skipped } => {
             return background::list(task, &skipped).await.map(RangesReply::List);
@@ -295,15 +309,20 @@ async fn answer_request(task: &Task, request: RangesRequest) -> Result<RangesRep
         RangesRequest::Confirm { member } => {
             return background::confirm(task, member).await.map(|()| RangesReply::Done);
         }
-        RangesRequest::Changes { from, upto, portion, prev_kv, keys } => {
-            let detail = if prev_kv { Detail::PreviousValues } else { Detail::Values };
-            let changes = read_changes(task, (from, upto), portion, detail, &keys).await;
+        RangesRequest::Changes { from, upto, portion, detail, keys, is_urgent } => {
+            let changes = read_changes(task, (from, upto), portion, detail, &keys, is_urgent).await;
             return changes.map(RangesReply::Changes);
         }
-        RangesRequest::Written { from, upto, portion, keys } => {
-            let changes = read_changes(task, (from, upto), portion, Detail::Keys, &[keys]).await;
-            return changes.map(Written::of).map(RangesReply::Written);
+        RangesRequest::Written { keys, .. } => {
+            let directory = task.directory();
+            if directory.ranges().is_empty() {
+                // This node has yet to learn of the shards.
+                return Err(Error::NoLeader);
+            }
+            let parts = directory.ranges_over(&keys).map(|(_, part)| part).collect();
+            return Ok(RangesReply::Written { written, parts });
         }
+        RangesRequest::Silent => return changes::silent(task).await.map(RangesReply::Silent),
         RangesRequest::Page(PageRequest { range, at, take, keys_only }) => {
             let mut scan = Scan::new(&range, at);
             let page = scan.next(task, take, keys_only).await.map(Option::unwrap_or_default);
@@ -328,9 +347,10 @@ async fn read_changes(
     portion: Portion,
     detail: Detail,
     keys: &[KeyRange],
+    is_urgent: bool,
 ) -> Result<Changes, Error> {
     task.attempts(async |before| {
-        match changes::read(task, (from, upto), portion, detail, keys).await {
+        match changes::read(task, (from, upto), portion, detail, keys, is_urgent).await {
             Err(Error::Store(StoreError::Conflict)) if before > 0 => {
                 readable(&task.view(true, Some(Vec::new())).await?, from)?;
                 Err(StoreError::Conflict.into())

@@ -171,7 +171,7 @@ fn read(
     time: UnixMillis,
 ) -> Result<(Vec<Record>, Revision), Interruption> {
     let (hull, holds) = (|| with_prefix(&feed.prefix), |key: &Bytes| key.starts_with(&feed.prefix));
-    let wanted = Wanted { hull: &hull, holds: &holds };
+    let wanted = Wanted::new(&hull, &holds);
     let Changes { mut events, upto } =
         history.read_wanted(from, history.now, PORTION, false, wanted).map_err(Error::from)?;
     // This order depends neither on the replica nor on the shards.

@@ -111,7 +111,7 @@ impl Follower {
 
     fn changes(&self, history: &History, from: Revision) -> Result<Changes, Error> {
         let holds = |key: &Bytes| key.starts_with(PREFIX.as_bytes());
-        let (upto, wanted) = (history.now, Wanted { hull: &layout::everything, holds: &holds });
+        let (upto, wanted) = (history.now, Wanted::new(&layout::everything, &holds));
         if history.is_sharded {
             // This tells a compaction from other errors, which the history does not.
             remote::wanted_changes(&self.agent.node().fetch(), (from, upto), PORTION, false, wanted)

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
 use quorate_kv::request::{KeyRange, Level, Revision};
-use quorate_kv::store::{DELETED_AT_ONCE, Portion};
+use quorate_kv::store::{DELETED_AT_ONCE, Detail, Portion};
 use quorate_node::error::Error;
 use quorate_node::ranges::{RangesReply, RangesRequest};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
@@ -252,7 +252,8 @@ impl RangeTrial {
             from,
             upto,
             portion,
-            prev_kv: watcher == 0,
+            detail: if watcher == 0 { Detail::PreviousValues } else { Detail::Values },
+            is_urgent: false,
             keys: vec![KeyRange::all()],
         };
         let node = clients.any_machine();

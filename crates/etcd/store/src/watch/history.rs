@@ -61,6 +61,17 @@ pub struct Wanted<'a> {
     pub hull: &'a dyn Fn() -> KeyRange,
     /// Whether a key is one of them.
     pub holds: &'a dyn Fn(&Bytes) -> bool,
+    /// Whether one of them may be in a shard's part of the hull. Otherwise that shard is not asked either.
+    pub meets: &'a dyn Fn(&KeyRange) -> bool,
+    /// Whether to give up soon if a shard does not answer, because other readers wait meanwhile.
+    pub is_urgent: bool,
+}
+
+impl<'a> Wanted<'a> {
+    /// Keys that may be anywhere in their hull, for a reader that can wait.
+    pub fn new(hull: &'a dyn Fn() -> KeyRange, holds: &'a dyn Fn(&Bytes) -> bool) -> Self {
+        Wanted { hull, holds, meets: &|_| true, is_urgent: false }
+    }
 }
 
 /// Reads a past in whichever engine it is: see [`PreparedChanges::read`].
@@ -122,13 +133,7 @@ impl History {
         portion: Portion,
         prev_kv: bool,
     ) -> Result<Changes, EngineError> {
-        self.read_wanted(
-            from,
-            upto,
-            portion,
-            prev_kv,
-            Wanted { hull: &KeyRange::all, holds: &|_| true },
-        )
+        self.read_wanted(from, upto, portion, prev_kv, Wanted::new(&KeyRange::all, &|_| true))
     }
 
     /// The same, of the keys that are wanted.

@@ -1,16 +1,22 @@
 //! The hub: all watches of one node, and how far each has been served.
 
+mod silence;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_core::Mutants;
 use quorate_engine::EngineError;
 
-use super::history::{History, Known, Wanted};
+use super::history::{History, Known};
 use super::index::{Index, WatchKey};
 use super::notice::{Notice, Refusal, StreamId, Watch};
 use crate::request::{Event, Revision};
 use crate::store::Portion;
+use silence::Silence;
+pub use silence::SilentShard;
 
 /// The names of all deliberate bugs that a hub can be made with.
 pub const MUTANTS: &[&str] = &[
@@ -72,6 +78,7 @@ pub struct Hub {
     /// Streams that asked for progress and were not told yet.
     inquiring: BTreeSet<StreamId>,
     notices: Vec<(StreamId, Notice)>,
+    silence: Silence,
 }
 
 #[derive(Debug, Default)]
@@ -117,6 +124,7 @@ impl Hub {
             behind: BTreeSet::new(),
             inquiring: BTreeSet::new(),
             notices: Vec::new(),
+            silence: Silence::default(),
         }
     }
 
@@ -288,11 +296,7 @@ impl Hub {
         self.watches.insert(key, watching);
         self.take_newer(history);
         self.tell(stream, Notice::Created { watch: id, revision: now });
-        if next > self.position {
-            self.be_level(key);
-        } else {
-            self.fall_behind(key, next);
-        }
+        self.place(key, next);
     }
 
     /// Refuses to create a watch. The notice keeps its place among those to other requests.
@@ -349,7 +353,7 @@ impl Hub {
         let had_room = open.queued_bytes < self.limits.queued_bytes_max;
         open.queued_bytes = open.queued_bytes.saturating_sub(bytes);
         if open.queued_bytes < self.limits.queued_bytes_max && !had_room {
-            for key in &open.behind {
+            for key in open.behind.difference(&self.silence.held) {
                 self.behind.insert((self.watches[key].next, *key));
             }
         }
@@ -372,6 +376,7 @@ impl Hub {
         if !self.behind.is_empty() && !self.history.is_closed() {
             self.catch_up()?;
         }
+        self.silence.is_patient = false;
         self.tell_progress();
         let is_abreast = self.position >= self.history.now && self.newer.is_none();
         Ok(!is_abreast || (!self.behind.is_empty() && !self.history.is_closed()))
@@ -398,9 +403,7 @@ impl Hub {
             return Ok(());
         }
         let wants_prev_kv = self.prev_kv_wanted > 0;
-        let (upto, portion) = (self.history.now, self.limits.portion);
-        let wanted = Wanted { hull: &|| self.level.hull(), holds: &|key| self.level.concerns(key) };
-        let changes = self.history.read_wanted(from, upto, portion, wants_prev_kv, wanted)?;
+        let changes = self.read(&self.level, (from, self.history.now), wants_prev_kv)?;
         self.position = changes.upto;
         let mut told: BTreeMap<WatchKey, Vec<Arc<Event>>> = BTreeMap::new();
         for event in changes.events.into_iter().map(Arc::new) {
@@ -445,9 +448,7 @@ impl Hub {
         }
         let from = from.max(self.history.compacted);
         let wants_prev_kv = served.iter().any(|(_, key)| self.watches[key].watch.prev_kv);
-        let (upto, portion) = (self.position, self.limits.portion);
-        let wanted = Wanted { hull: &|| index.hull(), holds: &|key| index.concerns(key) };
-        let mut changes = self.history.read_wanted(from, upto, portion, wants_prev_kv, wanted)?;
+        let mut changes = self.read(&index, (from, self.position), wants_prev_kv)?;
         if self.history.is_sharded {
             // Shards keep what is compacted for some seconds more, for the watches that keep up.
             let compacted = changes
@@ -548,6 +549,7 @@ impl Hub {
         self.prev_kv_wanted -= usize::from(watching.watch.prev_kv);
         self.level.remove(key, &watching.watch.range);
         self.behind.remove(&(watching.next, key));
+        self.silence.held.remove(&key);
         if let Some(stream) = self.streams.get_mut(&watching.stream) {
             stream.behind.remove(&key);
         }

@@ -123,6 +123,17 @@ impl Index {
         is_watched
     }
 
+    /// Whether a watched key may be in a range that is not empty.
+    pub fn meets(&self, range: &KeyRange) -> bool {
+        // A watch that meets the range holds its first key, or begins in it.
+        let key = self.keys.range((range.start.clone(), 0)..).next().map(|(key, _)| key);
+        let later = &self.tree[self.tree.partition_point(|node| node.span.start < range.start)..];
+        let in_tree = later.iter().find(|node| !node.is_gone).map(|node| &node.span.start);
+        let waiting = self.waiting.values().map(|span| &span.start);
+        waiting.chain(key).chain(in_tree).any(|start| range.holds(start))
+            || self.concerns(&range.start)
+    }
+
     /// A range that holds all watched keys.
     pub fn hull(&self) -> KeyRange {
         let keys = self.keys.first().zip(self.keys.last());
@@ -217,8 +228,9 @@ mod tests {
 
         #[test]
         fn a_change_is_told_to_those_whose_range_holds_its_key(
-            ranges in vec((any_range(), any::<bool>()), 0..300),
+            ranges in prop_oneof![0..4usize, 0..300usize].prop_flat_map(|it| vec((any_range(), any::<bool>()), it)),
             keys in vec(any_key(), 1..20),
+            asked in any_range(),
         ) {
             let mut index = Index::default();
             for (watch, (range, _)) in (0..).zip(&ranges) {
@@ -240,6 +252,11 @@ mod tests {
                 prop_assert_eq!(index.concerns(&key), !expected.is_empty());
                 prop_assert!(expected.is_empty() || index.hull().holds(&key));
                 prop_assert_eq!(found, expected);
+            }
+            let watched = || ranges.iter().filter(|(_, is_gone)| !is_gone).map(|(range, _)| range);
+            if !asked.is_empty() && watched().all(|range| !range.is_empty()) {
+                let meets = watched().any(|range| range.within(&asked).is_some());
+                prop_assert_eq!(index.meets(&asked), meets);
             }
             prop_assert_eq!(index.is_empty(), ranges.iter().all(|(_, is_gone)| *is_gone));
         }

@@ -27,5 +27,5 @@ pub mod index;
 mod notice;
 
 pub use history::{History, Known, Wanted};
-pub use hub::{Hub, Limits, MUTANTS, WATCHES_PER_STREAM_MAX};
+pub use hub::{Hub, Limits, MUTANTS, SilentShard, WATCHES_PER_STREAM_MAX};
 pub use notice::{Notice, Refusal, StreamId, Watch};
