@@ -77,6 +77,8 @@ pub struct Shards<M: Model> {
     rebuilds: BTreeMap<GroupId, Rebuild<M>>,
     /// The groups that are kept only for a recovery. Their replicas hear no peer and serve no request.
     pub(crate) replaced: BTreeSet<GroupId>,
+    /// The volumes of planned ranges that may be on the disk, and have no replica.
+    unstarted: BTreeSet<GroupId>,
     /// Whether a replica is yet to be recovered, created or removed.
     has_pending: bool,
     unread: Option<EngineError>,
@@ -98,6 +100,7 @@ impl<M: Model> Shards<M> {
             router: Router::default(),
             events: VecDeque::new(),
             busy: BTreeSet::new(),
+            unstarted: BTreeSet::new(),
             leadership: BTreeMap::new(),
             resized: BTreeMap::new(),
             rebuilds: BTreeMap::new(),

@@ -208,6 +208,9 @@ impl<E: Engine> Ranges<E> {
                 self.drop_copies(group);
             }
         }
+        if !self.config.mutants().has("keeps_cancelled_halves") {
+            self.shards.remove_unwanted_volumes(cx.host);
+        }
     }
 
     /// Takes a step in bringing each copy up to date.

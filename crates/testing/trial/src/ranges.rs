@@ -4,6 +4,7 @@
 //! Clients send transactions of every kind, move money between accounts, take leases and compact. Two watchers read all changes.
 //! Everything that they were told must be what one store without shards would have said (`judge.rs`).
 
+pub mod cancelled_split;
 pub mod contention;
 pub mod costs;
 pub mod dead_shard;

@@ -13,7 +13,7 @@
 //! *Old directories.* After a restart, the node's replica of root may be behind, and show a directory from before a replica came
 //! here. So the node keeps the version of the newest directory that it has followed, and creates or removes by no older one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -88,12 +88,30 @@ impl<M: Model> Shards<M> {
         if is_known || self.is_behind(host) {
             return Poll::Pending;
         }
+        self.unstarted.insert(group);
         self.volumes.inventory().factory.create(group, fill)
     }
 
     /// Removes such a volume, whose replica will not be here.
     pub fn remove_volume(&mut self, group: GroupId, volume: M::Volume) {
+        self.unstarted.remove(&group);
         self.volumes.inventory().factory.remove(group, volume);
+    }
+
+    /// Takes a step in removing all such volumes that the directory no longer has at this node: also those that are still being
+    /// filled, were closed, or are from before a restart. The caller must have none of them open.
+    pub fn remove_unwanted_volumes(&mut self, host: &Host) {
+        if self.unstarted.is_empty() || self.is_behind(host) {
+            return;
+        }
+        let here = host.directory().all().filter(|shard| shard.is_at(self.config.raft.me));
+        let wanted: BTreeSet<GroupId> = here.flat_map(ShardEntry::all_groups).collect();
+        for group in &self.unstarted - &wanted {
+            let volume = self.volumes.inventory().factory.create(group, Box::new(Ok));
+            if let Poll::Ready(Ok(volume)) = volume {
+                self.remove_volume(group, volume);
+            }
+        }
     }
 
     /// Starts a wanted replica from such a volume, which has its first state durably.
@@ -196,6 +214,7 @@ impl<M: Model> Shards<M> {
             self.start(group, opened, log.unwrap_or_default(), cx);
         } else {
             cx.host.groups.retain(|other| *other != group);
+            self.unstarted.extend((M::KIND == Kind::RANGES).then_some(group));
         }
         Ok(())
     }
@@ -227,6 +246,7 @@ impl<M: Model> Shards<M> {
         );
         replica.has_space_alarm = self.space.is_used_up(&replica.raft);
         self.replicas.insert(group, replica);
+        self.unstarted.remove(&group);
         self.volumes.inventory().factory.note_kind(group, M::KIND);
         self.leadership.insert(group, Leadership::new(self.ticks));
         self.with(group, cx, |_, _| ());

@@ -400,6 +400,18 @@ fn a_split_ends_although_all_nodes_crash_when_only_one_half_runs() {
 }
 
 #[test]
+fn a_cancelled_split_leaves_no_half_on_the_disk() {
+    for restarts in [false, true] {
+        let run =
+            |mutants| ranges::cancelled_split::run(mutants, restarts).map_err(|it| it.to_string());
+        assert_eq!(run(Mutants::NONE), Ok(()));
+        assert!(
+            run(Mutants::only("keeps_cancelled_halves")).is_err_and(|it| it.contains("is left"))
+        );
+    }
+}
+
+#[test]
 fn every_mutant_of_ranges_is_caught() {
     RANGES.catch(quorate_node::ranges::MUTANTS, SEEDS_MAX);
     // Root's leader gives out the revisions, so these bugs of Raft are those of a sequencer.
