@@ -422,9 +422,24 @@ impl Config {
     /// settings for founding a cluster have no effect, and errors in them are only warnings. This is as in etcd.
     pub fn for_start(mut settings: Settings) -> Result<Self, ConfigError> {
         // If the directory can't be read, the errors of the settings are reported.
-        let has_data = matches!(data_dir::identity_at(&DiskVfs, &settings.data_dir()), Ok(Some(_)));
-        if !settings.discovery_srv.is_empty() && !has_data {
-            srv::discover(&mut settings, &srv::Resolver::of_system())?;
+        let identity = data_dir::identity_at(&DiskVfs, &settings.data_dir()).ok().flatten();
+        let has_data = identity.is_some();
+        // A crash during the first start may have left the identity without the members that it was computed from.
+        let lacks_founders = |it: data_dir::Identity| {
+            it.origin == data_dir::Origin::Founded
+                && crate::founders::read(&settings.data_dir(), &it).is_none()
+        };
+        if !settings.discovery_srv.is_empty() && identity.is_none_or(lacks_founders) {
+            match srv::discover(&mut settings, &srv::Resolver::of_system()) {
+                // Its log may name them.
+                Err(error) if has_data => {
+                    let mut config =
+                        Self::for_start(Settings { discovery_srv: String::new(), ..settings })?;
+                    config.warnings.push(error.to_string());
+                    return Ok(config);
+                }
+                outcome => outcome?,
+            }
         }
         let error = match Self::from_settings(settings.clone()) {
             Err(error) if has_data && error.is_about_founding() => error,
