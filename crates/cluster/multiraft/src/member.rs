@@ -65,7 +65,7 @@ impl MemberInfo {
 
     /// The alarms that it has raised. One that only a later version knows is left out.
     pub fn alarms(&self) -> impl Iterator<Item = Alarm> + '_ {
-        self.alarm_numbers.iter().filter_map(|number| Alarm::from_number(*number))
+        self.alarm_numbers.chunk_by(i32::eq).filter_map(|same| Alarm::from_number(same[0]))
     }
 
     /// Its alarms, without those that it only carries for [`NO_MEMBER`].
@@ -75,7 +75,7 @@ impl MemberInfo {
 
     /// Whether it carries this alarm for [`NO_MEMBER`].
     pub fn carries(&self, alarm: Alarm) -> bool {
-        self.has(0, alarm) && self.has(CARRIED, alarm)
+        (1..=self.count(0, alarm)).contains(&self.count(CARRIED, alarm))
     }
 
     /// Raises or clears an alarm for a member: this one, or [`NO_MEMBER`].
@@ -86,21 +86,23 @@ impl MemberInfo {
             false if !is_raised && !self.is_own(alarm) => (false, false),
             false => (is_raised, self.carries(alarm)),
         };
-        let marks =
-            [(0, is_own || is_carried), (CARRIED, is_carried), (ALSO_OWN, is_own && is_carried)];
-        for (mark, is_set) in marks {
+        let counts = match is_carried {
+            true => [2, 2, usize::from(is_own)],
+            false => [usize::from(is_own), 0, 0],
+        };
+        for (mark, count) in [0, CARRIED, ALSO_OWN].into_iter().zip(counts) {
             self.alarm_numbers.retain(|number| *number != mark + alarm.number());
-            self.alarm_numbers.extend(is_set.then_some(mark + alarm.number()));
+            self.alarm_numbers.extend(std::iter::repeat_n(mark + alarm.number(), count));
         }
         self.alarm_numbers.sort_unstable();
     }
 
     fn is_own(&self, alarm: Alarm) -> bool {
-        self.has(0, alarm) && (!self.has(CARRIED, alarm) || self.has(ALSO_OWN, alarm))
+        self.count(0, alarm) > 0 && (!self.carries(alarm) || self.count(ALSO_OWN, alarm) > 0)
     }
 
-    fn has(&self, mark: i32, alarm: Alarm) -> bool {
-        self.alarm_numbers.contains(&(mark + alarm.number()))
+    fn count(&self, mark: i32, alarm: Alarm) -> usize {
+        self.alarm_numbers.iter().filter(|number| **number == mark + alarm.number()).count()
     }
 }
 
@@ -109,6 +111,9 @@ impl MemberInfo {
 pub const NO_MEMBER: NodeId = NodeId(0);
 
 /// The marks of a carried alarm, and of one that is the member's own too. Each is added to the alarm's number.
+///
+/// A version that knows no marks leaves them behind when it clears the alarm, and may then raise it as the member's own. It
+/// lists the number once. So a carried alarm and its mark are listed twice. A mark that outnumbers its alarm is stale.
 const CARRIED: i32 = 10_000;
 const ALSO_OWN: i32 = 20_000;
 
@@ -216,5 +221,20 @@ mod tests {
             assert_eq!(info.alarms().eq([alarm]), expected != (false, false));
         }
         assert!(info.alarm_numbers.is_empty());
+    }
+
+    #[test]
+    fn the_marks_that_an_earlier_version_leaves_behind_do_not_count() {
+        let (alarm, mut info) = (Alarm::NoSpace, MemberInfo::default());
+        info.set_alarm(NO_MEMBER, alarm, true);
+        // That version clears the alarm, and later raises it for the member.
+        info.alarm_numbers.retain(|number| *number != alarm.number());
+        info.alarm_numbers.insert(0, alarm.number());
+        assert!(info.own_alarms().eq([alarm]) && !info.carries(alarm));
+        info.set_alarm(NodeId(1), alarm, false);
+        assert!(info.alarm_numbers.is_empty());
+
+        info.alarm_numbers = vec![alarm.number(), CARRIED + alarm.number()];
+        assert!(info.carries(alarm), "the first version with marks lists each number once");
     }
 }
