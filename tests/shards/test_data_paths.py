@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 from nodes import WITHIN_S
+from resharding import Refused, ask
 from restoring import await_ranges, b64, etcd, ranges
 
 MIB = 1 << 20
@@ -136,6 +137,8 @@ def test_a_node_gets_only_the_values_that_it_watches_or_reads_and_a_split_keeps_
     while len(ranges(owner)) < 3:
         values |= fill(cluster, owner, 14, 100)
     await_ranges(cluster, owner, 3, 1)
+    with pytest.raises(Refused, match="refused: a split before a key at which a shard begins"):
+        ask(f"127.0.0.1:{owner.port}", "shards/splitrange", timeout=WITHIN_S, key=b64("/big/0012"))
     with read(other, "RangeStream") as pairs:
         assert list(pairs) == list(values.items())
 

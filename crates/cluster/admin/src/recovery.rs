@@ -25,9 +25,7 @@ pub(crate) async fn recover(
     request: wire::RecoverRequest,
 ) -> Result<wire::RecoverResponse, Error> {
     if request.all != request.ids.is_empty() {
-        return Err(Error::Unsupported(
-            "a recovery that names both some shards and all, or neither",
-        ));
+        return Err(Error::Refused("a recovery that names both some shards and all, or neither"));
     }
     for _ in 0..TRIES {
         match try_once(node, vitals, &request).await {
@@ -66,7 +64,7 @@ async fn try_once(
         reports: &reports,
     };
     let Plan { directory: next, findings } =
-        recovery::plan(&directory, asked).map_err(Error::Unsupported)?;
+        recovery::plan(&directory, asked).map_err(Error::Refused)?;
     let last_commits = node.last_commits().await?;
     if let Some(next) = next.filter(|_| request.confirm) {
         node.propose_directory(next).await?;

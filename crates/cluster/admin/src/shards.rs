@@ -64,7 +64,7 @@ pub(crate) async fn shard_split(
     let slot = |at| u16::try_from(at).ok().and_then(Slot::new);
     let at = match request.at {
         0 => None,
-        at => Some(slot(at).ok_or(Error::Unsupported("a slot above 16,383"))?),
+        at => Some(slot(at).ok_or(Error::Refused("a slot above 16,383"))?),
     };
     node.split_shard(GroupId(request.id), at).await?;
     Ok(wire::SplitResponse {})
@@ -117,7 +117,7 @@ pub(crate) async fn placement_change(
     request: wire::ConfigureRequest,
 ) -> Result<wire::ConfigureResponse, Error> {
     use wire::configure_request::Change;
-    let none = Error::Unsupported("a request that names no change");
+    let none = Error::Refused("a request that names no change");
     let change = match request.change.ok_or(none)? {
         Change::Replicas(replicas) => PlacementChange::Replicas(replicas),
         Change::IsBalancing(is_balancing) => PlacementChange::Balancing(is_balancing),

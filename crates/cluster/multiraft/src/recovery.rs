@@ -167,7 +167,7 @@ struct Planner<'a> {
     findings: Vec<Finding>,
 }
 
-/// Finds out how the shards of a request can go on. The error completes the words "not supported:".
+/// Finds out how the shards of a request can go on. The error completes the words "refused:".
 pub fn plan(directory: &Directory, request: Request<'_>) -> Result<Plan, &'static str> {
     if request.level < LEVEL {
         return Err(

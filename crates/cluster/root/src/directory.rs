@@ -67,7 +67,7 @@ impl<E: Engine> Root<E> {
 
     /// Proposes the next directory, or says what is refused.
     pub fn plan(&self, next: Result<Directory, &'static str>) -> Admitted {
-        let next = next.map_err(Error::Unsupported);
+        let next = next.map_err(Error::Refused);
         match next.and_then(|next| Ok(change_to(&next, self.store())?)) {
             Ok(command) => Admitted::Propose(wire::encode(&command)),
             Err(error) => self.refuse(error),

@@ -64,6 +64,9 @@ pub enum Error {
     /// A request that the node does not execute.
     #[error("not supported: {0}")]
     Unsupported(&'static str),
+    /// A change of shards that is not possible as it was asked, or not at present.
+    #[error("refused: {0}")]
+    Refused(&'static str),
 }
 
 impl From<StoreError> for Error {

@@ -21,6 +21,7 @@ pub(crate) fn node_code(error: &NodeError) -> Code {
         | NodeError::MemberHasReplicas
         | NodeError::MemberNotLearner
         | NodeError::LearnerNotReady
+        | NodeError::Refused(_)
         | NodeError::TooManyLearners => Code::FailedPrecondition,
         NodeError::Corrupt => Code::DataLoss,
         NodeError::TooManyRequests | NodeError::NoSpace => Code::ResourceExhausted,
@@ -61,6 +62,7 @@ pub(crate) fn node_text(error: &NodeError) -> Cow<'static, str> {
         NodeError::ChangeUnderWay => "another change of membership is under way",
         NodeError::TimedOut => "request timed out",
         NodeError::Stopped => "server stopped",
+        NodeError::Refused(what) => return format!("refused: {what}").into(),
         NodeError::Unsupported(what) => return format!("not supported: {what}").into(),
     };
     text.into()

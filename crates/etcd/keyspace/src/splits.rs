@@ -20,13 +20,9 @@ const SAMPLE: usize = 1024;
 /// Puts the keys of root into so many shards, which get about the same number of keys.
 pub(crate) async fn begin(task: &Task, shards: u32, replicas: u32) -> Result<(), Error> {
     if !(1..=RANGES_MAX).contains(&shards) {
-        return Err(Error::Unsupported("so many shards; a keyspace begins with 1 to 64"));
+        return Err(Error::Refused("so many shards; a keyspace begins with 1 to 64"));
     }
-    task.view(true, Some(Vec::new()))
-        .await?
-        .directory
-        .check_unsharded()
-        .map_err(Error::Unsupported)?;
+    task.view(true, Some(Vec::new())).await?.directory.check_unsharded().map_err(Error::Refused)?;
     let bounds = match dividers(task, &KeyRange::all(), shards as usize).await? {
         Some(bounds) => bounds,
         // There are too few keys to go by. Most keys begin with a printable character.
@@ -51,20 +47,20 @@ pub(crate) async fn split(
 ) -> Result<(), Error> {
     let at = match (group, at) {
         (_, Some(at)) if at.len() > KEY_BYTES_MAX => {
-            return Err(Error::Unsupported("a split at so long a key"));
+            return Err(Error::Refused("a split at so long a key"));
         }
         (_, Some(at)) => at,
         (Some(group), None) => {
             let directory = task.view(true, Some(Vec::new())).await?.directory;
-            let range = directory.keys_of(group).ok_or(Error::Unsupported(
+            let range = directory.keys_of(group).ok_or(Error::Refused(
                 "a change of a shard that does not exist; see quorate shards list",
             ))?;
             let middle = dividers(task, &range, 2).await?.and_then(|mut bounds| bounds.pop());
-            middle.ok_or(Error::Unsupported(
+            middle.ok_or(Error::Refused(
                 "a split of a shard with fewer than two keys, unless a key is named",
             ))?
         }
-        (None, None) => return Err(Error::Unsupported("a split that names no shard and no key")),
+        (None, None) => return Err(Error::Refused("a split that names no shard and no key")),
     };
     let is_large = is_large(task, &at).await;
     change_directory(task, |view| {
@@ -93,7 +89,7 @@ pub(crate) async fn change_directory(
     next: impl Fn(&View) -> Result<Directory, &'static str>,
 ) -> Result<(), Error> {
     task.attempts(async |_| {
-        let next = next(&task.view(true, Some(Vec::new())).await?).map_err(Error::Unsupported)?;
+        let next = next(&task.view(true, Some(Vec::new())).await?).map_err(Error::Refused)?;
         match task.change_directory(next).await {
             Err(Error::Store(StoreError::DirectoryChanged)) => Err(StoreError::Conflict.into()),
             outcome => outcome,

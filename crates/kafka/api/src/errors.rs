@@ -109,7 +109,9 @@ impl From<TopicError> for Refused {
         let code = match &error {
             TopicError::Refused(refusal) => return (*refusal).into(),
             TopicError::Node(Error::NoSpace | Error::Corrupt) => ErrorCode::KAFKA_STORAGE_ERROR,
-            TopicError::Node(Error::Unsupported(_)) => ErrorCode::INVALID_REQUEST,
+            TopicError::Node(Error::Unsupported(_) | Error::Refused(_)) => {
+                ErrorCode::INVALID_REQUEST
+            }
             // It did not happen. An admin client tries again after this code.
             TopicError::NotReady
             | TopicError::Node(Error::NoLeader | Error::NotLeader | Error::TooManyRequests) => {

@@ -187,7 +187,7 @@ impl Directory {
         Some(next)
     }
 
-    /// The next directory, in which a keyspace has another replica count. The error completes the words "not supported:".
+    /// The next directory, in which a keyspace has another replica count. The error completes the words "refused:".
     pub fn set_replicas(&self, name: &str, replicas: u32) -> Result<Directory, &'static str> {
         let mut next = self.clone();
         let count = match name {

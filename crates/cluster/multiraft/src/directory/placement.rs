@@ -99,7 +99,7 @@ impl Directory {
         next
     }
 
-    /// The next directory, with an operator's change. The error completes the words "not supported:".
+    /// The next directory, with an operator's change. The error completes the words "refused:".
     pub fn change_placement(
         &self,
         change: PlacementChange,
