@@ -136,6 +136,10 @@ pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error>
         true => crate::health::ranges(node, vitals).await.unwrap_or_default(),
         false => Vec::new(),
     };
+    let contention = match status.level >= quorate_node::levels::RANGES {
+        true => node.contention().await.ok(),
+        false => None,
+    };
     let critical_zones = match status.level >= quorate_node::levels::KEYSPACES {
         true => node.topology().await.map_or(0, |topology| topology.risks.len()),
         false => 0,
@@ -150,7 +154,7 @@ pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error>
     registry.register_collector(Box::new(Scrape { endpoints: endpoints.clone(), status }));
     registry.register_collector(Box::new(peers));
     registry.register_collector(Box::new(shards::Shards { member: *member, shards }));
-    registry.register_collector(Box::new(shards::Ranges(ranges)));
+    registry.register_collector(Box::new(shards::Ranges(ranges, contention)));
     registry.register_collector(Box::new(shards::CriticalZones(critical_zones)));
     registry.register_collector(Box::new(health::HealthMetrics(health)));
     registry.register_collector(Box::new(vitals::VitalsMetrics(vitals.clone())));

@@ -23,7 +23,7 @@ use quorate_node::error::Error;
 use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
 use quorate_node::long_read::{LongDigest, LongRead};
 use quorate_node::ranges::remote::{self, Fetch};
-use quorate_node::ranges::{RangeStatus, RangesReply, RangesRequest};
+use quorate_node::ranges::{Contention, RangeStatus, RangesReply, RangesRequest};
 use quorate_node::service::{
     MemberChange, Members, NodeRequest, NodeResponse, RequestBody, ShardStatus, Status,
 };
@@ -353,6 +353,17 @@ impl NodeClient {
         match self.ask_ranges(RangesRequest::LastCommits).await? {
             RangesReply::LastCommits(last) => Ok(last),
             other => unreachable!("the node answered a question about commits with {other:?}"),
+        }
+    }
+
+    /// The node's counts of conflicts and reservations in etcd's shards.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn contention(&self) -> Result<Contention, Error> {
+        match self.ask_ranges(RangesRequest::Contention).await? {
+            RangesReply::Contention(counts) => Ok(counts),
+            other => unreachable!("the node answered a question about conflicts with {other:?}"),
         }
     }
 

@@ -88,6 +88,7 @@ use loops::Loops;
 pub use loops::Parcel;
 pub use machine::{RangeShard, RangeState};
 pub use requests::{RangeStatus, RangesReply, RangesRequest};
+pub use reservations::Contention;
 use reservations::Queue;
 use serving::Waiting;
 use tasks::{Answer, Call, Output, Surroundings};

@@ -23,7 +23,7 @@ use crate::long_range::LongRange;
 use crate::read::{self, Scan};
 use crate::tasks::{Output, Task, View};
 use crate::write::{self, Plan};
-use crate::{Ranges, answer, background, changes, leases, splits};
+use crate::{Contention, KeyMap, Ranges, answer, background, changes, leases, splits};
 
 /// A request about the shards of etcd's keyspace. It is taken from anyone: the API checks the permission.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +35,8 @@ pub enum RangesRequest {
     },
     /// Give the revision of each shard's last commit, as this node's replica of root has it. No shard is asked.
     LastCommits,
+    /// Give this node's counts of conflicts and reservations.
+    Contention,
     /// Put the keys of root into shards. The directory has them when the answer comes.
     Begin {
         /// How many.
@@ -102,6 +104,8 @@ pub enum RangesReply {
     List(Vec<RangeStatus>),
     /// The revision of each shard's last commit, or of its beginning.
     LastCommits(BTreeMap<GroupId, Revision>),
+    /// The counts of conflicts and reservations.
+    Contention(Contention),
     /// Changes.
     Changes(Changes),
     /// The keys of changes.
@@ -179,7 +183,10 @@ impl<E: Engine> Ranges<E> {
                 "shards before all members run with --shards, which takes some seconds to be known",
             ));
         }
-        self.check_load()?;
+        // The metrics are needed most under load.
+        if request != RangesRequest::Contention {
+            self.check_load()?;
+        }
         let known = match (&request, root.store().ledger()) {
             (RangesRequest::Written { from, upto, portion, keys }, Some(ledger))
                 if root.why_unusable().is_none() =>
@@ -300,6 +307,7 @@ async fn answer_request(
         RangesRequest::LastCommits => {
             return task.last_commits().await.map(RangesReply::LastCommits);
         }
+        RangesRequest::Contention => Ok(RangesReply::Contention(task.holders().contention.get())),
         RangesRequest::Begin { shards, replicas } => {
             return splits::begin(task, shards, replicas).await.map(|()| RangesReply::Done);
         }

@@ -6,7 +6,7 @@
 //! A reservation ends with its write's commit, or when its task ends. A node renews the reservations of its running tasks, and
 //! releases any others that have its name. Root's leader releases those of a node that has stopped renewing.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -44,12 +44,24 @@ pub(crate) enum Wait {
     End(Holder),
 }
 
+/// How the writes that a node has coordinated since its start got in each other's way.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Contention {
+    /// Attempts that have met a conflict, or the reservation of another write.
+    pub conflicts: u64,
+    /// Writes that have asked for a reservation.
+    pub reservations: u64,
+    /// Writes that were refused after too many conflicts, or too long a wait.
+    pub given_up: u64,
+}
+
 /// The tasks of this node that have asked for reservations.
 #[derive(Default)]
 pub(crate) struct Holders {
     running: RefCell<BTreeSet<Holder>>,
     /// Those that have ended without a commit.
     ended: RefCell<Vec<Holder>>,
+    pub(crate) contention: Cell<Contention>,
 }
 
 /// What a node keeps about the reservations in root.
@@ -74,6 +86,12 @@ impl Holders {
         self.running.borrow_mut().remove(&holder);
     }
 
+    fn count(&self, counter: fn(&mut Contention) -> &mut u64) {
+        let mut contention = self.contention.get();
+        *counter(&mut contention) += 1;
+        self.contention.set(contention);
+    }
+
     /// A task has ended.
     pub(crate) fn end(&self, holder: Holder) {
         if self.running.borrow_mut().remove(&holder) {
@@ -89,9 +107,25 @@ impl Task {
         claim: impl Fn() -> Reservation,
         mut attempt: impl AsyncFnMut(u32) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        if !self.has_batches {
-            return self.attempts(attempt).await;
-        }
+        let count = |outcome: Result<T, Error>, counter: fn(&mut Contention) -> &mut u64| {
+            if let Err(Error::Store(StoreError::Conflict)) = outcome {
+                self.holders().count(counter);
+            }
+            outcome
+        };
+        let counted = async |before| count(attempt(before).await, |it| &mut it.conflicts);
+        let outcome = match self.has_batches {
+            true => self.attempts_with_reservation(claim, counted).await,
+            false => self.attempts(counted).await,
+        };
+        count(outcome, |it| &mut it.given_up)
+    }
+
+    async fn attempts_with_reservation<T>(
+        &self,
+        claim: impl Fn() -> Reservation,
+        mut attempt: impl AsyncFnMut(u32) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         for before in 0..ATTEMPTS_MAX {
             let is_due = before >= CONFLICTS_MAX
                 || (before > 0 && self.age() >= self.config().raft.request_timeout / 5);
@@ -120,7 +154,9 @@ impl Task {
 
     async fn reserve(&self, claim: Reservation) -> Result<(), Error> {
         let holder = self.holder();
-        self.holders().running.borrow_mut().insert(holder);
+        if self.holders().running.borrow_mut().insert(holder) {
+            self.holders().count(|it| &mut it.reservations);
+        }
         let part = Part::Reservation(Reservation { holder, ..claim });
         self.call(Call::Batch(part)).await.map_err(not_done)?;
         self.is_caught_up.set(true);

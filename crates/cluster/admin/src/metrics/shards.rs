@@ -8,10 +8,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_core::NodeId;
-use quorate_node::ranges::RangeStatus;
+use quorate_node::ranges::{Contention, RangeStatus};
 use quorate_node::service::ShardStatus;
 
-use super::encode::gauge;
+use super::encode::{counter, gauge};
 
 /// The most shards that have metrics of their own: the first that have a replica here, in the order of their slots.
 const SHOWN_MAX: usize = 256;
@@ -87,10 +87,32 @@ impl Collector for Shards {
 
 /// The shards of etcd's keyspace.
 #[derive(Debug)]
-pub(super) struct Ranges(pub(super) Vec<RangeStatus>);
+pub(super) struct Ranges(pub(super) Vec<RangeStatus>, pub(super) Option<Contention>);
 
 impl Collector for Ranges {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        // A node that is overloaded cannot list its shards.
+        if let Some(counts) = self.1.filter(|it| !self.0.is_empty() || it.conflicts > 0) {
+            for (name, help, count) in [
+                (
+                    "quorate_etcd_write_conflicts",
+                    "Attempts of writes to etcd shards that met a conflict",
+                    counts.conflicts,
+                ),
+                (
+                    "quorate_etcd_write_reservations",
+                    "Writes to etcd shards that reserved their keys",
+                    counts.reservations,
+                ),
+                (
+                    "quorate_etcd_writes_given_up",
+                    "Writes to etcd shards that were refused after conflicts",
+                    counts.given_up,
+                ),
+            ] {
+                counter(&mut encoder, name, help, count)?;
+            }
+        }
         if self.0.is_empty() {
             return Ok(());
         }
