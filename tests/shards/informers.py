@@ -26,6 +26,7 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import TypeVar
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
@@ -37,8 +38,12 @@ ACCOUNTS = ["/accounts/a", "/registry/pods/0300/account", "/zone/account"]
 TOTAL = 300
 OBJECTS = 600
 VALUE_BYTES = 4000
-LOAD_S = 15
+KILLS = 3
+# The load goes on for at least so long before each kill, and until so many objects were written.
+LOAD_S, WRITES_PER_KILL = 5, 7
 WITHIN_S = 60
+
+T = TypeVar("T")
 
 
 def b64(text: str) -> str:
@@ -68,11 +73,29 @@ def until(what: str, holds: Callable[[], object]) -> None:
         time.sleep(0.1)
 
 
+def patiently(what: str, call: Callable[[], T]) -> T:
+    """The result of a call that may be repeated. A node refuses requests while it starts, or while a shard elects a leader."""
+    results: list[T] = []
+
+    def succeeds() -> bool:
+        results.append(call())
+        return True
+
+    until(what, succeeds)
+    return results[0]
+
+
+def insist(endpoint: str, path: str, **request: object) -> Json:
+    """The answer to a request that may be repeated."""
+    return patiently(f"{endpoint} answers {path}", lambda: ask(endpoint, path, "", WITHIN_S, **request))
+
+
 def listing(endpoint: str) -> tuple[int, dict[str, Json]]:
     """All keys at one revision, read in pages."""
-    revision, start, found = 0, EVERYTHING["key"], {}
+    revision, start = 0, EVERYTHING["key"]
+    found: dict[str, Json] = {}
     while True:
-        page = ask(endpoint, "kv/range", key=start, range_end=b64("\0"), limit=100, revision=revision)
+        page = insist(endpoint, "kv/range", key=start, range_end=b64("\0"), limit=100, revision=revision)
         revision = revision or int(page["header"]["revision"])
         found |= {kv["key"]: kv for kv in page.get("kvs", [])}
         if not page.get("more"):
@@ -80,9 +103,9 @@ def listing(endpoint: str) -> tuple[int, dict[str, Json]]:
         start = base64.b64encode(base64.b64decode(page["kvs"][-1]["key"]) + b"\0").decode()
 
 
-def watch(endpoint: str, start: int) -> Iterator[list[Json]]:
+def watch(endpoint: str, start: int, timeout: float) -> Iterator[list[Json]]:
     body = json.dumps({"create_request": EVERYTHING | {"start_revision": start}}).encode()
-    with OPENER.open(urllib.request.Request(f"http://{endpoint}/v3/watch", body), timeout=2) as answer:
+    with OPENER.open(urllib.request.Request(f"http://{endpoint}/v3/watch", body), timeout=timeout) as answer:
         for line in answer:
             result = json.loads(line).get("result", {})
             assert not result.get("canceled"), result
@@ -98,6 +121,17 @@ class Cluster(QuorateCluster):
         assert done.returncode == 0, f"{words}: {done.stderr}"
         return done.stdout
 
+    def split(self, key: str) -> None:
+        """Splits a shard. That is refused while the balancer moves it."""
+
+        def is_split() -> bool:
+            if any(shard.get("start") == b64(key) for shard in shards(self.endpoints()[0])):
+                return True
+            ask(self.endpoints()[0], "shards/splitrange", key=b64(key))
+            return False
+
+        until(f"a shard begins at {key}", is_split)
+
 
 class Informer:
     """A cache of all keys, which a watch keeps up to date."""
@@ -108,11 +142,15 @@ class Informer:
         self.events = 0
 
     def follow(self) -> None:
+        timeout = 2
         while not self.is_over.is_set():
+            before = self.revision
             try:
-                for events in watch(random.choice(self.endpoints), self.revision + 1):
+                for events in watch(random.choice(self.endpoints), self.revision + 1, timeout):
                     self.take(events)
             except LOST:
+                # A slow node may need longer for its first answer.
+                timeout = 2 if self.revision > before else min(2 * timeout, WITHIN_S // 4)
                 time.sleep(0.05)
 
     def take(self, events: list[Json]) -> None:
@@ -143,9 +181,8 @@ def transfer(endpoint: str) -> None:
     ask(endpoint, "kv/txn", compare=compare, success=[put(keys[0], str(first - money)), put(keys[1], str(second + money))])
 
 
-def write(endpoints: list[str], is_over: threading.Event) -> dict[int, tuple[str, str]]:
-    """Returns the puts that were acknowledged, by their revisions."""
-    acknowledged = {}
+def write(endpoints: list[str], is_over: threading.Event, acknowledged: dict[int, tuple[str, str]]) -> None:
+    """Notes the puts that were acknowledged, by their revisions."""
     while not is_over.wait(0.01):
         endpoint, key = random.choice(endpoints), f"/registry/pods/{random.randrange(OBJECTS):04}"
         value = str(random.random())
@@ -159,40 +196,50 @@ def write(endpoints: list[str], is_over: threading.Event) -> dict[int, tuple[str
                 acknowledged[int(done["header"]["revision"])] = (key, value)
         except LOST:
             time.sleep(0.05)
-    return acknowledged
 
 
 def under_load(cluster: Cluster) -> None:
     endpoints, is_over = cluster.endpoints(), threading.Event()
     informers = [Informer(endpoints) for _ in range(2)]
+    acknowledged: dict[int, tuple[str, str]] = {}
+
+    def load() -> None:
+        enough = len(acknowledged) + WRITES_PER_KILL
+        time.sleep(LOAD_S)
+        until("objects are written", lambda: len(acknowledged) >= enough)
+
+    def have_all_changes() -> bool:
+        # A write that has timed out may still happen, so the store is listed each time.
+        revision, store = listing(endpoints[0])
+        if any(future.done() for future in following):
+            return True
+        return all((it.revision, it.cache.copy()) == (revision, store) for it in informers)
+
     with ThreadPoolExecutor(8) as pool:
         following = [pool.submit(informer.follow) for informer in informers]
-        writing = [pool.submit(write, endpoints, is_over) for _ in range(3)]
+        writing = [pool.submit(write, endpoints, is_over, acknowledged) for _ in range(3)]
         try:
             cluster.switch(2)
             cluster.run("shards", "placement", "--split-mib", "1", "--replicas", "3")
-            for victim in random.sample(range(cluster.nodes), 3):
-                time.sleep(LOAD_S / 3)
+            for victim in random.sample(range(cluster.nodes), KILLS):
+                load()
                 os.kill(cluster.pids()[victim], signal.SIGKILL)
             is_over.set()
-            acknowledged = {revision: it for future in writing for revision, it in future.result().items()}
-            until("all nodes answer", lambda: all(ask(it, "kv/range", key=b64("x")) for it in endpoints))
-            revision, store = listing(endpoints[0])
-            ended = [future for future in following if future.done()]
-            until("the informers have all changes", lambda: ended or all(it.revision >= revision for it in informers))
+            for future in writing:
+                future.result()
+            until("the informers' caches are the store", have_all_changes)
         finally:
             is_over.set()
             for informer in informers:
                 informer.is_over.set()
         for future in following:
             future.result()
-    assert all(informer.cache == store for informer in informers), "a cache differs from the store"
     for at, (key, value) in acknowledged.items():
-        found = ask(endpoints[at % cluster.nodes], "kv/range", key=b64(key), revision=at)["kvs"][0]
+        found = insist(endpoints[at % cluster.nodes], "kv/range", key=b64(key), revision=at)["kvs"][0]
         assert base64.b64decode(found["value"]).decode().strip() == value, f"the put of revision {at} is lost"
+    until("a shard has split by size", lambda: len(shards(endpoints[0])) > 2)
     cluster.run("shards", "placement", "--split-mib", "0")
     count = len(wait_for_rest(endpoints[0]))
-    assert count > 2 and len(acknowledged) > 20, (count, len(acknowledged))
     print(f"{count} shards from 2; {len(acknowledged)} objects written, {informers[0].events} events for each informer, no gap")
 
 
@@ -222,11 +269,14 @@ def operate(cluster: Cluster) -> None:
     revision, store = listing(endpoints[0])
     cluster.run("compaction", str(revision - 20))
     until("all members have one hash", lambda: len(hashes(cluster)) == 1)
-    before = hashes(cluster)
+    before = patiently("all members give a hash", lambda: hashes(cluster))
     os.kill(cluster.pids()[4], signal.SIGSTOP)
+    # A thread that has yet to stop could make a file while the folder is removed.
+    threads = Path(f"/proc/{cluster.pids()[4]}/task")
+    until("the node has stopped", lambda: all("(stopped)" in (it / "status").read_text() for it in threads.iterdir()))
     shutil.rmtree(cluster.directory / "cluster" / "n5" / "data")
     os.kill(cluster.pids()[4], signal.SIGKILL)
-    cluster.run("shards", "split", "--before", "/registry/pods/0123/")
+    cluster.split("/registry/pods/0123/")
     cluster.run("shards", "drain", "n4", "--wait")
     until("the hash is as before", lambda: hashes(cluster) == before)
     assert listing(endpoints[4]) == listing(endpoints[3]) == (revision, store)
@@ -237,14 +287,14 @@ def delete_many(cluster: Cluster) -> None:
     endpoint = cluster.endpoints()[3]
     keys = [f"/many/{number:05}" for number in range(12_800)]
     for first in range(0, len(keys), 128):
-        ask(endpoint, "kv/txn", success=[put(key, "") for key in keys[first : first + 128]])
-    cluster.run("shards", "split", "--before", keys[6000])
+        insist(endpoint, "kv/txn", success=[put(key, "") for key in keys[first : first + 128]])
+    cluster.split(keys[6000])
     done = ask(endpoint, "kv/deleterange", timeout=WITHIN_S, key=b64("/many/"), range_end=b64("/many0"))
     assert int(done["deleted"]) == len(keys), done
     told: list[Json] = []
 
     def is_told() -> bool:
-        told.extend(next(events for events in watch(endpoint, int(done["header"]["revision"])) if events))
+        told.extend(next(events for events in watch(endpoint, int(done["header"]["revision"]), WITHIN_S) if events))
         return True
 
     until("a watch is told of the deletion", is_told)
@@ -256,7 +306,7 @@ def restore(cluster: Cluster) -> None:
     backup, restored = cluster.directory / "backup", cluster.directory / "restored"
     # It has an old revision to keep, and keys from before the compaction.
     revision, store = listing(cluster.endpoints()[3])
-    old = ask(cluster.endpoints()[0], "kv/range", timeout=WITHIN_S, revision=revision - 1, **EVERYTHING)["kvs"]
+    old = insist(cluster.endpoints()[0], "kv/range", revision=revision - 1, **EVERYTHING)["kvs"]
     count = len(shards(cluster.endpoints()[0]))
     cluster.run("snapshot", "save", str(backup))
     cluster.stop()
@@ -268,7 +318,7 @@ def restore(cluster: Cluster) -> None:
     cluster.launch([str(cluster.binary), "serve", *identity, *ports], "restored.log")
     until("the restored node has shards", lambda: len(shards(endpoint)) == count)
     assert listing(endpoint) == (revision, store)
-    assert ask(endpoint, "kv/range", timeout=WITHIN_S, revision=revision - 1, **EVERYTHING)["kvs"] == old
+    assert insist(endpoint, "kv/range", revision=revision - 1, **EVERYTHING)["kvs"] == old
     assert int(ask(endpoint, "kv/put", key=b64("next"))["header"]["revision"]) == revision + 1
     print(f"a backup was restored with its {len(store)} keys and their past, and goes on at revision {revision + 1}")
 
