@@ -12,6 +12,7 @@ pub mod detours;
 pub mod half_split;
 mod judge;
 pub mod late_compaction;
+pub mod lateness;
 mod operator;
 mod requests;
 pub mod slow_copy;

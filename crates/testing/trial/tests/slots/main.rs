@@ -412,6 +412,19 @@ fn a_cancelled_split_leaves_no_half_on_the_disk() {
 }
 
 #[test]
+fn leases_end_on_time_while_others_end_and_never_early() {
+    use ranges::lateness::{Setting, measure};
+    for has_shards in [false, true] {
+        let setting = Setting { has_shards, ..Setting::default() };
+        let late = measure(setting);
+        assert!(late.iter().all(|it| *it < Duration::from_millis(300)), "{setting:?}: {late:?}");
+        measure(Setting { crashes: true, ..setting });
+    }
+    let late = measure(Setting { is_by_clock: true, ..Setting::default() });
+    assert!(late.iter().all(|it| *it > Duration::from_millis(800)), "{late:?}");
+}
+
+#[test]
 fn every_mutant_of_ranges_is_caught() {
     RANGES.catch(quorate_node::ranges::MUTANTS, SEEDS_MAX);
     // Root's leader gives out the revisions, so these bugs of Raft are those of a sequencer.
