@@ -38,6 +38,8 @@ pub(crate) const TIMEOUT_MS: i32 = 15_000;
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+/// Brokers and load balancers close a connection that is idle for some minutes.
+const IDLE_MAX: Duration = Duration::from_secs(60);
 /// How long a broker gets for Metadata while others remain to be asked.
 const NEXT_BROKER_AFTER: Duration = Duration::from_secs(5);
 const RETRY_FOR: Duration = Duration::from_secs(30);
@@ -98,6 +100,8 @@ struct Connection {
     stream: Stream,
     /// What a broker of a source serves. A request is sent in an older version if the broker needs that.
     versions: Vec<ApiVersion>,
+    /// From then on it is not used, because the broker may have closed it.
+    stale_at: Instant,
 }
 
 /// Why a broker has given no response.
@@ -292,7 +296,7 @@ impl Brokers {
         version: i16,
         request: &R,
     ) -> Result<(Connection, R::Response), Failure> {
-        let mut connection = match known {
+        let mut connection = match known.filter(|it| Instant::now() < it.stale_at) {
             Some(connection) => connection,
             None => self.open(broker).await?,
         };
@@ -303,6 +307,7 @@ impl Brokers {
             return Err(Failure::Refused(CliError::NotDone(why)));
         }
         let response = exchange(&mut connection.stream, version, request).await;
+        connection.stale_at = Instant::now() + IDLE_MAX;
         Ok((connection, response.map_err(Failure::Broken)?))
     }
 
@@ -326,7 +331,7 @@ impl Brokers {
         if let Some(user) = &self.user {
             log_in(&mut stream, self.mechanism, user).await?;
         }
-        Ok(Connection { stream, versions })
+        Ok(Connection { stream, versions, stale_at: Instant::now() + IDLE_MAX })
     }
 
     fn explain(&self, broker: &str, failure: Failure) -> CliError {
@@ -496,4 +501,36 @@ async fn round_trip(stream: &mut Stream, request: Bytes) -> io::Result<Bytes> {
 
 async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     timeout(limit, work).await.map_err(|_| io::ErrorKind::TimedOut)?
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_was_idle_for_long_is_replaced() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let broker = listener.local_addr().unwrap().to_string();
+        let mut brokers = Brokers {
+            seeds: Vec::new(),
+            user: None,
+            mechanism: Mechanism::Plain,
+            dialer: None,
+            is_source: false,
+            connections: BTreeMap::new(),
+        };
+        let Ok(idle) = brokers.open(&broker).await else { panic!("the listener refuses") };
+        drop(listener.accept().await.unwrap());
+        brokers.connections.insert(broker.clone(), Connection { stale_at: Instant::now(), ..idle });
+        tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            let mut request = vec![0; socket.read_u32().await.unwrap() as usize];
+            socket.read_exact(&mut request).await.unwrap();
+            // The length, the correlation id, no error and no versions.
+            socket.write_all(&[0, 0, 0, 10, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]).await.unwrap();
+        });
+        assert!(brokers.at(&broker, 0, &ApiVersionsRequest::default()).await.is_ok());
+    }
 }

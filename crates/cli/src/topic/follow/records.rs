@@ -29,6 +29,8 @@ pub(super) const BY_NAME_VERSION: i16 = 12;
 /// A partition that is being copied.
 pub(super) struct Partition {
     pub(super) source_leader: Option<String>,
+    /// The source's leader epoch in its metadata. A restart of the leader raises it, also if no request has failed.
+    source_term: Option<i32>,
     pub(super) leader: Option<String>,
     /// The topic's id and the leader epoch here. After a deletion, a restore or a recovery they differ, and so may the end.
     pub(super) term: Option<(Uuid, i32)>,
@@ -62,6 +64,7 @@ impl Partition {
     pub(super) fn new(source_id: Uuid, origin: String) -> Self {
         Partition {
             source_leader: None,
+            source_term: None,
             leader: None,
             term: None,
             end: None,
@@ -93,8 +96,16 @@ impl Partition {
         ])
     }
 
+    /// Notes the source's leader, and its epoch.
+    pub(super) fn set_source_leader(&mut self, leader: Option<String>, term: Option<i32>) {
+        if self.source_leader != leader || self.source_term != term {
+            self.doubt();
+        }
+        (self.source_leader, self.source_term) = (leader, term);
+    }
+
     /// Notes that the source's leader has failed or changed, so its log may be another now.
-    pub(super) fn doubt(&mut self) {
+    fn doubt(&mut self) {
         self.is_checked = false;
         self.compaction.forget_survey(self.end.unwrap_or(0));
     }

@@ -94,8 +94,11 @@ impl Follower<'_> {
             }
             defer(self.grow(name, their, our.partitions.len()).await, &mut deferred)?;
             let (mut from, mut to) = (leaders(&source, their), leaders(&cluster, our));
-            let epochs = our.partitions.iter().map(|it| (it.partition_index, it.leader_epoch));
-            let epochs = BTreeMap::from_iter(epochs);
+            let [their_epochs, epochs] = [their, our].map(|topic| {
+                BTreeMap::from_iter(
+                    topic.partitions.iter().map(|it| (it.partition_index, it.leader_epoch)),
+                )
+            });
             let value = |config| their_configs.get(name)?.get(config)?.value.as_deref();
             let is_compacted = value("cleanup.policy").is_some_and(|it| it.contains("compact"));
             let retention_ms = value("delete.retention.ms").and_then(|it| it.parse().ok());
@@ -107,11 +110,8 @@ impl Follower<'_> {
                     *partition = new();
                     partition.term = term;
                 }
-                let source_leader = from.remove(&index);
-                if partition.source_leader != source_leader {
-                    partition.doubt();
-                }
-                (partition.source_leader, partition.leader) = (source_leader, to.remove(&index));
+                partition.set_source_leader(from.remove(&index), their_epochs.get(&index).copied());
+                partition.leader = to.remove(&index);
                 partition
                     .compaction
                     .configure(is_compacted, Duration::from_millis(retention_ms.unwrap_or(0)));
