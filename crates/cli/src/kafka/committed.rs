@@ -1,6 +1,7 @@
 //! Picks the committed batches from a fetch with `read_committed`. The broker sends aborted ones too, and lists their producers.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use quorate_kafka_wire::batch::{self, BatchError, BatchHeader, Marker};
 use quorate_kafka_wire::messages::PartitionData;
@@ -68,4 +69,37 @@ pub(crate) fn holes_end(data: &PartitionData, mut offset: i64) -> Option<i64> {
         offset = offset.max(next);
     }
     end
+}
+
+/// The beginning of a fetch, up to the last batch that ends within these offsets; none if no batch does.
+pub(crate) fn cut_to(data: &PartitionData, offsets: Range<i64>) -> Option<PartitionData> {
+    let records = data.records.as_ref()?;
+    let (mut length, mut has_any) = (0, false);
+    let batches = batch::split(records).map_while(Result::ok);
+    for (header, bytes) in batches.take_while(|(it, _)| it.last_offset() < offsets.end) {
+        length += bytes.len();
+        has_any |= header.last_offset() >= offsets.start;
+    }
+    has_any.then(|| PartitionData { records: Some(records.slice(..length)), ..data.clone() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fetch_is_cut_before_the_holes_beyond_an_offset() {
+        let marker =
+            Marker { producer_id: 1, producer_epoch: 0, commits: true, coordinator_epoch: 0 };
+        let at = |offset| {
+            let mut bytes = marker.to_batch(0);
+            batch::assign(&mut bytes, offset, 0).unwrap();
+            bytes
+        };
+        let records = Some([3, 5, 9].map(at).concat().into());
+        let data = PartitionData { records, ..PartitionData::default() };
+        assert_eq!(holes_end(&data, 3), Some(9));
+        assert_eq!(holes_end(&cut_to(&data, 3..7).unwrap(), 3), Some(5));
+        assert!(cut_to(&data, 6..9).is_none() && cut_to(&data, 3..3).is_none());
+    }
 }

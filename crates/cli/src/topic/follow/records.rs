@@ -12,7 +12,7 @@ use quorate_kafka_wire::{ErrorCode, Uuid};
 use super::reader::{Side, entries};
 use super::tombstones::{Compaction, Moment};
 use super::{Fault, Follower, Place, defer, describe};
-use crate::kafka::committed::{Committed, READ_COMMITTED, headers, holes_end};
+use crate::kafka::committed::{Committed, READ_COMMITTED, cut_to, headers, holes_end};
 use crate::kafka::{EARLIEST, LATEST, TIMEOUT_MS};
 
 /// What a round fetches from all brokers together, and from one partition.
@@ -272,6 +272,9 @@ impl Follower<'_> {
         partition.source_ends = Some((data.last_stable_offset, data.high_watermark));
         let base = piece.copied.base_offset;
         let unreadable = |error| Fault::stop(&format!("{what}, from offset {base} on: {error}"));
+        // What a survey has covered is copied first. A busy source may have new holes after each one.
+        let covered = partition.compaction.limit().and_then(|limit| cut_to(data, base..limit));
+        let data = covered.as_ref().unwrap_or(data);
         let committed = Committed::of(data).map_err(unreadable)?;
         piece.copied.end_offset = committed.next_offset(base);
         partition.compaction.observe(base, data.last_stable_offset, asked);

@@ -72,12 +72,20 @@ impl Compaction {
         holes_end: i64,
         tombstones: &BTreeSet<i64>,
     ) -> bool {
-        // Kafka counts from the beginning of a compaction, so only half of the time is relied on.
-        let is_recent = |since: Moment| since.elapsed() < self.retention.unwrap_or_default() / 2;
         self.assurance.as_ref().is_some_and(|it| {
             it.tombstones.range(offsets).all(|offset| tombstones.contains(offset))
-                && (holes_end <= it.horizon || it.since.is_some_and(is_recent))
+                && (holes_end <= it.horizon || self.is_recent(it))
         })
+    }
+
+    /// The offset from which no hole is covered, if there is one.
+    pub(super) fn limit(&self) -> Option<i64> {
+        self.assurance.as_ref().filter(|it| !self.is_recent(it)).map(|it| it.horizon)
+    }
+
+    /// Kafka counts from the beginning of a compaction, so only half of the time is relied on.
+    fn is_recent(&self, assurance: &Assurance) -> bool {
+        assurance.since.is_some_and(|it| it.elapsed() < self.retention.unwrap_or_default() / 2)
     }
 }
 
@@ -138,6 +146,7 @@ mod tests {
         let mut compaction = Compaction { assurance: Some(survey), ..Compaction::default() };
         assert!(compaction.allows(5..12, 10, &tombstones) && compaction.allows(8..12, 10, &NONE));
         assert!(!compaction.allows(5..12, 10, &NONE) && !compaction.allows(5..12, 11, &tombstones));
+        assert_eq!(compaction.limit(), Some(10));
         compaction.forget_survey(5);
         assert!(!compaction.allows(5..12, 10, &tombstones));
     }
