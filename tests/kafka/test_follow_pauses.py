@@ -146,6 +146,29 @@ def test_a_copy_that_went_wrong_in_a_pause_is_refused(cluster):
 
 
 @pytest.mark.full
+def test_a_tombstone_that_another_follow_has_copied_is_not_missed(cluster):
+    (_, old), (new,) = start_source(cluster), cluster.start_kafka(1)
+    scenario, chosen = Scenario(cluster, new, old.kafka_port), ("--topic", "deleted")
+    words = ["topic", "follow", scenario.origin, *chosen, "--brokers", addresses([new])]
+    paused = Program(cluster, "paused", [cluster.binary, *words])
+    paused.await_lines(1, "lag: 0 offsets")
+    paused.process.send_signal(signal.SIGSTOP)
+    # Meanwhile the last fetch of the paused command ends without records.
+    scenario.catch_up(*chosen)
+    scenario.write("deleted", "doomed=")
+    scenario.catch_up(*chosen)
+
+    def has_lost_tombstone():
+        scenario.write("deleted", "filler=1")
+        return b"doomed" not in scenario.stored("deleted")
+
+    cluster.until("the source has removed the tombstone", has_lost_tombstone)
+    scenario.write("deleted", "last=1")
+    paused.process.send_signal(signal.SIGCONT)
+    paused.until("it has gone on", lambda: "last=1" in scenario.copied("deleted"))
+
+
+@pytest.mark.full
 def test_a_copy_of_apache_kafka_that_went_wrong_in_a_pause_is_refused(cluster):
     (new,), settings = cluster.start_kafka(1), {"log.cleaner.backoff.ms": 200, "log.retention.ms": -1}
     with apache_kafka(cluster.directory, more=settings) as port:

@@ -104,7 +104,7 @@ impl Follower<'_> {
         deferred
     }
 
-    /// Checks that each key has the same last record in the copy as at the source, unless the source has a later one for it.
+    /// Checks that each key has the same last record in the copy as at the source, unless either has a later one for it.
     pub(super) async fn check_keys(&mut self, place: &Place) -> Result<(), Fault> {
         self.note(&format!(
             "the source has compacted {}, so its keys are compared with the copy's",
@@ -192,14 +192,9 @@ impl Follower<'_> {
                 }
             }
             keys.retain(|_, [ours, theirs]| ours != theirs);
-            while !keys.is_empty()
-                && let Some(later) = pair.source.peek(&mut self.source, None).await?
-            {
-                pair.source.pass();
-                if let Some(key) = later.key {
-                    keys.remove(&key);
-                }
-            }
+            drop_rewritten(&mut keys, &mut pair.source, &mut self.source).await?;
+            // Another `follow` may have copied a tombstone that the source has removed since.
+            drop_rewritten(&mut keys, &mut pair.here, self.cluster).await?;
             keys.retain(|_, last| last[0].max(last[1]) >= pair.start());
             match low.checked_add(width).and_then(|high| high.checked_add(1)) {
                 Some(next) if keys.is_empty() => low = next,
@@ -207,4 +202,21 @@ impl Follower<'_> {
             }
         }
     }
+}
+
+/// Removes the keys that have a record in the rest of a partition.
+async fn drop_rewritten(
+    keys: &mut HashMap<u64, Last>,
+    reader: &mut Reader,
+    brokers: &mut Brokers,
+) -> Result<(), Fault> {
+    while !keys.is_empty()
+        && let Some(later) = reader.peek(brokers, None).await?
+    {
+        reader.pass();
+        if let Some(key) = later.key {
+            keys.remove(&key);
+        }
+    }
+    Ok(())
 }
