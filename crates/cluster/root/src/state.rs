@@ -105,6 +105,7 @@ impl<E: Engine> State<E> {
         self.store.compact_revision() < revision
             && revision <= self.store.revision()
             && hold().is_some_and(|hold| hold < revision.0)
+            && !self.config.mutants().has("compacts_past_a_feed")
     }
 
     /// Where a revision comes from is decided here, and only here: it is counted, also for the writes of shards.

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, Mutants};
 use quorate_kafka_wire::batch::{Builder, Compression, partition_of_key};
 use quorate_node::directory::Feed;
 use quorate_node::event_loops::EventLoop;
@@ -32,6 +32,9 @@ pub(crate) struct Record {
 
 /// The partitions of a topic.
 pub(crate) trait Topic: Sync {
+    /// The deliberate bugs that are switched on.
+    fn mutants(&self) -> Mutants;
+
     /// Returns the partition's cursor. After an error the delivery may have happened, or may yet happen.
     fn deliver(
         &self,
@@ -86,6 +89,10 @@ impl<'a, H: Host> Target<'a, H> {
 }
 
 impl<H: Host> Topic for Target<'_, H> {
+    fn mutants(&self) -> Mutants {
+        self.host.mutants()
+    }
+
     async fn deliver(&self, partition: usize, delivery: Delivery) -> Result<Bytes, Interruption> {
         self.ask(partition, Routed::Deliver(delivery)).await
     }
@@ -143,7 +150,10 @@ async fn write_share(
     share: Vec<&Record>,
     cursor: &mut Bytes,
 ) -> Result<(), Interruption> {
-    while let Some((batch, to)) = next_batch(&share, cursor) {
+    while let Some((mut batch, to)) = next_batch(&share, cursor) {
+        if topic.mutants().has("sends_what_the_partition_has") {
+            batch = next_batch(&share, &Bytes::new()).map_or(batch, |(all, _)| all);
+        }
         let delivery = Delivery { source, from: cursor.clone(), to, batch };
         *cursor = advance(topic, partition, delivery).await?;
     }
@@ -188,7 +198,6 @@ mod tests {
     use std::sync::Mutex;
 
     use futures_util::FutureExt;
-    use quorate_core::Mutants;
     use quorate_kafka_wire::batch::Records;
     use quorate_node::kafka::log::Cursors;
 
@@ -224,6 +233,10 @@ mod tests {
     }
 
     impl Topic for Faulty {
+        fn mutants(&self) -> Mutants {
+            Mutants::NONE
+        }
+
         async fn deliver(
             &self,
             partition: usize,

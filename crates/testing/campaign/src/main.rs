@@ -15,7 +15,7 @@ use quorate_trial::Suite;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str =
-    "usage: quorate-campaign FIRST_SEED COUNT [THREADS] [all|database|kafka|tasks|root]";
+    "usage: quorate-campaign FIRST_SEED COUNT [THREADS] [all|database|kafka|tasks|feeds|root]";
 
 /// After so many seeds, a line says how the campaign stands.
 const SEEDS_PER_LINE: u64 = 500;

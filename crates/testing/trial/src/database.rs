@@ -13,6 +13,7 @@ use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
 use crate::ensemble::{Ensemble, Tallies};
 use crate::eventual::{self, EventualClients};
+use crate::feeds::Feeds;
 use crate::kafka::{self, files::Harm};
 use crate::levels::RollingUpgrade;
 use crate::losses::LostDisks;
@@ -37,6 +38,8 @@ pub(crate) enum Addition<'a> {
     Tasks,
     /// Eventual keys.
     Eventual,
+    /// Change feeds. Their etcd clients replace the others, which must know all writes and compactions.
+    Feeds,
 }
 
 /// What a seed decides beside its plan.
@@ -207,7 +210,10 @@ pub(crate) fn run(
     let transactions = || Transactions::new(setting.transactions(plan), mutants);
     let heartbeat_interval = slots::election_timeout(seed) / 10;
     let parts = Ensemble::of(SlotTrial::new(plan.bounds.operations, REPLICAS, growth, machines))
-        .with(if setting.is_calm { etcd.without_faults() } else { etcd })
+        .with_if(
+            !matches!(addition, Addition::Feeds),
+            if setting.is_calm { etcd.without_faults() } else { etcd },
+        )
         .with(PubSub::new(plan.bounds.operations, machines, setting.is_calm).starting_at(level))
         .with_if(setting.has_queues, Queues::new())
         .with_if(setting.has_timed, Timed::new())
@@ -233,6 +239,8 @@ pub(crate) fn run(
     let parts = match addition {
         Addition::Kafka(kafka) => kafka.install(&mut testbed, parts),
         Addition::Eventual => parts.with(EventualClients::new(plan, Default::default(), false)),
+        Addition::Feeds => kafka::Setting::of_feeds(harm_max(seed).min(Harm::Errors))
+            .install(&mut testbed, parts.with(Feeds::new(plan, machines, mutants))),
         Addition::None | Addition::Tasks => parts,
     };
     testbed.run(parts, &|config| {
@@ -240,7 +248,7 @@ pub(crate) fn run(
         match addition {
             Addition::Kafka(kafka) => kafka.configure(config),
             Addition::Eventual => eventual::configure(seed, mutants, config),
-            Addition::None | Addition::Tasks => {}
+            Addition::None | Addition::Tasks | Addition::Feeds => {}
         }
     })
 }

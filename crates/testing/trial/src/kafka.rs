@@ -98,6 +98,18 @@ impl Setting {
         }
     }
 
+    /// For a run whose only topics are those of change feeds.
+    pub(crate) fn of_feeds(harm: Harm) -> Self {
+        Setting {
+            policies: Vec::new(),
+            scale: 1,
+            harm,
+            coordinators: 1,
+            group: None,
+            sends_chunks_singly: false,
+        }
+    }
+
     /// Gives the nodes disks for partitions, and adds Kafka's parts to the others.
     pub(crate) fn install(&self, testbed: &mut Testbed, parts: Ensemble) -> Ensemble {
         let machines = testbed.machines;

@@ -14,6 +14,7 @@
 //! | all keyspaces together | [`database`], `ensemble.rs`, `testbed.rs` | [`ranges`] and [`slots`], which also run alone |
 //! | the same with Kafka | [`kafka`] | `kafka/topics.rs`, `kafka/group.rs` |
 //! | the same with tasks and events | [`slots::services`] | `slots/services/actors.rs`, `slots/services/task_rules.rs` |
+//! | change feeds | [`feeds`] | `feeds/workload.rs`, `feeds/rules.rs` |
 //! | eventual keys | [`eventual`] | `eventual/clients.rs`, `eventual/history.rs` |
 //! | root alone | [`campaign`], [`workload`], `setting.rs` | `hunt.rs`, `churn.rs`, `engines.rs`, `watch_workload.rs` |
 //!
@@ -22,6 +23,7 @@
 pub mod campaign;
 pub mod database;
 pub mod eventual;
+pub mod feeds;
 pub mod kafka;
 pub mod ranges;
 pub mod scale;

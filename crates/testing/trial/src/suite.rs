@@ -28,6 +28,8 @@ pub enum Suite {
     Kafka,
     /// The same runs with tasks, sagas and events: see [`services`](crate::slots::services).
     Tasks,
+    /// The same runs with change feeds: see [`feeds`](crate::feeds).
+    Feeds,
     /// Eventual keys, mostly beside root alone: see [`eventual`].
     Eventual,
     /// Etcd's keyspace without shards, under faults that aim at Raft: see [`campaign`].
@@ -76,6 +78,7 @@ impl Suite {
             Suite::Database => "quorate simulate --suite database",
             Suite::Kafka => "quorate simulate --suite kafka",
             Suite::Tasks => "quorate simulate --suite tasks",
+            Suite::Feeds => "quorate simulate --suite feeds",
             Suite::Eventual => "quorate simulate --suite eventual",
             Suite::Root => "quorate simulate --suite root",
         }
@@ -87,6 +90,7 @@ impl Suite {
             Suite::Kafka => kafka::describe(seed),
             Suite::Eventual => eventual::describe(seed),
             Suite::Tasks => database::describe(seed) + ", tasks and events",
+            Suite::Feeds => database::describe(seed).replace(", users", "") + ", change feeds",
             _ if self.is_database(seed) => database::describe(seed),
             _ => campaign::describe(seed),
         }
@@ -109,11 +113,16 @@ impl Suite {
                 Suite::Kafka => kafka::run(Mutants::NONE, plan, is_traced),
                 Suite::Eventual => eventual::run(Mutants::NONE, plan, is_traced),
                 Suite::Tasks => database::run(Mutants::NONE, plan, is_traced, Addition::Tasks),
+                Suite::Feeds => database::run(Mutants::NONE, plan, is_traced, Addition::Feeds),
                 _ => database::run(Mutants::NONE, plan, is_traced, Addition::None),
             };
             let undecided = tallies.remove(UNDECIDED).unwrap_or_default().min(1);
             // One history for each linearizable keyspace.
-            let histories = if self.is_database(plan.replay.seed) { 2 } else { 0 };
+            let histories = match self {
+                Suite::Feeds => 1,
+                _ if self.is_database(plan.replay.seed) => 2,
+                _ => 0,
+            };
             return Outcome { result, trace, workload: coverage(histories, undecided, tallies) };
         }
         let run = if is_traced { campaign::run_traced } else { campaign::judge };
@@ -129,7 +138,7 @@ impl Suite {
     fn is_database(self, seed: u64) -> bool {
         match self {
             Suite::All => Rng::for_purpose(seed, PURPOSE).below(SEEDS_PER_DATABASE_RUN) == 0,
-            Suite::Database | Suite::Kafka | Suite::Tasks => true,
+            Suite::Database | Suite::Kafka | Suite::Tasks | Suite::Feeds => true,
             Suite::Eventual => eventual::is_whole(seed),
             Suite::Root => false,
         }
@@ -145,9 +154,10 @@ impl FromStr for Suite {
             "database" => Ok(Suite::Database),
             "kafka" => Ok(Suite::Kafka),
             "tasks" => Ok(Suite::Tasks),
+            "feeds" => Ok(Suite::Feeds),
             "eventual" => Ok(Suite::Eventual),
             "root" => Ok(Suite::Root),
-            _ => Err("write all, database, kafka, tasks, eventual or root"),
+            _ => Err("write all, database, kafka, tasks, feeds, eventual or root"),
         }
     }
 }

@@ -14,10 +14,11 @@
 //! | [`RANGES`] | `RANGES_REPLAY` | `RANGES_SEEDS` |
 //! | [`DATABASE`] | `DATABASE_REPLAY` | `DATABASE_SEEDS` |
 //!
-//! `eventual.rs`, `kafka.rs` and `services.rs` have more, whose variables are named in the same way.
+//! `eventual.rs`, `feeds.rs`, `kafka.rs` and `services.rs` have more, whose variables are named in the same way.
 
 mod contention;
 mod eventual;
+mod feeds;
 mod kafka;
 mod services;
 
@@ -42,17 +43,24 @@ const SEEDS_MAX: u64 = 1_000;
 /// the test prints the new one.
 const CAUGHT_BY: &[(&str, u64)] = &[
     ("commits_by_revoked_permissions", 121),
+    ("delivers_a_new_shard_early", 22),
     ("drops_a_parent_early", 15),
+    ("drops_changes_before_delivery", 3),
     ("forgets_a_pending_compaction", 16),
     ("forgets_unapplied_commits", 66),
+    ("grows_beyond_the_bound", 1),
     ("hides_a_gap", 42),
     ("keeps_its_prefix_after_a_missed_compaction", 34),
     ("leaves_a_gap_in_versions", 11),
     ("old_marker_ends_the_next_transaction", 11),
     ("overlooks_a_split_that_was_retried", 33),
+    ("raises_the_floor_before_delivery", 3),
     ("registers_during_a_transfer", 725),
     ("runs_scripts_during_a_transfer", 290),
+    ("sends_what_the_partition_has", 3),
     ("serves_stale_reads", 108),
+    ("skips_changes_beyond_the_bound", 1),
+    ("sleeps_through_a_change", 3),
     ("stamps_before_checking_its_clock", 77),
     ("uses_a_store_that_it_could_not_read", 77),
 ];

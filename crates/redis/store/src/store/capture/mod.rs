@@ -274,7 +274,7 @@ impl<E: Engine> Store<E> {
         }
         let Outbox { next, bytes, bytes_max, has_overflowed, .. } =
             self.meta.captures.outboxes[place];
-        if has_overflowed || bytes > bytes_max {
+        if has_overflowed || (bytes > bytes_max && !self.mutants.has("grows_beyond_the_bound")) {
             let skips = self.mutants.has("skips_changes_beyond_the_bound");
             self.outbox_mut(place).has_overflowed = !skips;
             return None;

@@ -1,0 +1,461 @@
+//! Creates the feeds, runs their tasks, and writes to their keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_core::{GroupId, Mutants, NodeId, RequestId, UnixMillis};
+use quorate_feed_relay::{Host, duties, relay};
+use quorate_kv::request::{
+    Command, CompactRequest, LeaseId, Operation, PutRequest, Response, TxnRequest,
+};
+use quorate_node::directory::{Directory, Feed, NewTopic, TOPIC_REPLICAS};
+use quorate_node::error::Error;
+use quorate_node::levels::KAFKA_TRANSACTIONS;
+use quorate_node::ranges::RangesRequest;
+use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::{DEFAULT_GROUP, Node};
+use quorate_raft::{Membership, Raft};
+use quorate_redis::command::{Expiry, Set, SetCondition};
+use quorate_redis::{Reply, Slot};
+use quorate_sim::{Clients, Cluster, Machines, Plan, Rng, Workload};
+
+use super::ending::Stage;
+use super::host::{Executor, Machine};
+use super::rules::{Acknowledged, COUNTERS};
+use crate::ensemble::Part;
+use crate::{members, slots};
+
+/// Separates these draws from all others of the seed.
+const PURPOSE: u64 = 0x0066_6565_6473;
+/// The tokens of the wake-ups. The executor has all others.
+const LOOK: u64 = 0;
+const WRITE: u64 = 1;
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// No Redis shard is split here once there are so many.
+const SHARDS_MAX: usize = 6;
+const PREFIX: &str = "feed:";
+/// The hash tags of the keys. Shards are often split at these.
+pub(super) const TAGS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+
+/// See the module.
+pub(crate) struct Feeds {
+    machines: Machines,
+    pub(super) feeds: Vec<Planned>,
+    pub(super) stage: Stage,
+    /// Whether no other part keeps shards awake, or makes their stores fail.
+    pub(super) is_alone: bool,
+    /// Whether the run has no faults, so that delays are checked.
+    pub(super) is_calm: bool,
+    pub(super) violation: Option<String>,
+    /// What was yet to happen at the last look.
+    pub(super) unsettled: Option<String>,
+    /// The newest that any node has had.
+    pub(super) directory: Directory,
+    tasks: Executor<Job>,
+    /// When etcd's keys are put into shards, if ever.
+    sharded_at: Option<Duration>,
+    /// The unanswered writes: their keys, and the feeds that had started before.
+    pub(super) writes: BTreeMap<RequestId, (String, Vec<bool>)>,
+    second_relays: u64,
+}
+
+/// One feed of a run.
+pub(super) struct Planned {
+    pub(super) topic: &'static str,
+    feed: Feed,
+    /// Whether it may pass its bound.
+    pub(super) is_tight: bool,
+    created_at: Duration,
+    /// No relay runs before this time, unless all has healed.
+    paused_until: Duration,
+    /// No relay runs after this time, so root's leader must stop the feed.
+    pub(super) abandoned_at: Option<Duration>,
+    pub(super) acknowledged: Acknowledged,
+    /// How many its topic had at the last check.
+    pub(super) records: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Job {
+    Create(usize),
+    Relay(usize),
+    Duties,
+    Compact,
+}
+
+impl Planned {
+    /// What a directory says of it.
+    pub(super) fn in_directory<'a>(&self, directory: &'a Directory) -> Option<&'a Feed> {
+        directory.feeds().find(|(topic, _)| *topic == self.topic).map(|(_, feed)| feed)
+    }
+}
+
+impl Feeds {
+    pub(crate) fn new(plan: &Plan, machines: Machines, mutants: Mutants) -> Self {
+        let (mut rng, faults_end) =
+            (Rng::for_purpose(plan.replay.seed, PURPOSE), plan.bounds.safety);
+        let kinds = [
+            ("redis", true, None),
+            ("etcd", false, None),
+            ("tight-redis", true, Some(150)),
+            ("tight-etcd", false, Some(30)),
+        ];
+        let feeds = kinds.map(|(topic, is_redis, bound)| Planned {
+            topic,
+            feed: Feed {
+                is_redis,
+                prefix: PREFIX.into(),
+                has_contents: rng.below(2) == 0,
+                backlog_max: bound.unwrap_or(1 << 30),
+                partitions: 1 + rng.below(2) as u32,
+                ..Feed::default()
+            },
+            is_tight: bound.is_some(),
+            created_at: rng.duration(&(Duration::ZERO..faults_end / 3)),
+            paused_until: Duration::ZERO,
+            abandoned_at: (bound.is_some() && !is_redis)
+                .then(|| rng.duration(&(faults_end / 2..faults_end))),
+            acknowledged: Acknowledged::default(),
+            records: 0,
+        });
+        Feeds {
+            machines,
+            feeds: feeds.into(),
+            stage: Stage::Loaded,
+            is_alone: false,
+            is_calm: false,
+            violation: None,
+            unsettled: Some("no feed is created".into()),
+            directory: Directory::default(),
+            tasks: Executor::new(machines, mutants),
+            sharded_at: (rng.below(2) == 0)
+                .then(|| rng.duration(&(Duration::ZERO..faults_end / 2))),
+            writes: BTreeMap::new(),
+            second_relays: 0,
+        }
+    }
+
+    /// For a run that has only the feeds and their keyspaces.
+    pub(super) fn alone(self, is_calm: bool) -> Self {
+        Feeds { is_alone: true, is_calm, ..self }
+    }
+
+    /// Counts a key up through any machine.
+    pub(super) fn count_up(&mut self, is_redis: bool, tag: &str, clients: &mut Clients<'_, Node>) {
+        let (machine, key) = (clients.any_machine(), format!("{COUNTERS}{{{tag}}}"));
+        let id = if is_redis {
+            let increment = quorate_redis::Command::Increment { key: key.clone().into(), by: 1 };
+            slots::ask(machine, Slot::of(key.as_bytes()), increment, clients)
+        } else {
+            ask(machine, RequestBody::Command(Command::Put(put(key.clone()))), clients)
+        };
+        let has_started =
+            |it: &Planned| it.in_directory(&self.directory).is_some_and(|it| it.start.is_some());
+        let started = self.feeds.iter().map(has_started).collect();
+        self.writes.extend(id.map(|id| (id, (key, started))));
+    }
+
+    fn write(&mut self, clients: &mut Clients<'_, Node>) {
+        let (machine, tag) = (clients.any_machine(), *clients.rng().pick(&TAGS));
+        match clients.rng().below(10) {
+            0 => {
+                // Expiry is a change too, which all replicas must number alike.
+                let at = UnixMillis(clients.now().0 / 1_000_000 + clients.rng().below(300));
+                let (key, value) = (format!("{PREFIX}brief{{{tag}}}").into(), tag.into());
+                let set = Set {
+                    key,
+                    value,
+                    expiry: Expiry::At(at),
+                    condition: SetCondition::Always,
+                    gives_old: false,
+                };
+                slots::ask(
+                    machine,
+                    Slot::of(tag.as_bytes()),
+                    quorate_redis::Command::Set(set),
+                    clients,
+                );
+            }
+            1 => {
+                let keys = BTreeSet::from([tag, *clients.rng().pick(&TAGS)]).into_iter();
+                let keys = keys.map(|tag| format!("{COUNTERS}{{{tag}}}")).chain(["other".into()]);
+                let success = keys.map(|key| Operation::Put(put(key))).collect();
+                let txn = Command::Txn(TxnRequest { success, ..TxnRequest::default() });
+                ask(machine, RequestBody::Command(txn), clients);
+            }
+            draw => self.count_up(draw > 4, tag, clients),
+        }
+    }
+
+    /// Creates feeds, compacts, and splits shards.
+    fn operate(&mut self, clients: &mut Clients<'_, Node>) {
+        let (machine, now) = (clients.any_machine(), clients.now().since_start());
+        let node = clients.cluster().state(machine).filter(|it| it.level() >= KAFKA_TRANSACTIONS);
+        let Some(root) = node.and_then(|it| it.shard(DEFAULT_GROUP)) else { return };
+        let members = root.raft().committed_membership().clone();
+        if self.directory.is_empty() || self.directory.coordinators().is_empty() {
+            return;
+        }
+        for (place, planned) in self.feeds.iter().enumerate() {
+            if now >= planned.created_at && planned.in_directory(&self.directory).is_none() {
+                let (topic, feed, members) =
+                    (planned.topic, planned.feed.clone(), (*members).clone());
+                self.tasks.start(machine, Job::Create(place), |host| {
+                    create(host, (topic, place), feed, members)
+                });
+            }
+        }
+        if clients.is_healed() {
+            return;
+        }
+        let key = format!("{COUNTERS}{{{}}}", clients.rng().pick(&TAGS));
+        if self.is_alone
+            && self.feeds.iter().any(|it| it.feed.is_redis && now < it.paused_until)
+            && clients.rng().below(4) == 0
+        {
+            // The new shard gets a key whose earlier changes are not delivered yet.
+            let (at, shards) = (Slot::of(key.as_bytes()), self.directory.shards());
+            if let Some(shard) = shards
+                .iter()
+                .find(|it| it.slots().contains(&at.number()) && shards.len() < SHARDS_MAX)
+            {
+                ask(
+                    machine,
+                    RequestBody::SplitShard { group: shard.group(), at: Some(at) },
+                    clients,
+                );
+            }
+        }
+        let request = match clients.rng().below(20) {
+            0..4 => {
+                return self.tasks.start(machine, Job::Compact, |host| async move {
+                    compact(&host).await.unwrap_or(())
+                });
+            }
+            _ if self.sharded_at.is_none_or(|at| now < at) => return,
+            _ if self.directory.ranges().is_empty() => {
+                RangesRequest::Begin { shards: 1, replicas: TOPIC_REPLICAS }
+            }
+            4 if self.directory.ranges().len() < 3 => {
+                RangesRequest::Split { group: None, at: Some(key.into()) }
+            }
+            _ => return,
+        };
+        ask(machine, RequestBody::Ranges(request), clients);
+    }
+
+    /// Runs each task where production does. While faults strike, tasks also linger, run elsewhere, and are dropped.
+    fn supervise(&mut self, clients: &mut Clients<'_, Node>) {
+        let (now, is_healed) = (clients.now().since_start(), clients.is_healed());
+        for planned in &mut self.feeds {
+            if clients.rng().below(20) == 0 {
+                planned.paused_until = now + clients.rng().duration(&(LOOK_EVERY..20 * LOOK_EVERY));
+            }
+        }
+        for machine in clients.machines() {
+            let mut jobs = vec![(
+                Job::Duties,
+                None,
+                leads(DEFAULT_GROUP, machine, self.machines, &clients.cluster()),
+            )];
+            let Some(directory) = clients.cluster().state(machine).map(Node::directory) else {
+                continue;
+            };
+            for (place, planned) in self.feeds.iter().enumerate() {
+                let is_paused = (now < planned.paused_until && !is_healed)
+                    || planned.abandoned_at.is_some_and(|at| now > at);
+                let feed = planned
+                    .in_directory(directory)
+                    .filter(|it| it.is_live() && it.start.is_some() && !is_paused);
+                let first = directory.topic(planned.topic).and_then(|it| it.shards.first());
+                match feed.zip(first) {
+                    Some((feed, first)) => {
+                        let is_here =
+                            leads(first.group(), machine, self.machines, &clients.cluster());
+                        jobs.push((Job::Relay(place), Some(feed.clone()), is_here));
+                    }
+                    None => self.tasks.end(machine, Job::Relay(place)),
+                }
+            }
+            for (job, feed, is_here) in jobs {
+                let is_wanted = match clients.rng().below(40) {
+                    _ if is_healed => is_here,
+                    0 => !is_here,
+                    1..12 => is_here,
+                    _ if is_here => true,
+                    _ => continue,
+                };
+                match feed {
+                    _ if !is_wanted => self.tasks.end(machine, job),
+                    Some(feed) => self
+                        .tasks
+                        .start(machine, job, |host| async move { relay(&host, &feed).await }),
+                    None => self
+                        .tasks
+                        .start(machine, job, |host| async move { duties::run(&host).await }),
+                }
+            }
+        }
+        self.second_relays +=
+            (0..self.feeds.len()).filter(|it| self.tasks.count(Job::Relay(*it)) > 1).count() as u64;
+    }
+}
+
+impl Part for Feeds {
+    fn tally(&self) -> Vec<(&'static str, u64)> {
+        let records = |is_redis| {
+            self.feeds
+                .iter()
+                .filter(|it| it.feed.is_redis == is_redis)
+                .map(|it| it.records)
+                .sum::<u64>()
+        };
+        let stopped = |is_redis| {
+            self.directory
+                .feeds()
+                .filter(|(_, it)| it.is_redis == is_redis && !it.is_live())
+                .count()
+        };
+        vec![
+            ("records of Redis feeds", records(true)),
+            ("records of etcd feeds", records(false)),
+            ("Redis feeds stopped at their bound", stopped(true) as u64),
+            ("etcd feeds stopped at their bound", stopped(false) as u64),
+            ("runs with feeds of etcd's shards", u64::from(!self.directory.ranges().is_empty())),
+            (
+                "runs in which a feed put a compaction off",
+                u64::from(self.directory.deferred_compaction() > 0),
+            ),
+            ("retries of relays", self.tasks.retries()),
+            ("moments with two relays of a feed", self.second_relays),
+        ]
+    }
+}
+
+impl Workload<Node> for Feeds {
+    fn start(&mut self, clients: &mut Clients<'_, Node>) {
+        clients.wake_after(LOOK_EVERY, LOOK);
+        clients.wake_after(LOOK_EVERY, WRITE);
+    }
+
+    fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
+        match token {
+            LOOK => {
+                let directory = members::directory(&clients.cluster());
+                if directory.version > self.directory.version {
+                    self.directory = directory;
+                }
+                self.operate(clients);
+                self.supervise(clients);
+                match self.check(clients) {
+                    Ok(unsettled) => self.unsettled = unsettled,
+                    Err(violation) => self.violation = Some(violation),
+                }
+                clients.wake_after(LOOK_EVERY, LOOK);
+            }
+            WRITE if matches!(self.stage, Stage::Loaded | Stage::Healed(_)) => {
+                self.write(clients);
+                let pause = Duration::from_micros(clients.rng().below(50_000));
+                clients.wake_after(pause, WRITE);
+            }
+            token => self.tasks.on_timer(token),
+        }
+        self.tasks.run(clients);
+    }
+
+    fn reply(
+        &mut self,
+        _: NodeId,
+        id: RequestId,
+        response: NodeResponse,
+        clients: &mut Clients<'_, Node>,
+    ) {
+        let Some((key, started)) = self.writes.remove(&id) else {
+            self.tasks.on_reply(id, response);
+            return self.tasks.run(clients);
+        };
+        let (is_redis, count) = match response {
+            NodeResponse::Slot(Ok(Reply::Integer(count))) => (true, count),
+            NodeResponse::Done { outcome: Ok(Response::Put(put)), .. } => {
+                (false, put.prev_kv.map_or(0, |it| it.version) + 1)
+            }
+            _ => return,
+        };
+        for (planned, was_started) in self.feeds.iter_mut().zip(started) {
+            if planned.feed.is_redis == is_redis {
+                planned.acknowledged.note(&key, count.unsigned_abs(), was_started);
+            }
+        }
+    }
+
+    fn crashed(&mut self, node: NodeId, orphans: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {
+        self.writes.retain(|id, _| !orphans.contains(id));
+        self.tasks.on_crash(node, orphans);
+    }
+
+    fn invariant(&mut self, _: NodeId, _: &Cluster<'_, Node>) -> Result<(), String> {
+        self.violation.take().map_or(Ok(()), Err)
+    }
+
+    fn is_done(&self) -> bool {
+        self.unsettled.is_none()
+    }
+
+    fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        self.violation.take().map_or(Ok(()), Err)?;
+        self.unsettled.as_ref().map_or(Ok(()), |why| Err(members::stalled(why, cluster)))
+    }
+}
+
+/// As `quorate feed create`. Root's leader starts the feed if this fails to.
+async fn create(host: Machine, (name, place): (&str, usize), feed: Feed, members: Membership) {
+    let settings = [("retention.ms".into(), "-1".into())].into();
+    let topic = NewTopic {
+        name: name.into(),
+        partitions: feed.partitions,
+        replicas: TOPIC_REPLICAS,
+        settings,
+    };
+    let add = |directory: &Directory| {
+        let next = directory.create_topic(&topic, [place as u8 + 1; 16], &members).ok()?;
+        Some(next.with_feed(name, &feed).ok()?.0)
+    };
+    if host.change_directory(&add).await == Ok(true)
+        && let Ok(directory) = host.directory(false).await
+        && let Some((_, feed)) = directory.feeds().find(|(topic, _)| *topic == name)
+    {
+        duties::start(&host, feed.id).await.ok();
+    }
+}
+
+/// Compacts all history, as the etcd API does.
+async fn compact(host: &Machine) -> Result<(), Error> {
+    let revision = host.status().await?.revision;
+    host.command(Command::Compact(CompactRequest { revision, physical: false })).await?;
+    if host.status().await?.compact_revision < revision {
+        host.change_directory(&|directory| directory.defer_compaction(revision.0)).await?;
+    }
+    Ok(())
+}
+
+fn leads(group: GroupId, machine: NodeId, machines: Machines, cluster: &Cluster<'_, Node>) -> bool {
+    (0..machines.loops).any(|it| {
+        members::raft(group, machines.node(machine, it), cluster).is_some_and(Raft::is_leader)
+    })
+}
+
+fn ask(machine: NodeId, body: RequestBody, clients: &mut Clients<'_, Node>) -> Option<RequestId> {
+    clients.ask(machine, NodeRequest::new(DEFAULT_GROUP, body))
+}
+
+fn put(key: String) -> PutRequest {
+    let (key, value) = (key.into(), "value".into());
+    PutRequest {
+        key,
+        value,
+        lease: LeaseId(0),
+        prev_kv: true,
+        ignore_value: false,
+        ignore_lease: false,
+    }
+}
