@@ -373,6 +373,15 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if leader.transfer_to.is_some())
     }
 
+    /// The transferee, once it has the whole log and so has been told to campaign.
+    pub fn campaigning_transferee(&self) -> Option<NodeId> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let has_all = |to: &NodeId| {
+            leader.progress.get(to).is_some_and(|it| it.matched() == self.log.last_index())
+        };
+        leader.transfer_to.filter(has_all)
+    }
+
     /// Whether this member asks for votes.
     pub fn is_candidate(&self) -> bool {
         matches!(self.role, Role::PreCandidate { .. } | Role::Candidate { .. })

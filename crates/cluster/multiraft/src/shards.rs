@@ -174,6 +174,10 @@ impl<M: Model> Shards<M> {
                 {
                     self.answer(group, origin, Err(Failure::Unavailable), cx);
                 }
+                Event::Transfer(group, to) => {
+                    let to = self.get(group).map_or(to, |it| cx.host.transferee(&it.raft, to));
+                    return Some(Event::Transfer(group, to));
+                }
                 event => return Some(event),
             }
         }

@@ -15,7 +15,7 @@ use quorate_core::{GroupId, NodeId};
 use quorate_raft::{Raft, Term};
 
 use super::dispatch::owner_of;
-use super::{Context, Owners};
+use super::{Context, Host, Owners};
 use crate::shards::members;
 use crate::{Config, Notice};
 
@@ -64,6 +64,16 @@ struct Transfer {
 impl Drain {
     pub(crate) fn on_reply(&mut self, from: NodeId, is_finished: bool) {
         self.replies.insert(from, is_finished);
+    }
+}
+
+impl Host {
+    /// The node that a leader transfers to, if it would choose `wanted`. A live node that was told to campaign stays the
+    /// transferee: a second candidate would split the vote, and the group would have no leader for an election timeout.
+    pub(crate) fn transferee(&self, raft: &Raft, wanted: NodeId) -> NodeId {
+        let is_live =
+            |node: &NodeId| self.peers.is_connected(*node) && !self.peers.is_stopping(*node);
+        raft.campaigning_transferee().filter(is_live).unwrap_or(wanted)
     }
 }
 
@@ -129,7 +139,7 @@ impl Context<'_> {
         best.retain(|node| members::can_take_over(config, raft, root, *node));
         let candidates = if best.is_empty() || last.is_some() { live } else { best };
         let turn = last.map_or(group.0 as usize, |last| last.turn + 1);
-        let to = candidates[turn % candidates.len()];
+        let to = self.host.transferee(raft, candidates[turn % candidates.len()]);
         drain.transfers.insert(group, Transfer { to, term, at: now, turn });
         owner.request_transfer(group, to, self);
         true

@@ -8,7 +8,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::{GroupId, Host, Input, Mutants, NodeId, RequestId, Visible, World};
-use quorate_node::service::NodeResponse;
+use quorate_node::event_loops::LoopRequest;
+use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, Durable, Envelope, Node, Record, Timer};
 use quorate_raft as raft;
 
@@ -266,4 +267,26 @@ fn a_hundred_idle_groups_come_to_send_nothing() {
     assert!(cluster.sent_in(2 * SECOND).messages > 0, "they found leaders without a word");
     cluster.sent_in(8 * SECOND);
     assert_eq!(cluster.sent_in(10 * SECOND).messages, 0, "some groups are awake");
+}
+
+#[test]
+fn a_node_that_begins_to_stop_during_a_transfer_tells_no_second_node_to_campaign() {
+    for distance in 1..NODES {
+        let mut cluster = Cluster::start(1, Mutants::NONE);
+        cluster.run(2 * SECOND);
+        let leader = cluster.leaders()[&GroupId(1)];
+        let to = NodeId((leader.0 - 1 + distance) % NODES + 1);
+        let bodies =
+            [RequestBody::TransferLeadership { to }, RequestBody::Loops(LoopRequest::Drain)];
+        for (id, body) in (1..).map(RequestId).zip(bodies) {
+            cluster.step(leader, Input::Ask { id, request: NodeRequest::new(GroupId(1), body) });
+        }
+        let is_call = |it: &Envelope| {
+            it.messages.iter().any(|(_, it)| matches!(it, raft::Message::TimeoutNow { .. }))
+        };
+        let called = cluster.letters.values().filter(|(.., it)| is_call(it)).map(|(_, to, _)| *to);
+        assert_eq!(called.collect::<Vec<_>>(), [to, to], "the stop repeats the call");
+        cluster.run(SECOND / 10);
+        assert_eq!(cluster.leaders()[&GroupId(1)], to);
+    }
 }
