@@ -21,7 +21,6 @@ pub(crate) fn node_code(error: &NodeError) -> Code {
         | NodeError::MemberHasReplicas
         | NodeError::MemberNotLearner
         | NodeError::LearnerNotReady
-        | NodeError::Refused(_)
         | NodeError::TooManyLearners => Code::FailedPrecondition,
         NodeError::Corrupt => Code::DataLoss,
         NodeError::TooManyRequests | NodeError::NoSpace => Code::ResourceExhausted,
@@ -29,7 +28,8 @@ pub(crate) fn node_code(error: &NodeError) -> Code {
         | NodeError::TimedOut
         | NodeError::Stopped
         | NodeError::ChangeUnderWay => Code::Unavailable,
-        NodeError::Unsupported(_) => Code::Unimplemented,
+        // Released programs know refused changes of shards by this code, and by the gateway's status for it.
+        NodeError::Unsupported(_) | NodeError::Refused(_) => Code::Unimplemented,
     }
 }
 

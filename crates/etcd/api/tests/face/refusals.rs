@@ -71,7 +71,7 @@ async fn every_refusal_of_the_node_reads_as_etcds() {
         (Error::NoLeader, Code::Unavailable, "etcdserver: no leader"),
         (Error::TimedOut, Code::Unavailable, "etcdserver: request timed out"),
         (Error::Stopped, Code::Unavailable, "etcdserver: server stopped"),
-        (Error::Refused("x"), Code::FailedPrecondition, "etcdserver: refused: x"),
+        (Error::Refused("x"), Code::Unimplemented, "etcdserver: refused: x"),
         (Error::Unsupported("x"), Code::Unimplemented, "etcdserver: not supported: x"),
     ];
     for (error, code, message) in table {
