@@ -66,7 +66,8 @@ fn requests() -> Vec<Row> {
             "`etcdserver: too many requests`; nothing has happened";
         "the time to live of a lease", format!("{} s", grouped(LEASE_TTL_SECONDS_MAX as u64)), "",
             "`etcdserver: too large lease TTL`";
-        "leases that end in a second", number(LEASES_ENDED_PER_TICK * 1000 / TICK_EVERY.as_millis() as usize), "",
+        "leases that end in a second",
+            format!("at least {}", number(LEASES_ENDED_PER_TICK * 1000 / TICK_EVERY.as_millis() as usize)), "",
             "the others end in the seconds that follow";
         "watches of one stream", number(WATCHES_PER_STREAM_MAX), "", "the watch is cancelled, with the reason";
         "learners", settings.max_learners, "`--max-learners`", "`etcdserver: too many learner members in cluster`";

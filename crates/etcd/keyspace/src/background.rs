@@ -29,6 +29,9 @@ const ROUNDS: u32 = 4;
 /// How many leases a round looks at for a footprint that is not known, and how many of those it surveys.
 const LEASES_PER_ROUND: usize = 4096;
 const SURVEYS_PER_ROUND: usize = 128;
+/// While so many jobs run, overdue leases are left to the lease clock. Jobs that wait for a shard count as load, and would
+/// otherwise pile up until clients are refused.
+const JOBS_MAX: usize = 4 * ENDED_PER_TICK;
 
 /// A task of the node itself. One of each runs at a time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,7 +143,11 @@ impl<E: Engine> Ranges<E> {
                 endings::end(&task, Ender::Clock(&silence), id).await.map(drop)
             });
         }
-        for &id in root.newly_overdue() {
+        let room = match self.config.mutants().has("piles_up_overdue_leases") {
+            true => usize::MAX,
+            false => JOBS_MAX.saturating_sub(self.background.running.len()),
+        };
+        for &id in root.newly_overdue().iter().take(room) {
             let silence = self.background.silence.clone();
             self.start_job(root, Job::Expiry(id), async move |task| {
                 endings::end(&task, Ender::Leader(&silence), id).await.map(drop)

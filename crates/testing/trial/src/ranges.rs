@@ -13,6 +13,7 @@ pub mod half_split;
 mod judge;
 pub mod late_compaction;
 pub mod lateness;
+pub mod mass_expiry;
 mod operator;
 mod requests;
 pub mod slow_copy;

@@ -433,6 +433,13 @@ fn leases_end_on_time_while_others_end_and_never_early() {
 }
 
 #[test]
+fn leases_that_wait_for_a_dead_shard_leave_room_for_clients() {
+    let run = |mutants| ranges::mass_expiry::run(mutants).map_err(|it| it.to_string());
+    assert_eq!(run(Mutants::NONE), Ok(()));
+    assert!(run(Mutants::only("piles_up_overdue_leases")).is_err_and(|it| it.contains("refused")));
+}
+
+#[test]
 fn every_mutant_of_ranges_is_caught() {
     RANGES.catch(quorate_node::ranges::MUTANTS, SEEDS_MAX);
     // Root's leader gives out the revisions, so these bugs of Raft are those of a sequencer.
