@@ -17,10 +17,11 @@ use crate::ensemble::{Part, Tallies};
 const PAUSE: Duration = Duration::from_millis(100);
 /// A fault strikes after about so many pauses.
 const PAUSES_PER_FAULT: u64 = 20;
-/// One member starts so late, which keeps the others in epoch 0. The copy is made shortly before, and put back much later.
-const LATE_START: Duration = Duration::from_millis(2500);
-const COPIED_AT: Duration = Duration::from_millis(2200);
-const PUT_BACK_AFTER: Duration = Duration::from_millis(5500);
+/// One member pauses for so long after the first declaration, which keeps the others in epoch 0.
+const EPOCH_0_LASTS: Duration = Duration::from_millis(1400);
+/// The copy is made near the end of that pause, and put back shortly before faults end.
+const COPIED_AFTER: Duration = Duration::from_millis(900);
+const PUT_BACK_AT: Duration = Duration::from_millis(7700);
 
 /// What a run does to disks.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub(super) struct DiskTroubles {
     /// None once it has struck for the last time.
     trouble: Option<Trouble>,
     disks: BTreeMap<NodeId, Disks>,
+    /// When the first prefix was declared.
+    declared_at: Option<Duration>,
     losses: Losses,
     tallies: Tallies,
 }
@@ -48,7 +51,7 @@ impl DiskTroubles {
         disks: BTreeMap<NodeId, Disks>,
         losses: Losses,
     ) -> Self {
-        DiskTroubles { trouble, disks, losses, tallies: Tallies::new() }
+        DiskTroubles { trouble, disks, declared_at: None, losses, tallies: Tallies::new() }
     }
 
     fn count(&mut self, name: &'static str, is_so: bool) {
@@ -91,9 +94,19 @@ impl DiskTroubles {
     }
 
     fn copy_early(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
+        let now = clients.now().since_start();
+        let Some(declared_at) = self.declared_at else {
+            if clients.cluster().live().any(|(_, it)| it.eventual().is_some()) {
+                self.declared_at = Some(now);
+                clients.inflict(Fault::Pause { node, lasts: EPOCH_0_LASTS });
+            }
+            return;
+        };
         let stats = clients.cluster().state(node).and_then(|it| Some(it.eventual()?.stats()));
-        if stats.is_some_and(|it| it.epoch == 0 && it.elements > 0) {
-            let (ruin, after) = (Ruin::OldCopy, PUT_BACK_AFTER);
+        if now >= declared_at + COPIED_AFTER
+            && stats.is_some_and(|it| it.epoch == 0 && it.elements > 0)
+        {
+            let (ruin, after) = (Ruin::OldCopy, PUT_BACK_AT.saturating_sub(now));
             clients.inflict(Fault::Ruin { node, ruin, after, down: PAUSE });
             self.trouble = None;
             self.count("disks of eventual keys copied in epoch 0", true);
@@ -112,9 +125,7 @@ impl DiskTroubles {
                     are_both && node != other,
                 );
             }
-            Trouble::EarlyCopy if clients.now().since_start() >= COPIED_AT => {
-                self.copy_early(node, clients);
-            }
+            Trouble::EarlyCopy => self.copy_early(node, clients),
             Trouble::FullDisks if is_time => {
                 set_space(other, Space::Free, clients);
                 set_space(node, Space::DiskFull, clients);
@@ -137,10 +148,6 @@ impl Part for DiskTroubles {
 
 impl Workload<Node> for DiskTroubles {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
-        if self.trouble == Some(Trouble::EarlyCopy) {
-            let node = clients.any_node();
-            clients.inflict(Fault::Crash { node, down: LATE_START, mid_write: false });
-        }
         clients.wake_after(PAUSE, 0);
     }
 

@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
+use quorate_core::Mutants;
+use quorate_sim::Plan;
 use quorate_trial::eventual::price::{Network, measure};
-use quorate_trial::eventual::{bounds, judge};
+use quorate_trial::eventual::{bounds, describe, judge};
 
 use super::Trial;
 
@@ -47,7 +49,19 @@ caught! {
     drops_tombstones_early by "has returned";
     skips_anti_entropy by "the homes differ";
     empties_damaged_engine by "is lost";
-    trusts_early_copy by "has returned";
+}
+
+/// Random crashes mostly put the copy back before any tombstone is gone. So these runs have no other fault.
+#[test]
+fn trusts_early_copy() {
+    let seeds = (0..SEEDS_MAX).filter(|seed| describe(*seed).contains("an early copy"));
+    let mut plans = seeds.map(|seed| Plan::calm(seed, &bounds(seed, "")));
+    let plan = plans.find(|plan| {
+        let result = judge(Mutants::only("trusts_early_copy"), plan).result;
+        result.is_err_and(|it| it.what.contains("has returned"))
+    });
+    let plan = plan.expect("the mutant is caught");
+    assert_eq!(judge(Mutants::NONE, &plan).result.err().map(|it| it.what), None);
 }
 
 #[test]

@@ -46,6 +46,7 @@ const CAUGHT_BY: &[(&str, u64)] = &[
     ("delivers_a_new_shard_early", 22),
     ("drops_a_parent_early", 15),
     ("drops_changes_before_delivery", 3),
+    ("empties_damaged_engine", 6),
     ("forgets_a_pending_compaction", 16),
     ("forgets_unapplied_commits", 66),
     ("grows_beyond_the_bound", 1),
