@@ -90,7 +90,8 @@ impl Session {
     }
 
     fn keep_renewing(&mut self) {
-        for member in self.members.iter().cloned() {
+        for member in &self.members {
+            let member = member.clone();
             self.renewals.spawn(async move {
                 loop {
                     sleep(RENEW_EVERY).await;
