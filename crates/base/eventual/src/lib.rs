@@ -91,6 +91,8 @@ pub const MUTANTS: &[&str] = &[
     "asks_one_member_about_its_disk",
     "empties_damaged_engine",
     "stores_during_salvage",
+    "salvages_out_of_turn",
+    "waits_for_put_off_salvage",
     "salvages_without_the_log",
     "trusts_engine_of_unknown_age",
     "is_complete_after_salvage",

@@ -40,6 +40,9 @@ pub(super) struct DiskReport {
     name: Option<Name>,
     /// Whether the sender has seen the receiver's disk beyond epoch 0. None until it has a heartbeat of the receiver's run.
     has_seen_yours: Option<bool>,
+    pub(super) is_salvaging: bool,
+    /// Whether the sender could begin no salvage now: its disk is full, or an attempt has failed.
+    pub(super) is_salvage_put_off: bool,
 }
 
 /// What a disk is that has started in epoch 0.
@@ -53,7 +56,7 @@ pub(super) enum Origin {
 }
 
 fields!(Names: own, seen);
-fields!(DiskReport: name, has_seen_yours);
+fields!(DiskReport: name, has_seen_yours, is_salvaging, is_salvage_put_off);
 
 impl Names {
     /// Returns whether the disk had no name yet.
@@ -78,7 +81,12 @@ impl<E: Engine> Eventual<E> {
         let theirs = self.peers.get(&to).and_then(|peer| peer.report?.0.disk);
         let is_seen = |name: Name| self.names.seen.contains(&(to, name));
         let has_seen_yours = theirs.map(|it| it.name.is_some_and(is_seen));
-        self.topology.names_disks.then_some(DiskReport { name: self.names.own, has_seen_yours })
+        self.topology.names_disks.then_some(DiskReport {
+            name: self.names.own,
+            has_seen_yours,
+            is_salvaging: self.salvage.is_some(),
+            is_salvage_put_off: self.is_salvage_put_off(),
+        })
     }
 
     /// Takes what a heartbeat for this run says about both disks.

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_core::NodeId;
 use quorate_engine::{Engine, EngineError, Import, Result};
 
 use super::address::Span;
@@ -15,6 +16,7 @@ use super::codec::Codec;
 use super::disk::{NAMES, STANDING, TOPOLOGY};
 use super::element::{Element, Epoch, Write};
 use super::epochs::Standing;
+use super::message::Report;
 use super::names::Names;
 use super::store::{Index, PAGE_BYTES, decode_element, tombstone_key};
 use super::tree::{Builder, Summary};
@@ -84,15 +86,19 @@ impl<E: Engine> Eventual<E> {
         if self.salvage.is_some() || !self.failure().is_some_and(EngineError::is_damage) {
             return;
         }
-        let is_turn = self.peers.keys().all(|node| {
-            self.in_step(*node).is_some_and(|report| !report.is_damaged || *node > self.config.me)
-        });
+        let is_turn = self
+            .peers
+            .keys()
+            .all(|node| self.in_step(*node).is_some_and(|report| !self.yields_to(*node, report)));
         let on_ring = self.topology.members.iter().filter(|member| member.is_on_ring).count();
         let has_copies = on_ring > 1 && self.topology.prefixes.iter().all(|it| it.quorums.n > 1);
-        let is_due = self.ticks >= self.salvage_retry.at && self.space != Space::DiskFull;
-        if is_turn && has_copies && is_due && self.begin_salvage().is_err() {
+        if is_turn && has_copies && !self.is_salvage_put_off() && self.begin_salvage().is_err() {
             self.put_off_salvage();
         }
+    }
+
+    pub(super) fn is_salvage_put_off(&self) -> bool {
+        self.ticks < self.salvage_retry.at || self.space == Space::DiskFull
     }
 
     /// Copies one page, and returns whether more is waiting.
@@ -102,6 +108,18 @@ impl<E: Engine> Eventual<E> {
             self.put_off_salvage();
         }
         self.salvage.is_some()
+    }
+
+    /// A salvage that has begun goes first, and then that of the lowest id. A member that cannot begin has no turn.
+    fn yields_to(&self, node: NodeId, report: &Report) -> bool {
+        let mutants = self.config.mutants;
+        match report.disk {
+            Some(disk) if disk.is_salvaging && !mutants.has("salvages_out_of_turn") => true,
+            Some(disk) if disk.is_salvage_put_off && !mutants.has("waits_for_put_off_salvage") => {
+                false
+            }
+            _ => report.is_damaged && node < self.config.me,
+        }
     }
 
     fn begin_salvage(&mut self) -> Result<()> {

@@ -236,7 +236,9 @@ impl<E: Engine> Editor<'_, E> {
         let (had, has) = (epochs(&old), epochs(&new));
         let entry = |epoch: &Epoch| tombstone_key(*epoch, address.bytes());
         had.difference(&has).for_each(|epoch| batch.delete(entry(epoch)));
-        has.difference(&had).for_each(|epoch| batch.put(entry(epoch), Bytes::new()));
+        // After a salvage, a deleted entry may have stood for the other tombstones too.
+        let indexed = if had.is_subset(&has) { had } else { BTreeSet::new() };
+        has.difference(&indexed).for_each(|epoch| batch.put(entry(epoch), Bytes::new()));
         // A copy, so that the engine does not keep the whole message alive that the address is a part of.
         let key = Bytes::copy_from_slice(address.bytes());
         if new.writes.is_empty() {

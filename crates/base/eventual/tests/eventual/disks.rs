@@ -101,6 +101,56 @@ pub(crate) fn a_salvage_misses_no_write(mutants: Mutants) {
     }
 }
 
+pub(crate) fn damaged_members_take_turns(mutants: Mutants) {
+    let mut cluster = pair(mutants, 1);
+    hold_repairs(&mut cluster);
+    cluster.node(TWO).is_slow = true;
+    damage(&mut cluster, TWO, "q:1");
+    cluster.tick(10);
+    damage(&mut cluster, ONE, "q:0");
+    cluster.tick(10);
+    assert_eq!(cluster.machine(ONE).stats().counters.resets, 0, "it has not waited for its turn");
+    cluster.node(TWO).is_slow = false;
+    [TWO, ONE].into_iter().for_each(|node| await_salvage(&mut cluster, node));
+    assert_counters(&mut cluster, 0);
+}
+
+pub(crate) fn a_damaged_member_without_room_holds_up_no_salvage(mutants: Mutants) {
+    let mut cluster = pair(mutants, 7);
+    hold_repairs(&mut cluster);
+    cluster.submit(ONE, Request::SetSpace(Space::DiskFull));
+    damage(&mut cluster, ONE, "q:0");
+    cluster.tick(10);
+    damage(&mut cluster, TWO, "q:1");
+    await_salvage(&mut cluster, TWO);
+    cluster.submit(ONE, Request::SetSpace(Space::Free));
+    await_salvage(&mut cluster, ONE);
+    assert_counters(&mut cluster, 0);
+}
+
+#[test]
+fn a_salvaged_tombstone_goes_although_a_later_one_is_overwritten() {
+    let mut cluster = Cluster::new(Mutants::NONE);
+    let [first, second, third, a, b] = cluster.order("q:k");
+    cluster.set(a, "q:k", "a");
+    cluster.set(b, "q:k", "b");
+    let epoch = cluster.machine(b).stats().epoch;
+    cluster.until("an epoch begins", |it| it.stats().all(|stats| stats.epoch > epoch));
+    cluster.hold(|_, _, body| matches!(body, Body::Compare(..)));
+    cluster.execute(b, "q:k", Command::Delete);
+    cluster.tick(15);
+    for home in [first, second, third] {
+        cluster.node(home).disk.engine.rot_keys(|key| key.starts_with(b"t"));
+        cluster.boot(home);
+        cluster.configure(home);
+        await_salvage(&mut cluster, home);
+    }
+    cluster.tick(5);
+    assert_eq!(cluster.machine(first).stats().tombstones, 2);
+    cluster.set(b, "q:k", "again");
+    cluster.ends_with("q:k", Some("again"), LOST);
+}
+
 pub(crate) fn an_engine_that_does_not_open_is_salvaged_with_its_log(mutants: Mutants) {
     let mut cluster = pair(mutants, 7);
     cluster.hold(|_, _, body| matches!(body, Body::Store(..)));

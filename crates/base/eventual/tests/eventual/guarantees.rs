@@ -62,6 +62,8 @@ scenarios! {
     damage_during_a_refill_costs_only_what_is_unreadable: "empties_damaged_engine" by LOST;
     two_damaged_homes_complete_each_other: "empties_damaged_engine" by LOST;
     a_salvage_misses_no_write: "stores_during_salvage" by LOST;
+    damaged_members_take_turns: "salvages_out_of_turn" by "its turn";
+    a_damaged_member_without_room_holds_up_no_salvage: "waits_for_put_off_salvage" by "it is salvaged";
     an_engine_that_does_not_open_is_salvaged_with_its_log: "salvages_without_the_log" by LOST;
     a_damaged_old_disk_brings_nothing_back: "trusts_engine_of_unknown_age" by RETURNS;
     a_salvaged_home_does_not_answer_alone: "is_complete_after_salvage" by "stale";
