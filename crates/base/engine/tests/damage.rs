@@ -261,6 +261,15 @@ fn damage_that_a_reader_of_a_view_has_found_is_reported_until_another_map_is_ado
     assert!(read.is_some_and(|pair| pair.is_err_and(|error| error.is_damage())));
     assert_corrupt(&engine.poll().expect_err("it was found"), "a poll");
     assert_corrupt(&engine.poll().expect_err("it is still there"), "a second poll");
+
+    let (import, pointer) = (engine.import().expect("there is room"), dir.path().join("CURRENT"));
+    fs::remove_file(&pointer).expect("it is there");
+    fs::create_dir(&pointer).expect("there is room");
+    engine.adopt(import).expect_err("the pointer can't be written");
+    fs::remove_dir(&pointer).expect("it is there");
+    assert_corrupt(&engine.poll().expect_err("it is still there"), "after a failed adoption");
+    assert!(pointer.is_file(), "a restart may find the tree that was not adopted");
+
     let mut import = engine.import().expect("there is room");
     import.add("key".into(), "value".into()).expect("there is room");
     let former = engine.view();

@@ -363,8 +363,8 @@ impl Engine for LsmEngine {
         {
             self.flush();
         }
-        picked_up?;
-        self.mend_pointer()?;
+        // A damaged engine fails every poll, and is still written to.
+        picked_up.and(self.mend_pointer())?;
         Ok(self.durable)
     }
 
