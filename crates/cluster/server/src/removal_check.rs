@@ -56,5 +56,7 @@ pub(crate) async fn check_eventual_keys_of(
     let Some(keys) = known.directory.eventual() else { return Ok(()) };
     let reports = surveyor.vitals.ask_members().await.ok_or(Error::NoLeader)?;
     let recent = surveyor.vitals.eventual_holders.borrow();
-    keys.check_removal(member, &known.members, &reports, &recent).map_err(Error::Unsupported)
+    let is_draining = known.directory.placement().is_some_and(|it| it.is_draining(member));
+    keys.check_removal(member, is_draining, &known.members, &reports, &recent)
+        .map_err(Error::Unsupported)
 }

@@ -68,13 +68,14 @@ impl ReplicaReport {
 
 impl EventualKeys {
     /// Whether a member may be removed for the sake of these keys. `recent` has the members that were on the ring since all keys
-    /// last were on their homes.
+    /// last were on their homes. A member that `is_draining` may still be on the ring, which follows a moment later.
     ///
     /// # Errors
     /// If it runs and has not handed its keys over, or is silent and may have the last copy of a key.
     pub fn check_removal(
         &self,
         node: NodeId,
+        is_draining: bool,
         root: &Membership,
         reports: &BTreeMap<NodeId, NodeReport>,
         recent: &BTreeSet<NodeId>,
@@ -95,7 +96,7 @@ impl EventualKeys {
         let may_be_last = silent + refilling + removed >= n.min(members + removed);
         match (holding(node), is_on_ring(node)) {
             _ if holders(root).iter().all(|it| it.node != node) => Ok(()),
-            (Holding::Silent, true) if may_be_last => Err(
+            (Holding::Silent, true) if may_be_last && !is_draining => Err(
                 "removing a member that is down and may have the last copy of eventual keys; start it, and run quorate shards \
                  drain --wait. If it is lost for good, drain it without --wait to give those keys up",
             ),
