@@ -4,6 +4,7 @@ import json
 import random
 import shutil
 import signal
+import subprocess
 import threading
 
 import pytest
@@ -91,7 +92,24 @@ def test_a_backup_waits_for_a_slow_member_and_does_not_count_on_one_that_is_refi
     # The operator gives those keys up.
     assert "the last copy" in run(cluster, "member", "remove", "n3", *at(first), code=1).stderr
     cluster.until("it is drained", lambda: first.command("shards", "drain", "n3"))
-    cluster.until("it is removed", lambda: first.command("member", "remove", "n3"))
+    run(cluster, "member", "remove", "n3", *at(first))
+
+
+def test_a_drain_that_waits_for_a_dead_member_says_so(cluster):
+    first, _, third = start_ring(cluster, 3)
+    declare(cluster, "cart:", 3, 1, 1)
+    write(cluster, VALUES)
+    await_settled(cluster)
+    third.kill()
+    command = [cluster.binary, "shards", "drain", "n2", "--wait", *at(first)]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as drain:
+        try:
+            assert any("start the members that are down, or remove" in line for line in drain.stderr)
+            cluster.until("status explains", lambda: "while they settle" in str(run(cluster, "status", *at(first))))
+            cluster.until("n3 is removed", lambda: first.command("member", "remove", "n3"))
+            cluster.until("the drain ends", lambda: drain.poll() == 0)
+        finally:
+            drain.kill()
 
 
 def test_members_leave_only_while_the_keys_stay_whole_and_writable(cluster):

@@ -20,6 +20,8 @@ const ADVICE: &str = "start the members that are down. If they are lost for good
      --help if most members are";
 const EVENTUAL_ADVICE: &str = "an eventual prefix still serves if R and W members run; see quorate eventual list. If the cluster has \
      fewer members, add or undrain some";
+const SETTLING_NOTE: &str = "note: eventual keys are served while they settle after a declaration or a change of members. No replica \
+     counts as working until each member has heard from all others, so start or remove those that are down";
 const KAFKA_ADVICE: &str =
     "a partition needs a member that runs with --kafka: give that flag to one that has a replica";
 
@@ -74,7 +76,12 @@ impl ShardReport {
 
     /// A line for each keyspace that has under-replicated shards.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        self.lines("warning: under-replicated", UNDER_REPLICATED)
+        let mut lines = self.lines("warning: under-replicated", UNDER_REPLICATED);
+        let eventual = self.keyspaces.iter().filter(|it| it.name == EVENTUAL_KEYSPACE);
+        if eventual.flat_map(UNDER_REPLICATED).any(|ring| ring.working_replicas == 0) {
+            lines.push(SETTLING_NOTE.into());
+        }
+        lines
     }
 
     /// Adds both lists to a node's JSON object, if the cluster has shards.

@@ -1,6 +1,6 @@
 //! The commands of `quorate shards` that tell the balancer what to do.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::Client;
@@ -20,6 +20,8 @@ use crate::topology::Topology;
 
 /// How often a drain is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How long a drain waits for eventual keys before it says what may hold them up.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum PlacementCommand {
@@ -138,13 +140,26 @@ fn drain(DrainArgs { named, wait }: &DrainArgs) -> Result<(), CliError> {
     let has_replicas = async |client: &Client| {
         // A shard that was split stays where it is until its parts have begun.
         let ranges = client.ranges().await?;
-        let has_eventual_keys =
-            |it: &KeyspaceHealth| it.name == EVENTUAL_KEYSPACE && !it.emptied.contains(&id);
-        Ok(client.shard_health().await?.iter().any(has_eventual_keys)
-            || ranges.iter().any(|it| it.is_beginning || is_among(&it.members, &it.leaving))
+        Ok(ranges.iter().any(|it| it.is_beginning || is_among(&it.members, &it.leaving))
             || client.shards().await?.iter().any(|it| is_among(&it.members, &it.leaving)))
     };
-    while named.endpoints.call(has_replicas)? {
+    let has_eventual_keys = async |client: &Client| {
+        let has_keys =
+            |it: &KeyspaceHealth| it.name == EVENTUAL_KEYSPACE && !it.emptied.contains(&id);
+        Ok(client.shard_health().await?.iter().any(has_keys))
+    };
+    let mut explain_at = Some(Instant::now() + EXPLAIN_AFTER);
+    loop {
+        if named.endpoints.call(has_eventual_keys)? {
+            if explain_at.take_if(|at| *at <= Instant::now()).is_some() {
+                eprintln!(
+                    "note: {name} has not yet handed over its eventual keys. That needs this member and all their new homes: \
+                     start the members that are down, or remove those that are lost for good; see quorate status"
+                );
+            }
+        } else if !named.endpoints.call(has_replicas)? {
+            break;
+        }
         std::thread::sleep(LOOK_EVERY);
     }
     print(&format!("{name} has no replicas, and can be removed.\n"))
