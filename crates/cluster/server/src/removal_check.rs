@@ -43,7 +43,7 @@ pub(crate) async fn check_shards_of(member: NodeId, client: &NodeClient) -> Resu
 /// Asks all members whether the eventual keys can do without `member`.
 ///
 /// # Errors
-/// [`Error::Unsupported`] with the reason if they cannot.
+/// [`Error::Refused`] with the reason if they cannot.
 pub(crate) async fn check_eventual_keys_of(
     member: NodeId,
     surveyor: &Surveyor,
@@ -58,5 +58,5 @@ pub(crate) async fn check_eventual_keys_of(
     let recent = surveyor.vitals.eventual_holders.borrow();
     let is_draining = known.directory.placement().is_some_and(|it| it.is_draining(member));
     keys.check_removal(member, is_draining, &known.members, &reports, &recent)
-        .map_err(Error::Unsupported)
+        .map_err(Error::Refused)
 }
