@@ -6,6 +6,7 @@ import os
 import subprocess
 import threading
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
@@ -215,3 +216,24 @@ def test_a_dead_shard_holds_up_only_the_watches_of_its_keys(cluster):
             assert keys(late, 3) == ["z"] * 3
         doomed.start()
         assert keys(inside, 1) == ["M1"]
+
+
+@pytest.mark.full
+def test_conflicts_and_reservations_are_counted(cluster):
+    (node,) = cluster.start(1, ["--shards", "2"])
+    await_ranges(cluster, node, 2, 1)
+    put(cluster, node, "hot", b"value")
+
+    def counts():
+        return [node.metric(f"quorate_etcd_{name}_total") for name in ("write_conflicts", "write_reservations", "writes_given_up")]
+
+    def rewrite(_):
+        stays_true = {"key": b64("hot"), "target": "VALUE", "result": "EQUAL", "value": b64("value")}
+        write = {"request_put": {"key": b64("hot"), "value": b64("value")}}
+        assert etcd(cluster, node, "kv/txn", compare=[stays_true], success=[write])["succeeded"]
+
+    assert counts() == [0, 0, 0]
+    with ThreadPoolExecutor(16) as pool:
+        cluster.until("a write has reserved its key", lambda: list(pool.map(rewrite, range(64))) and counts()[1] > 0)
+    conflicts, reservations, given_up = counts()
+    assert conflicts >= reservations and given_up == 0
