@@ -133,7 +133,9 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
         .churning(hazards.churn.then(|| Churn::new(OPERATOR, groups.clone(), hazards.may_wipe())))
         .spoiling(hazards.engines.then(|| Engines::new(ENGINES, groups.clone(), engines.clone())))
         .mixing(versions.clone())
-        .watched(hazards.watches.then(|| WatchWorkload::new(WATCHES, suspect.mutants)))
+        .watched(
+            hazards.watches.then(|| WatchWorkload::new(WATCHES, suspect.mutants, plan.mix.drift)),
+        )
         .guarded(hazards.users.then(|| Users::new(USERS, GUARDED, suspect.mutants)))
         .levelled(
             hazards

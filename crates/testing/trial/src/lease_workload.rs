@@ -13,17 +13,17 @@ use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId, PutRequest, Respo
 use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
-use quorate_sim::{Clients, Time};
+use quorate_sim::{Clients, Ppm, Time};
 
 use crate::watch_workload::WATCHED;
 
 /// The number of leases that are held at the same time.
 const HOLDERS: usize = 3;
-/// How much faster than the time a clock may run, with some room: no plan has clocks that are farther off.
-const FASTEST: f64 = 1.01;
 
 #[derive(Default)]
 pub(crate) struct LeaseWorkload {
+    /// By how many millionths a clock may run fast. A lease lives for its time by the leader's clock.
+    drift_ppm: u32,
     leases: BTreeMap<LeaseId, HeldLease>,
     granted: u64,
     ended: u64,
@@ -50,6 +50,10 @@ enum Asked {
 }
 
 impl LeaseWorkload {
+    pub(crate) fn new(drift: Ppm) -> Self {
+        LeaseWorkload { drift_ppm: drift.0, ..LeaseWorkload::default() }
+    }
+
     /// How many leases ended because their time was over, and how many renewals were acknowledged.
     pub(crate) fn counts(&self) -> (u64, u64) {
         (self.ended, self.renewed)
@@ -201,7 +205,7 @@ impl LeaseWorkload {
         let since = held.since?;
         let lived = Duration::from_nanos(now.0.saturating_sub(since));
         let ttl = held.ttl;
-        (lived.mul_f64(FASTEST) < ttl)
+        (lived < ttl - ttl * self.drift_ppm / 1_000_000)
             .then(|| format!("lease {} ends {lived:?} after it was renewed for {ttl:?}", id.0))
     }
 }

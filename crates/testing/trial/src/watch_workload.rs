@@ -20,7 +20,7 @@ use quorate_kv::store::Portion;
 use quorate_kv::watch::{History, Hub, Limits, Notice, StreamId, Watch};
 use quorate_node::Node;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
-use quorate_sim::{Clients, Cluster};
+use quorate_sim::{Clients, Cluster, Ppm};
 
 use crate::lease_workload::{LeaseWorkload, is_bound};
 use crate::locks::{LockTally, Locks};
@@ -110,7 +110,7 @@ enum Purpose {
 }
 
 impl WatchWorkload {
-    pub(crate) fn new(token: u64, mutants: Mutants) -> Self {
+    pub(crate) fn new(token: u64, mutants: Mutants, drift: Ppm) -> Self {
         WatchWorkload {
             token,
             mutants,
@@ -122,7 +122,7 @@ impl WatchWorkload {
             known: Revision(1),
             bound: BTreeSet::new(),
             writes: 0,
-            leases: LeaseWorkload::default(),
+            leases: LeaseWorkload::new(drift),
             locks: Locks::new(mutants),
             tally: WatchTally::default(),
         }

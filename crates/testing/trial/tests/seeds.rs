@@ -98,6 +98,13 @@ fn the_seed_in_which_a_late_tick_ended_a_lease_early_holds() {
 }
 
 #[test]
+fn a_lease_is_judged_by_the_clock_of_a_leader_that_runs_fast() {
+    if let Err(failure) = run(Suspect::default(), &plan(THRIFTY_SEEDS_FROM + 710, COMMAND)) {
+        panic!("{failure}");
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace_byte_for_byte() {
     for seed in [1, 3] {
         let plan = plan(seed, COMMAND);

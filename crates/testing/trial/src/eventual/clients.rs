@@ -266,7 +266,12 @@ impl EventualClients {
         let (directory, root) =
             (members::directory(&cluster), members::committed(DEFAULT_GROUP, &cluster));
         let is_ring_due = root.is_none_or(|root| directory.due_ring(root, false).is_some());
+        // In production, the members tell such a node that it was removed, and it stops.
+        let is_removed = |(id, node): (NodeId, &Node)| {
+            node.eventual().is_some() && root.is_some_and(|root| root.get(id).is_none())
+        };
         self.unsettled = match is_ring_due {
+            false if cluster.live().any(is_removed) => Some("a removed member still runs".into()),
             true => Some("the ring does not follow the members".into()),
             false if self.asked < self.requests || !clients.is_calm() => {
                 Some("clients are at work".into())

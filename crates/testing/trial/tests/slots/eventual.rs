@@ -33,6 +33,11 @@ fn keys_keep_their_guarantees() {
     }
 }
 
+#[test]
+fn a_member_that_was_removed_while_it_was_down_gets_no_final_read() {
+    assert_eq!(EVENTUAL.run(Mutants::NONE, 686).result.err().map(|it| it.what), None);
+}
+
 /// A test for each mutant, with words of the rule that it must break.
 macro_rules! caught {
     ($($mutant:ident by $words:literal;)+) => {$(
