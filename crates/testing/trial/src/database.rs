@@ -238,7 +238,9 @@ pub(crate) fn run(
         );
     let parts = match addition {
         Addition::Kafka(kafka) => kafka.install(&mut testbed, parts),
-        Addition::Eventual => parts.with(EventualClients::new(plan, Default::default(), false)),
+        Addition::Eventual => {
+            parts.with(EventualClients::new(plan, Default::default(), false).after_shards())
+        }
         Addition::Feeds => kafka::Setting::of_feeds(harm_max(seed).min(Harm::Errors))
             .install(&mut testbed, parts.with(Feeds::new(plan, machines, mutants))),
         Addition::None | Addition::Tasks => parts,

@@ -57,6 +57,7 @@ pub(crate) struct EventualClients {
     requests: u32,
     pause_max: Duration,
     has_wrong_clock: bool,
+    awaits_shards: bool,
     /// How often the clients have acted, if they write keys for an early copy.
     actions: Option<u32>,
     losses: Losses,
@@ -173,6 +174,7 @@ impl EventualClients {
             requests,
             pause_max: plan.bounds.safety * 5 / 2 / requests.max(1) + Duration::from_millis(1),
             has_wrong_clock,
+            awaits_shards: false,
             actions: None,
             losses,
             machines: Vec::new(),
@@ -181,6 +183,11 @@ impl EventualClients {
             violation: None,
             tallies: Tallies::new(),
         }
+    }
+
+    /// Has them declare their prefixes only once there is a Redis keyspace, as a client must.
+    pub(crate) fn after_shards(self) -> Self {
+        EventualClients { awaits_shards: true, ..self }
     }
 
     /// Has them also write some keys once at the beginning, and delete them later.
@@ -259,7 +266,8 @@ impl EventualClients {
         let before = std::mem::replace(&mut self.machines, clients.machines());
         let left = before.len().saturating_sub(self.machines.len());
         self.losses.add(None, left as u32);
-        if !declare(&PREFIXES, clients) {
+        let is_early = self.awaits_shards && members::directory(&clients.cluster()).is_empty();
+        if is_early || !declare(&PREFIXES, clients) {
             return;
         }
         let cluster = clients.cluster();

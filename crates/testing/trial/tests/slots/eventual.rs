@@ -34,8 +34,11 @@ fn keys_keep_their_guarantees() {
 }
 
 #[test]
-fn a_member_that_was_removed_while_it_was_down_gets_no_final_read() {
-    assert_eq!(EVENTUAL.run(Mutants::NONE, 686).result.err().map(|it| it.what), None);
+fn seeds_that_failed_in_a_campaign_hold() {
+    // A member was removed while it was down, and got a final read; a prefix was declared before the Redis keyspace began.
+    for seed in [686, 743] {
+        assert_eq!(EVENTUAL.run(Mutants::NONE, seed).result.err().map(|it| it.what), None);
+    }
 }
 
 /// A test for each mutant, with words of the rule that it must break.
