@@ -130,5 +130,7 @@ def redis_keys(redis, prefix, databases=3):
         redis.ask("SELECT", db)
         for key in redis.ask("KEYS", f"{prefix}*"):
             kind, deadline = redis.ask("TYPE", key).text, redis.ask("PEXPIRETIME", key)
-            keys[db, key] = kind, None if deadline == -1 else deadline, readers[kind](key)
+            # A key may be evicted or expire after it was listed.
+            if kind != "none":
+                keys[db, key] = kind, None if deadline == -1 else deadline, readers[kind](key)
     return keys
