@@ -127,18 +127,18 @@ def split(cluster, node):
 
 def check_redis(cluster, node, topic):
     """Returns the records."""
-    connection, seen = redis(cluster, node), []
+    connection, changes = redis(cluster, node), []
 
     def is_equal():
-        # Keys may still expire, so a difference counts only if the keys have stayed the same.
-        before, changes = redis_keys(connection, "app:"), records(cluster, node, topic)
-        seen.append((before, changes))
-        is_steady = len(seen) > 2 and seen[-3] == seen[-2] == seen[-1]
-        assert rebuild_redis(changes) == before or not is_steady
-        return rebuild_redis(changes) == before
+        # An expired key is hidden from reads before its removal is a change, so the first rounds may differ.
+        keys, changes[:] = redis_keys(connection, "app:"), records(cluster, node, topic)
+        rebuilt = rebuild_redis(changes)
+        for name in keys | rebuilt:
+            if keys.get(name) != rebuilt.get(name):
+                print(f"{name} is {keys.get(name)!r:.200}, and for the consumer {rebuilt.get(name)!r:.200}")
+        return rebuilt == keys
 
     cluster.until("the consumer has the keys", is_equal)
-    changes = seen[-1][1]
     counts = [int(it["value"]) for it in changes if it.get("key") == COUNTER]
     assert counts == list(range(counts[0], counts[-1] + 1))
     return changes
