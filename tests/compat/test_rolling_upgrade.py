@@ -15,6 +15,7 @@ from tracked_orders import Orders, placing
 from tracked_topic import Topic
 
 EARLIER = os.environ.get("EARLIER_QUORATE")
+REDIS_LEVEL = 13
 EVENTUAL_LEVEL = 12
 TASKS_LEVEL = 10
 
@@ -63,8 +64,7 @@ def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
             cluster.await_ready(node)
             serving.append(node)
             await_progress()
-        known = nodes[0].metric("quorate_feature_level_known")
-        cluster.until("the level has risen", lambda: all(it.metric("quorate_feature_level ") == known for it in nodes))
+        cluster.until("the level has risen", lambda: all(it.metric("quorate_feature_level ") == REDIS_LEVEL for it in nodes))
         await_progress()
         orders, carts = Orders(cluster), Carts(cluster, 3, 2, 2)
         for node in nodes:

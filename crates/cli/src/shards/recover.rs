@@ -140,7 +140,7 @@ fn kafka_warnings(shard: &ShardRecovery) -> &'static [&'static str] {
         _ if !shard.refusal.is_empty() => &[],
         COORDINATOR_KEYSPACE => &[
             TORN,
-            "a Kafka transaction whose abort was lost may be committed in the partitions that had no marker yet",
+            "below feature level 14, a Kafka transaction whose abort was lost may be committed where it had no marker yet",
             "Kafka groups may go back to earlier offsets; undecided transactions are aborted, so restart transactional producers",
         ],
         name if name.starts_with(TOPIC_PREFIX) => &[

@@ -13,7 +13,7 @@ use quorate_multiraft::directory::Directory;
 pub use quorate_multiraft::host::Leader;
 use quorate_multiraft::{Context, Failure, Host, Replica};
 use quorate_raft::Membership;
-use quorate_root::levels::KAFKA_TRANSACTIONS;
+use quorate_root::levels::{KAFKA_TRANSACTIONS, KAFKA_VERDICTS};
 
 use crate::node::{Models, Node};
 use crate::service::NodeResponse;
@@ -76,6 +76,16 @@ impl KafkaResponse {
                 | Self::Coordinator(Ok(groups::Reply::Done(())))
         )
     }
+
+    /// The outcome that a participant has stored, if this answers a [recall](transactions::Delivery::of_recall).
+    pub fn recalled(&self) -> Option<Option<bool>> {
+        match self {
+            Self::Partition(Ok(log::Reply::Recalled(outcome))) => Some(*outcome),
+            Self::Coordinator(Ok(groups::Reply::Verdict(verdict))) => Some(Some(verdict.commits)),
+            Self::Coordinator(Ok(groups::Reply::Pending(()))) => Some(None),
+            _ => None,
+        }
+    }
 }
 
 impl From<KafkaResponse> for NodeResponse {
@@ -111,9 +121,12 @@ impl<E: Engine> Models<E> {
     pub(crate) fn ask_kafka(
         &mut self,
         id: RequestId,
-        request: KafkaRequest,
+        mut request: KafkaRequest,
         cx: &mut Context<'_>,
     ) -> Option<KafkaResponse> {
+        if let Some(verdict) = request.verdict_mut() {
+            verdict.is_stored = cx.host.root().level >= KAFKA_VERDICTS.0;
+        }
         match request {
             KafkaRequest::Partition { request, at } => {
                 self.slots.note_time(at);

@@ -50,7 +50,8 @@ use crate::{Config, Root};
 /// | 11 | Redis ACLs; in the Redis keyspace: counts of expiring keys, and the write commands of Redis 8 |
 /// | 12 | reserved spans in etcd's shards; Kafka's transactions, change feeds and followed topics; eventual keys |
 /// | 13 | for eventual keys: zones on the ring, and names of disks |
-pub const LEVEL: Level = Level(13);
+/// | 14 | the participants of Kafka transactions store their verdicts, and a recovered coordinator asks for them |
+pub const LEVEL: Level = Level(14);
 
 /// The level from which on there may be a Redis keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -80,8 +81,11 @@ pub const REDIS_LOCKS: Level = Level(9);
 /// The level from which on there may be topics, coordinators, brokers, producer ids, ACLs and SCRAM verifiers.
 pub const KAFKA: Level = quorate_kv::auth::kafka::LEVEL;
 
-/// The level from which on there may be Kafka transactions, change feeds and followed topics. A cluster with topics rises to it.
+/// The level from which on there may be Kafka transactions, change feeds and followed topics.
 pub const KAFKA_TRANSACTIONS: Level = Level(12);
+
+/// The level from which on the participants of Kafka transactions store their verdicts. A cluster with topics rises to it.
+pub const KAFKA_VERDICTS: Level = Level(14);
 
 /// The level from which on a prefix of Redis keys may be eventual.
 pub const EVENTUAL: Level = Level(12);
@@ -104,7 +108,7 @@ impl<E: Engine> Root<E> {
                 let needs = [
                     (!directory.is_empty(), REDIS),
                     (!directory.ranges().is_empty(), RESERVATIONS),
-                    (!directory.coordinators().is_empty(), KAFKA_TRANSACTIONS),
+                    (!directory.coordinators().is_empty(), KAFKA_VERDICTS),
                 ];
                 let needed = needs.into_iter().filter_map(|(has, level)| has.then_some(level));
                 needed.fold(KEYSPACES, Level::max)

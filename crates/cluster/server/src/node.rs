@@ -594,7 +594,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
         node.level_needed = node.level_needed.max(levels::RESERVATIONS);
     }
     if config.kafka.is_some() {
-        node.level_needed = node.level_needed.max(levels::KAFKA_TRANSACTIONS);
+        node.level_needed = node.level_needed.max(levels::KAFKA_VERDICTS);
     }
     node
 }

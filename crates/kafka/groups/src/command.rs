@@ -109,6 +109,14 @@ pub enum Command {
     /// For the shard. The reply is `Transactions`.
     #[prost(message, tag = "26")]
     ListTransactions(()),
+    /// For the shard as a participant: asks which verdict it has got. The reply is `Verdict`, or `Pending` if it has none. It
+    /// is an entry, so it sees each `Settle` that was proposed before.
+    #[prost(message, tag = "27")]
+    Recall(Ticket),
+    /// Makes a [tentative](crate::transactions::Ending::is_tentative) verdict final, or replaces it. The reply is `Ending` with
+    /// the final verdict, or `Done` if the transaction is complete.
+    #[prost(message, tag = "28")]
+    Confirm(Verdict),
 }
 
 impl Command {

@@ -13,7 +13,7 @@ const FORMAT: u8 = 1;
 pub(crate) struct Entry {
     #[prost(
         oneof = "Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
     )]
     pub(crate) command: Option<Command>,
     #[prost(oneof = "Timeout", tags = "32, 33, 34, 35, 36, 37, 38")]

@@ -173,6 +173,8 @@ impl<E: Engine> Model for GroupState<E> {
             | Command::Complete(_)
             | Command::Stage(_)
             | Command::Settle(_)
+            | Command::Recall(_)
+            | Command::Confirm(_)
             | Command::Hold(_) => Access::Write,
             Command::Heartbeat(_)
             | Command::AwaitJoin(_)

@@ -143,6 +143,8 @@ impl<E: Engine> Store<E> {
             Command::Complete(ticket) => Ok(self.complete(id, ticket).into()),
             Command::Stage(stage) => self.stage(id, *stage),
             Command::Settle(verdict) => self.settle(verdict).map(Reply::Done),
+            Command::Recall(ticket) => Ok(self.stakes.recall(ticket)),
+            Command::Confirm(verdict) => Ok(self.confirm(id, verdict).into()),
             Command::Hold(hold) => Ok(self.hold(hold).into()),
             _ => self.read(&request),
         }

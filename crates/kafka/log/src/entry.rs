@@ -11,7 +11,7 @@ use crate::store::VERSION;
 pub(crate) struct Entry {
     #[prost(uint64, tag = "1")]
     pub(crate) time_ms: u64,
-    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 15, 19")]
+    #[prost(oneof = "Change", tags = "2, 3, 4, 5, 6, 15, 19")]
     pub(crate) change: Option<Change>,
 }
 
@@ -27,6 +27,9 @@ pub(crate) enum Change {
     Clean(Clean),
     #[prost(message, tag = "5")]
     Settle(Settle),
+    /// Changes nothing.
+    #[prost(message, tag = "6")]
+    Recall(Ticket),
     #[prost(message, tag = "19")]
     Deliver(Deliver),
 }

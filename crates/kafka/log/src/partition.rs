@@ -112,6 +112,7 @@ impl StateMachine for Partition {
             Change::Append(append) => Some(log.append(append, stamp, folder, mutants)),
             Change::Copy(copied) => Some(log.copy(copied, stamp, folder, mutants)),
             Change::Settle(settle) => Some(Ok(log.settle(settle, stamp, folder, mutants))),
+            Change::Recall(ticket) => Some(Ok(Reply::Recalled(log.producers.recall(ticket)))),
             Change::Deliver(deliver) => Some(Ok(log.deliver(deliver, stamp, folder, mutants))),
             Change::Trim(trim) => Some(log.trim(trim.offset)),
             Change::Clean(clean) => {

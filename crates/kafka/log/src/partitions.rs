@@ -201,6 +201,7 @@ impl Partitions {
             Routed::Settle(verdict) => {
                 Change::Settle(Settle { verdict, segment_bytes, segment_ms, next_producer })
             }
+            Routed::Recall(ticket) => Change::Recall(ticket),
             Routed::Cursor(source) => {
                 let reply =
                     leader.has_caught_up().then(|| Some(leader.state.volume.log().cursor(source)));

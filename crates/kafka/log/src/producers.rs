@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::Mutants;
-use quorate_kafka_groups::transactions::{self, Ticket};
+use quorate_kafka_groups::transactions::{self, Ticket, Verdict};
 
 use crate::settings::DAY_MS;
 use crate::{KnownProducer, Refusal};
@@ -37,6 +37,9 @@ pub(crate) struct Producer {
     /// The highest number of a transaction whose verdict has come.
     #[prost(uint64, tag = "5")]
     ended: u64,
+    /// Whether that transaction has committed, if its verdict was to be stored.
+    #[prost(bool, optional, tag = "6")]
+    has_committed: Option<bool>,
 }
 
 /// A batch of a producer, with the reply that it got.
@@ -88,6 +91,11 @@ impl Producers {
         self.by_id.get(&id).map(|it| it.ended)
     }
 
+    /// Whether a transaction has committed, if it is its producer's last with a verdict, and that was stored.
+    pub(crate) fn recall(&self, ticket: Ticket) -> Option<bool> {
+        self.by_id.get(&ticket.producer.id).filter(|it| it.ended == ticket.number)?.has_committed
+    }
+
     /// All producers, with the first offsets of their open transactions.
     pub(crate) fn describe(&self, open_from: impl Fn(i64) -> Option<i64>) -> Vec<KnownProducer> {
         let describe = |it: &Producer| KnownProducer {
@@ -101,14 +109,16 @@ impl Producers {
     }
 
     /// Refuses a transaction's batches from now on, and those of earlier epochs than its verdict's.
-    pub(crate) fn end(&mut self, ticket: Ticket, time_ms: u64) {
-        let transactions::Producer { id, epoch } = ticket.producer;
+    pub(crate) fn end(&mut self, verdict: Verdict, time_ms: u64) {
+        let Ticket { producer: transactions::Producer { id, epoch }, number, .. } = verdict.ticket;
         let producer = self.by_id.entry(id).or_default();
         self.by_time.remove(&(producer.last_time_ms, id));
         if producer.epoch < epoch {
             (producer.epoch, producer.batches) = (epoch, Vec::new());
         }
-        producer.ended = producer.ended.max(ticket.number);
+        if producer.ended < number {
+            (producer.ended, producer.has_committed) = (number, verdict.stored_outcome());
+        }
         (producer.id, producer.last_time_ms) = (id, time_ms);
         self.by_time.insert((time_ms, id));
     }

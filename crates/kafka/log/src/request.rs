@@ -142,6 +142,8 @@ pub enum Reply {
     Producers(Vec<KnownProducer>),
     /// The partition has the marker of a transaction.
     Settled,
+    /// The answer to [`Routed::Recall`]: whether the transaction has committed, or none without a stored verdict.
+    Recalled(Option<bool>),
     /// The cursor of a feed's source; none if a later feed has taken the topic.
     Cursor(Option<Bytes>),
     /// A [`Request::Wait`] has ended.

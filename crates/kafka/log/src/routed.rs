@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_kafka_groups::transactions::Verdict;
+use quorate_kafka_groups::transactions::{Ticket, Verdict};
 
 use crate::{Delivery, Reply, Source};
 
@@ -12,6 +12,10 @@ pub enum Routed {
     /// Ends a transaction with a marker. The reply is [`Reply::Settled`].
     #[prost(message, tag = "1")]
     Settle(Verdict),
+    /// Asks which verdict has come. It is an entry, so it sees each one that was proposed before. The reply is
+    /// [`Reply::Recalled`].
+    #[prost(message, tag = "2")]
+    Recall(Ticket),
     /// Appends the records of a change feed. The reply is [`Reply::Cursor`].
     #[prost(message, tag = "15")]
     Deliver(Delivery),
@@ -25,6 +29,10 @@ pub enum Routed {
 enum Answer {
     #[prost(message, tag = "1")]
     Settled(()),
+    #[prost(bool, tag = "2")]
+    Outcome(bool),
+    #[prost(message, tag = "3")]
+    NoOutcome(()),
     #[prost(bytes = "bytes", tag = "15")]
     Cursor(Bytes),
     #[prost(message, tag = "16")]
@@ -33,13 +41,13 @@ enum Answer {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WholeCommand {
-    #[prost(oneof = "Routed", tags = "1, 15, 16")]
+    #[prost(oneof = "Routed", tags = "1, 2, 15, 16")]
     command: Option<Routed>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WholeAnswer {
-    #[prost(oneof = "Answer", tags = "1, 15, 16")]
+    #[prost(oneof = "Answer", tags = "1, 2, 3, 15, 16")]
     answer: Option<Answer>,
 }
 
@@ -55,6 +63,9 @@ pub(crate) fn decode(bytes: Bytes) -> Option<Routed> {
 pub(crate) fn encode_reply(reply: &Option<Reply>) -> Bytes {
     let answer = match reply {
         Some(Reply::Settled) => Some(Answer::Settled(())),
+        Some(Reply::Recalled(outcome)) => {
+            Some(outcome.map_or(Answer::NoOutcome(()), Answer::Outcome))
+        }
         Some(Reply::Cursor(cursor)) => {
             Some(cursor.clone().map_or(Answer::NoCursor(()), Answer::Cursor))
         }
@@ -66,6 +77,8 @@ pub(crate) fn encode_reply(reply: &Option<Reply>) -> Bytes {
 pub(crate) fn decode_reply(bytes: Bytes) -> Option<Option<Reply>> {
     Some(Some(match WholeAnswer::decode(bytes).ok()?.answer? {
         Answer::Settled(()) => Reply::Settled,
+        Answer::Outcome(commits) => Reply::Recalled(Some(commits)),
+        Answer::NoOutcome(()) => Reply::Recalled(None),
         Answer::Cursor(cursor) => Reply::Cursor(Some(cursor)),
         Answer::NoCursor(()) => Reply::Cursor(None),
     }))

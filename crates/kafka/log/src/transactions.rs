@@ -120,7 +120,7 @@ impl Log {
         folder: &Arc<Folder>,
         mutants: Mutants,
     ) -> Reply {
-        let Verdict { ticket, commits } = settle.verdict;
+        let Verdict { ticket, commits, .. } = settle.verdict;
         let (id, open) = (ticket.producer.id, &mut self.transactions);
         let is_due = match open.by_producer.get(&id) {
             // A consumer would take the marker of any other transaction for the end of this one.
@@ -130,7 +130,7 @@ impl Log {
             }
             None => self.producers.ended(id).is_none_or(|it| it < ticket.number),
         };
-        self.producers.end(ticket, stamp.time_ms);
+        self.producers.end(settle.verdict, stamp.time_ms);
         self.producers.expire(stamp.time_ms, settle.next_producer, &open.by_producer);
         if !is_due {
             return Reply::Settled;

@@ -28,6 +28,8 @@ use crate::testbed::Testbed;
 /// Separates these draws from all others of the seed.
 const PURPOSE: u64 = 0x0077_686f_6c65;
 const REPLICAS: u32 = 3;
+/// The level of the earlier version in an upgrade. All keyspaces have their features there, and later levels change their formats.
+const UPGRADE_FROM: Level = Level(12);
 
 /// What a suite adds to the runs.
 #[derive(Clone, Copy)]
@@ -91,7 +93,7 @@ impl Setting {
             has_users: percent(40),
             has_queues: percent(30),
             has_timed: percent(30) && !has_wrong_clocks && !is_calm,
-            upgrade_from: has_upgrade.then_some(Level(LEVEL.0 - u32::from(percent(70)))),
+            upgrade_from: has_upgrade.then_some(if percent(70) { UPGRADE_FROM } else { LEVEL }),
             has_transactions: percent(40),
         }
     }

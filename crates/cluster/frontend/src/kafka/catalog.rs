@@ -155,6 +155,11 @@ impl Catalog {
         self.cluster.level >= quorate_node::levels::KAFKA_TRANSACTIONS.0
     }
 
+    /// Whether it lets the participants of transactions store their verdicts.
+    pub(super) fn stores_verdicts(&self) -> bool {
+        self.cluster.level >= quorate_node::levels::KAFKA_VERDICTS.0
+    }
+
     /// It rises with each change of the directory.
     pub fn version(&self) -> u64 {
         self.cluster.directory.version

@@ -23,6 +23,11 @@ impl NodeClient {
         &self,
         ending: &Ending,
     ) -> Result<impl Future<Output = Result<Reply, Failure>> + use<>, Failure> {
+        let confirmed = match ending.is_tentative {
+            true => self.confirm(ending).await?,
+            false => None,
+        };
+        let ending = confirmed.as_ref().unwrap_or(ending);
         self.deliver(ending.verdict, &ending.participants).await?;
         Ok(self.ask_coordinator(Request::new(&ending.id, Command::Complete(ending.verdict.ticket))))
     }
@@ -72,6 +77,33 @@ impl NodeClient {
             sum += count;
         }
         Ok(sum)
+    }
+
+    /// Has a coordinator that has lost entries adopt the verdict that participants have got from those. Returns the ending to go
+    /// on with; none below the feature level for that.
+    async fn confirm(&self, ending: &Ending) -> Result<Option<Ending>, Failure> {
+        let catalog = self.catalog(true).await.map_err(|_| Failure::Unavailable)?;
+        if !catalog.stores_verdicts() {
+            return Ok(None);
+        }
+        let (ticket, mut asked, mut answers) = (ending.verdict.ticket, Vec::new(), Vec::new());
+        for participant in &ending.participants {
+            if let Delivery::Ask(event_loop, request) =
+                Delivery::of_recall(ticket, participant, catalog.directory(), clock::steady())
+            {
+                asked.push(self.post_kafka(event_loop, *request));
+            }
+        }
+        for answer in asked {
+            answers.push(answer.await.ok().and_then(|it| it.recalled()));
+        }
+        let verdict = ending.verdict_after(&answers).ok_or(Failure::Unavailable)?;
+        match self.ask_coordinator(Request::new(&ending.id, Command::Confirm(verdict))).await? {
+            Reply::Ending(confirmed) => Ok(Some(confirmed)),
+            // Another node has completed it.
+            Reply::Done(()) => Ok(Some(Ending { participants: Vec::new(), ..ending.clone() })),
+            _ => Err(Failure::Unavailable),
+        }
     }
 
     /// Asks all participants together. One that fails does not keep the others waiting.

@@ -24,7 +24,7 @@ pub struct Unfinished {
     pub census: Census,
 }
 
-/// How a verdict reaches a participant.
+/// How a verdict, or a question about one, reaches a participant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
     /// By a request to this event loop of any node. It has arrived once the answer [says so](super::KafkaResponse::is_settled).
@@ -38,6 +38,26 @@ pub enum Delivery {
 impl Delivery {
     /// The way to a participant by a directory, which may be old. `at` is this node's steady time.
     pub fn of(verdict: Verdict, to: &Participant, directory: &Directory, at: UnixMillis) -> Self {
+        Self::new((log::Routed::Settle(verdict), Command::Settle(verdict)), to, directory, at)
+    }
+
+    /// The same for the question which verdict it [has stored](super::KafkaResponse::recalled). The cluster must have the level
+    /// [`KAFKA_VERDICTS`](crate::levels::KAFKA_VERDICTS).
+    pub fn of_recall(
+        ticket: Ticket,
+        to: &Participant,
+        directory: &Directory,
+        at: UnixMillis,
+    ) -> Self {
+        Self::new((log::Routed::Recall(ticket), Command::Recall(ticket)), to, directory, at)
+    }
+
+    fn new(
+        (for_partition, for_groups): (log::Routed, Command),
+        to: &Participant,
+        directory: &Directory,
+        at: UnixMillis,
+    ) -> Self {
         let shards = match to.is_partition() {
             false => directory.coordinators(),
             true => match directory.topics().find(|it| it.serial == to.serial) {
@@ -48,12 +68,28 @@ impl Delivery {
         };
         let Some(shard) = shards.get(to.index as usize) else { return Delivery::NotYet };
         let request = if to.is_partition() {
-            let request = log::Request::Routed(shard.group(), log::Routed::Settle(verdict));
+            let request = log::Request::Routed(shard.group(), for_partition);
             KafkaRequest::Partition { request, at }
         } else {
-            KafkaRequest::Coordinator(Request::for_shard(to.index, Command::Settle(verdict)))
+            KafkaRequest::Coordinator(Request::for_shard(to.index, for_groups))
         };
         Delivery::Ask(directory.event_loop_of(shard), Box::new(request))
+    }
+}
+
+impl KafkaRequest {
+    /// The verdict that it delivers to a participant.
+    pub(super) fn verdict_mut(&mut self) -> Option<&mut Verdict> {
+        match self {
+            KafkaRequest::Partition {
+                request: log::Request::Routed(_, log::Routed::Settle(verdict)),
+                ..
+            }
+            | KafkaRequest::Coordinator(Request { command: Command::Settle(verdict), .. }) => {
+                Some(verdict)
+            }
+            _ => None,
+        }
     }
 }
 

@@ -91,7 +91,7 @@ impl Ids {
         match transactor.filter(|it| it.verdict.ticket.number == ticket.number) {
             Some(it) if it.is_active() => Reply::Pending(()),
             Some(it) => Reply::Verdict(it.verdict),
-            None => Reply::Verdict(Verdict { ticket, commits: false }),
+            None => Reply::Verdict(Verdict::new(ticket, false)),
         }
     }
 
@@ -108,7 +108,8 @@ impl Ids {
 
     pub(super) fn ending(&self, id: &str, transactor: &Transactor) -> Ending {
         let (verdict, next) = (transactor.verdict, transactor.producer);
-        Ending { id: id.into(), verdict, participants: self.participants(id), next }
+        let (participants, is_tentative) = (self.participants(id), transactor.is_tentative());
+        Ending { id: id.into(), verdict, participants, next, is_tentative }
     }
 
     /// The ids that have not changed since a time, and have no transaction.
@@ -190,6 +191,21 @@ impl<E: Engine> Store<E> {
         transactor.end(end)?;
         if is_ongoing && end.commits {
             self.count_commit_step()?;
+        }
+        Ok(self.save_and_reply(id, transactor))
+    }
+
+    /// The first confirmation counts, so all nodes deliver the same verdict.
+    pub(crate) fn confirm(&mut self, id: &str, verdict: Verdict) -> Result<Reply, Refusal> {
+        let is_meant = |it: &Transactor| it.is_ending() && it.verdict.ticket == verdict.ticket;
+        let Some(mut transactor) = self.ids.known(id).ok().filter(is_meant) else {
+            return Ok(Reply::Done(()));
+        };
+        if transactor.is_tentative() {
+            if verdict.commits || transactor.verdict.commits {
+                self.count_commit_step()?;
+            }
+            transactor.confirm(verdict.commits);
         }
         Ok(self.save_and_reply(id, transactor))
     }

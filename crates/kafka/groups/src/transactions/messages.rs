@@ -36,6 +36,21 @@ pub struct Verdict {
     /// Otherwise it aborts.
     #[prost(bool, tag = "2")]
     pub commits: bool,
+    /// Whether a participant stores the outcome, for a [recall](crate::Command::Recall). This needs feature level 14.
+    #[prost(bool, tag = "3")]
+    pub is_stored: bool,
+}
+
+impl Verdict {
+    /// One that participants do not store.
+    pub fn new(ticket: Ticket, commits: bool) -> Self {
+        Verdict { ticket, commits, is_stored: false }
+    }
+
+    /// What a participant keeps of the outcome.
+    pub fn stored_outcome(&self) -> Option<bool> {
+        self.is_stored.then_some(self.commits)
+    }
 }
 
 /// A partition, or a coordinator shard with the offsets of groups.
@@ -164,6 +179,21 @@ pub struct Ending {
     /// The producer of the next transaction.
     #[prost(message, required, tag = "4")]
     pub next: Producer,
+    /// Whether the shard has lost entries, so that participants may have the other verdict. They are to be
+    /// [asked](crate::Command::Recall) first.
+    #[prost(bool, tag = "5")]
+    pub is_tentative: bool,
+}
+
+impl Ending {
+    /// The verdict to [confirm](crate::Command::Confirm) for a tentative ending, from the outcomes that participants have stored.
+    /// `None` stands for a participant that has not answered. Returns none if that one may be the only one with an outcome.
+    pub fn verdict_after(&self, answers: &[Option<Option<bool>>]) -> Option<Verdict> {
+        // Only a participant that has lost a commit can have an abort beside it.
+        let stored = answers.iter().flatten().flatten().copied().max();
+        let own = answers.iter().all(Option::is_some).then_some(self.verdict.commits);
+        Some(Verdict::new(self.verdict.ticket, stored.or(own)?))
+    }
 }
 
 /// A transactional id, as operators see it.

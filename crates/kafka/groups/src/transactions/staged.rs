@@ -43,6 +43,9 @@ struct Stake {
     /// The shard's time.
     #[prost(uint64, tag = "4")]
     changed_at_ms: u64,
+    /// Whether the transaction `ended` has committed, if its verdict was to be stored.
+    #[prost(bool, optional, tag = "5")]
+    has_committed: Option<bool>,
 }
 
 /// Changes of a group's committed and staged offsets, and the sizes of both afterwards.
@@ -78,6 +81,15 @@ impl Stakes {
     pub(super) fn expired(&self, now_ms: u64) -> impl Iterator<Item = i64> {
         let is_old = move |it: &Stake| now_ms.saturating_sub(it.changed_at_ms) > ENDED_KEPT_MS;
         self.all.iter().filter(move |(_, it)| it.groups.is_empty() && is_old(it)).map(|(id, _)| *id)
+    }
+
+    /// The answer to [`Command::Recall`](crate::Command::Recall).
+    pub(crate) fn recall(&self, ticket: Ticket) -> Reply {
+        let stake = self.all.get(&ticket.producer.id).filter(|it| it.ended == ticket.number);
+        match stake.and_then(|it| it.has_committed) {
+            Some(commits) => Reply::Verdict(Verdict::new(ticket, commits)),
+            None => Reply::Pending(()),
+        }
     }
 
     fn of(&self, ticket: Ticket) -> Stake {
@@ -127,12 +139,12 @@ impl<E: Engine> Store<E> {
     }
 
     /// Commits or drops the offsets of a transaction. No limit may prevent that.
-    pub(crate) fn settle(
-        &mut self,
-        Verdict { ticket, commits }: Verdict,
-    ) -> Result<(), EngineError> {
+    pub(crate) fn settle(&mut self, verdict: Verdict) -> Result<(), EngineError> {
+        let Verdict { ticket, commits, .. } = verdict;
         let mut stake = self.stakes.of(ticket);
-        stake.ended = stake.ended.max(ticket.number);
+        if stake.ended < ticket.number {
+            (stake.ended, stake.has_committed) = (ticket.number, verdict.stored_outcome());
+        }
         if stake.ticket.number == ticket.number {
             let groups = std::mem::take(&mut stake.groups);
             let plans = groups.iter().map(|id| self.plan(id, ticket.producer.id, commits));

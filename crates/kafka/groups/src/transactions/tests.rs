@@ -227,11 +227,11 @@ fn offsets_that_have_lost_their_verdict_stay_in_doubt_while_their_producer_goes_
     assert_eq!(shard.state.store.doubts(shard.now_ms).count(), 0);
     for number in 2..5 {
         shard.now_ms += DOUBT_AFTER_MS - 1;
-        let later = Verdict { ticket: Ticket { number, ..lost }, commits: true };
+        let later = Verdict::new(Ticket { number, ..lost }, true);
         assert_eq!(shard.ask(Command::Settle(later)), DONE);
         assert_eq!(Vec::from_iter(shard.state.store.doubts(shard.now_ms)), [lost]);
     }
-    assert_eq!(shard.ask(Command::Settle(Verdict { ticket: lost, commits: false })), DONE);
+    assert_eq!(shard.ask(Command::Settle(Verdict::new(lost, false))), DONE);
     assert_eq!(shard.offset(), (None, true));
 }
 
@@ -262,14 +262,59 @@ fn a_restore_keeps_verdicts_aborts_the_rest_and_retires_the_producer() {
         shard.state.restored(&ShardEntry::default(), 0).unwrap();
         assert_eq!(shard.ask(Command::Inquire(ticket)), Reply::Pending(()));
         let lost = Ticket { number: 2, ..ticket };
-        assert_eq!(
-            shard.ask(Command::Inquire(lost)),
-            Reply::Verdict(Verdict { ticket: lost, commits: false })
-        );
+        assert_eq!(shard.ask(Command::Inquire(lost)), Reply::Verdict(Verdict::new(lost, false)));
         let ending = shard.init(None);
         let ending = shard.finish(ending);
         assert_eq!((ending.verdict.commits, shard.enlist(ending.next)), (is_decided, FENCED));
         assert_ne!(shard.producer().id, producer.id);
         assert_eq!(shard.ask(Command::Inquire(ticket)), Reply::Verdict(ending.verdict));
+    }
+}
+
+#[test]
+fn a_shard_stores_the_first_verdict_of_the_newest_transaction_if_it_is_told_to() {
+    let mut shard = Shard::new();
+    let [first, second] = [1, 2].map(|number| Ticket { number, ..Ticket::default() });
+    let stored = |ticket, commits| Command::Settle(Verdict { ticket, commits, is_stored: true });
+    shard.ask(Command::Settle(Verdict::new(first, true)));
+    assert_eq!(shard.ask(Command::Recall(first)), Reply::Pending(()));
+    for settle in [stored(second, false), stored(second, true), stored(first, true)] {
+        shard.ask(settle);
+    }
+    assert_eq!(
+        [first, second].map(|it| shard.ask(Command::Recall(it))),
+        [Reply::Pending(()), Reply::Verdict(Verdict::new(second, false))]
+    );
+}
+
+#[test]
+fn a_recovered_verdict_yields_to_that_of_a_participant_and_the_first_confirmation_counts() {
+    for commits in [false, true] {
+        let mut shard = Shard::new();
+        let producer = shard.producer();
+        let ticket = shard.begin(producer);
+        commits.then(|| shard.end(producer, true));
+        shard.state.restored(&ShardEntry::default(), 0).unwrap();
+        let Reply::Ending(own) = shard.init(None) else { panic!("it has ended") };
+        assert!(own.is_tentative);
+        assert_eq!(own.verdict_after(&[Some(None), None]), None);
+        assert_eq!(own.verdict_after(&[Some(None), Some(None)]), Some(own.verdict));
+        let other = own.verdict_after(&[None, Some(Some(!commits))]).unwrap();
+        assert_eq!(other.commits, !commits);
+
+        let hold = |time_ms| Command::Hold(Hold { holder: 1, time_ms });
+        shard.ask(hold(100));
+        assert_eq!(shard.ask(Command::Confirm(other)), CONCURRENT);
+        shard.ask(hold(0));
+        let last = Reply::Ending(Ending { verdict: other, is_tentative: false, ..own.clone() });
+        for verdict in [other, own.verdict] {
+            assert_eq!(shard.ask(Command::Confirm(verdict)), last);
+        }
+        shard.state.restored(&ShardEntry::default(), 0).unwrap();
+        assert!(matches!(shard.init(None), Reply::Ending(it) if it.is_tentative));
+        let ending = shard.ask(Command::Confirm(other));
+        shard.finish(ending);
+        assert_eq!(shard.ask(Command::Confirm(own.verdict)), DONE);
+        assert_eq!(shard.ask(Command::Inquire(ticket)), Reply::Verdict(other));
     }
 }

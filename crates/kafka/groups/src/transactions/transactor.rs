@@ -30,13 +30,15 @@ pub(crate) struct Transactor {
     /// Whether the shard has lost entries, so that participants may know later epochs and numbers of this producer.
     #[prost(bool, tag = "8")]
     is_retired: bool,
+    /// Whether the verdict was compared with those of the participants since then.
+    #[prost(bool, tag = "9")]
+    is_confirmed: bool,
 }
 
 impl Transactor {
     /// An id that is yet to be [initialized](Transactor::init).
     pub(super) fn new(coordinator: u32) -> Self {
-        let verdict =
-            Verdict { ticket: Ticket { coordinator, ..Ticket::default() }, commits: false };
+        let verdict = Verdict::new(Ticket { coordinator, ..Ticket::default() }, false);
         Transactor { verdict, is_retired: true, ..Transactor::default() }
     }
 
@@ -46,6 +48,11 @@ impl Transactor {
 
     pub(super) fn is_active(&self) -> bool {
         self.is_ending() || self.state() == State::Ongoing
+    }
+
+    /// Whether the lost entries may have had the other verdict.
+    pub(super) fn is_tentative(&self) -> bool {
+        self.is_ending() && self.is_retired && !self.is_confirmed
     }
 
     /// Gives out a new epoch, unless a transaction must end first.
@@ -139,7 +146,13 @@ impl Transactor {
         if self.state() == State::Ongoing {
             self.time_out();
         }
-        (self.previous, self.is_retired) = (None, true);
+        (self.previous, self.is_retired, self.is_confirmed) = (None, true, false);
+    }
+
+    /// Replaces a tentative verdict.
+    pub(super) fn confirm(&mut self, commits: bool) {
+        self.decide(commits);
+        self.is_confirmed = true;
     }
 
     fn check(&self, producer: Producer) -> Result<(), Refusal> {

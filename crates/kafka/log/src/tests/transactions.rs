@@ -3,8 +3,8 @@
 use quorate_kafka_groups::transactions::{Producer, Ticket, Verdict};
 
 use super::*;
-use crate::Refusal;
 use crate::entry::{Change, Settle};
+use crate::{Refusal, routed};
 
 const STAMP: Stamp = Stamp { term: 2, time_ms: 0 };
 
@@ -30,7 +30,7 @@ impl Replica {
 
     fn end(&mut self, ticket: Ticket, commits: bool, segment_bytes: u64) {
         let settle = Settle {
-            verdict: Verdict { ticket, commits },
+            verdict: Verdict { ticket, commits, is_stored: true },
             segment_bytes,
             segment_ms: u64::MAX,
             next_producer: 9,
@@ -58,6 +58,25 @@ fn a_verdict_writes_one_marker_and_voids_its_ticket() {
     assert_eq!(replica.write(ticket(1, 3), 600), Err(Refusal::StaleTicket));
     replica.end(ticket(1, 2), true, 600);
     assert_eq!((offsets(&replica), replica.aborted_at(1)), ((3, 3), vec![]));
+}
+
+#[test]
+fn the_first_verdict_of_the_newest_transaction_is_recalled_also_after_a_restart() {
+    let disk = MemoryVfs::new();
+    let mut replica = Replica::open(&disk);
+    for (number, commits) in [(1, true), (2, false), (2, true), (1, true)] {
+        replica.end(ticket(1, number), commits, 600);
+    }
+    replica.state.commit(Some(b"marker"));
+    replica.settle().unwrap();
+    drop(replica);
+    let replica = Replica::open(&disk);
+    let outcomes = [1, 2, 3].map(|it| replica.state.volume.log().producers.recall(ticket(1, it)));
+    assert_eq!(outcomes, [None, Some(false), None]);
+    for outcome in [None, Some(false), Some(true)] {
+        let reply = Some(Reply::Recalled(outcome));
+        assert_eq!(routed::decode_reply(routed::encode_reply(&reply)), Some(reply));
+    }
 }
 
 #[test]
