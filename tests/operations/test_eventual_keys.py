@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -91,8 +92,32 @@ def test_a_backup_waits_for_a_slow_member_and_does_not_count_on_one_that_is_refi
     assert 0 < salvaged["eventual_keys"] < saved["eventual_keys"] == len(VALUES)
     # The operator gives those keys up.
     assert "the last copy" in run(cluster, "member", "remove", "n3", *at(first), code=1).stderr
-    cluster.until("it is drained", lambda: first.command("shards", "drain", "n3"))
-    run(cluster, "member", "remove", "n3", *at(first))
+    both = re.compile(r"under-replicated shards of eventual: 1023 \(no working replica on n\d, n\d")
+    cluster.until("the survey names both", lambda: both.search(str(run(cluster, "status", *at(first)))))
+    cluster.until("the drain begins", lambda: first.command("shards", "drain", "n3"))
+    cluster.until("it has left the ring", lambda: first.metric("quorate_eventual_is_complete") == 0)
+    assert "the last copy" in run(cluster, "member", "remove", "n3", *at(first), code=1).stderr
+    assert "n3 is no member any more" in run(cluster, "member", "remove", "n3", "--lose-eventual-keys", *at(first)).stdout
+
+
+def test_a_member_that_is_down_before_its_drain_has_ended_keeps_its_last_copies(cluster):
+    first, _, third = start_ring(cluster, 3)
+    declare(cluster, "cart:", 1, 1, 1)
+    write(cluster, VALUES)
+    await_settled(cluster)
+    remove = "member", "remove", "n3", *at(first)
+    assert "running member" in run(cluster, *remove, "--lose-eventual-keys", code=1).stderr
+    third.kill()
+    cluster.until("the drain begins", lambda: first.command("shards", "drain", "n3"))
+    assert "the last copy" in run(cluster, *remove, code=1).stderr
+    cluster.until("it has left the ring", lambda: first.metric("quorate_eventual_is_complete") == 0)
+    assert "the last copy" in run(cluster, *remove, code=1).stderr
+    third.start()
+    cluster.await_ready(third)
+    run(cluster, "shards", "drain", "n3", "--wait", *at(first))
+    third.kill()
+    cluster.until("it is removed", lambda: first.command("member", "remove", "n3"))
+    await_replies(cluster, first, [("GET", key) for key in VALUES], list(VALUES.values()))
 
 
 def test_a_drain_that_waits_for_a_dead_member_says_so(cluster):

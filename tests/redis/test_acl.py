@@ -216,7 +216,8 @@ def test_a_redis_password_guards_backups_and_members_and_leaves_etcd_open(cluste
 
     add = ["member", "add", "new", "--peer-urls", f"http://127.0.0.1:{closed_port}", "--learner"]
     changes = f"member remove {node.name};member promote {node.name};shards recover --all;shards drain {node.name}"
-    for words in add, [*add[:-1], "--data-node"], *map(str.split, changes.split(";")):
+    give_up = ["member", "remove", node.name, "--lose-eventual-keys"]
+    for words in add, [*add[:-1], "--data-node"], give_up, *map(str.split, changes.split(";")):
         assert "a Redis password guards the data" in run(cluster, *words, *at(node), code=1).stderr, words
     assert ask(admin, "ACL SETUSER saver on >s ~* +sync +acl|list") == OK
     saver = ["--redis-user=saver", "--redis-password=s"]

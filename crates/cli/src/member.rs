@@ -34,7 +34,7 @@ enum MemberCommand {
     /// Add a new member; start its node afterwards
     Add(AddArgs),
     /// Remove a member for good; a node with its id can never join again
-    Remove(NamedArgs),
+    Remove(RemoveArgs),
     /// Change the URLs at which the others reach a member
     Update(UpdateArgs),
     /// Give a learner or a data node a vote
@@ -76,6 +76,16 @@ pub(crate) struct NamedArgs {
 }
 
 #[derive(Debug, Args)]
+struct RemoveArgs {
+    #[command(flatten)]
+    named: NamedArgs,
+
+    /// Remove a member that is down, also if it may have the last copy of eventual keys
+    #[arg(long)]
+    lose_eventual_keys: bool,
+}
+
+#[derive(Debug, Args)]
 struct UpdateArgs {
     #[command(flatten)]
     named: NamedArgs,
@@ -93,11 +103,18 @@ pub(crate) fn run(args: MemberArgs) -> Result<(), CliError> {
             check_name(&args.name)?;
             args.flags.endpoints.ask(async |nodes| add(&nodes.client()?, &args).await)
         }
-        MemberCommand::Remove(args) => args.about(async |client, Member { id, .. }| {
-            let answer = client.member_remove(MemberRemoveRequest { id }).await?;
-            let said = Said { here: "is no member any more", etcdctl: "removed from" };
-            Ok((answer.header, answer.members, said))
-        }),
+        MemberCommand::Remove(RemoveArgs { named, lose_eventual_keys }) => {
+            named.about(async |client, Member { id, .. }| {
+                let said = Said { here: "is no member any more", etcdctl: "removed from" };
+                if !lose_eventual_keys {
+                    let answer = client.member_remove(MemberRemoveRequest { id }).await?;
+                    return Ok((answer.header, answer.members, said));
+                }
+                client.give_up_member(id).await?;
+                let list = client.member_list(MemberListRequest { linearizable: true }).await?;
+                Ok((list.header, list.members, said))
+            })
+        }
         MemberCommand::Update(UpdateArgs { named, peer_urls }) => {
             let here = format!("is reached at {} from now on", peer_urls.join(","));
             named.about(async |client, Member { id, .. }| {

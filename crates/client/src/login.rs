@@ -15,7 +15,7 @@ use crate::proto::etcdserverpb::auth_client::AuthClient;
 use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 
 /// The calls that a Redis password guards. No other call carries it.
-const GUARDED: [&str; 12] = [
+const GUARDED: [&str; 13] = [
     "MemberAdd",
     "MemberRemove",
     "MemberUpdate",
@@ -26,6 +26,7 @@ const GUARDED: [&str; 12] = [
     "Configure",
     "SetReplicas",
     "AddDataNode",
+    "GiveUpMember",
     "Recover",
     "CreateFeed",
 ];

@@ -7,10 +7,10 @@ use crate::error::ClientError;
 use crate::proto::shards::configure_request::Change;
 use crate::proto::shards::shards_client::ShardsClient;
 use crate::proto::shards::{
-    AddDataNodeRequest, ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth,
-    ListRequest, MoveRequest, Partition, PartitionsRequest, PlacementRequest, PlacementResponse,
-    Range, RangesRequest, RecoverRequest, RecoverResponse, SetReplicasRequest, Shard,
-    SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse,
+    AddDataNodeRequest, ConfigureRequest, CreateRequest, GiveUpMemberRequest, HealthRequest,
+    KeyspaceHealth, ListRequest, MoveRequest, Partition, PartitionsRequest, PlacementRequest,
+    PlacementResponse, Range, RangesRequest, RecoverRequest, RecoverResponse, SetReplicasRequest,
+    Shard, SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse,
 };
 
 impl Client {
@@ -179,6 +179,16 @@ impl Client {
                 async move { ShardsClient::new(connection).add_data_node(request).await }
             };
             Ok(self.change(call).await?.id)
+        })
+    }
+
+    /// Removes a member, also if it is down and may have the last copy of eventual keys.
+    pub fn give_up_member(&self, id: u64) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let call = |connection| async move {
+                ShardsClient::new(connection).give_up_member(GiveUpMemberRequest { id }).await
+            };
+            self.change(call).await.map(|_| ())
         })
     }
 

@@ -51,6 +51,8 @@ pub enum Command {
     FeedDelete,
     /// Lists the shards of the Kafka API.
     PartitionList,
+    /// Removes a member that may have the last copy of eventual keys.
+    MemberGiveUp,
 }
 
 /// Why a command failed.
@@ -90,6 +92,7 @@ impl Command {
         Command::FeedList,
         Command::FeedDelete,
         Command::PartitionList,
+        Command::MemberGiveUp,
     ];
 
     /// The command's name in its service.
@@ -112,6 +115,7 @@ impl Command {
             Command::FeedList => "Feeds",
             Command::FeedDelete => "DeleteFeed",
             Command::PartitionList => "Partitions",
+            Command::MemberGiveUp => "GiveUpMember",
         }
     }
 
@@ -135,6 +139,7 @@ impl Command {
             Command::FeedList => "feeds/list",
             Command::FeedDelete => "feeds/delete",
             Command::PartitionList => "shards/partitions",
+            Command::MemberGiveUp => "shards/giveupmember",
         }
     }
 
@@ -193,6 +198,7 @@ impl Command {
                 let add = wire::AddDataNodeRequest::decode(message).ok()?;
                 add.peer_urls.iter().map(part).collect::<Vec<_>>().join(" ")
             }
+            Command::MemberGiveUp => member(wire::GiveUpMemberRequest::decode(message).ok()?.id),
             Command::ShardRecover => {
                 recovery::subject(&wire::RecoverRequest::decode(message).ok()?)
             }
@@ -257,6 +263,7 @@ impl Command {
             Command::FeedList => run(message, |it| feeds::list(node, it)).await,
             Command::FeedDelete => run(message, |it| feeds::delete(node, it)).await,
             Command::PartitionList => run(message, |it| shards::partition_list(node, it)).await,
+            Command::MemberGiveUp => run(message, |it| topology::give_up_member(leader, it)).await,
         }
     }
 }

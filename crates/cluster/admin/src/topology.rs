@@ -51,6 +51,14 @@ pub(crate) async fn add_data_node(
     Ok(wire::AddDataNodeResponse { id: node.0 })
 }
 
+pub(crate) async fn give_up_member(
+    leader: &NodeClient,
+    wire::GiveUpMemberRequest { id }: wire::GiveUpMemberRequest,
+) -> Result<wire::GiveUpMemberResponse, Error> {
+    leader.give_up_member(NodeId(id)).await?;
+    Ok(wire::GiveUpMemberResponse {})
+}
+
 fn member(MemberLoad { member, replicas, bytes }: MemberLoad) -> wire::Node {
     wire::Node {
         id: member.node.0,

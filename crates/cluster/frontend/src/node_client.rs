@@ -254,7 +254,19 @@ impl NodeClient {
     /// # Errors
     /// See [`NodeClient`].
     pub async fn change_members(&self, change: MemberChange) -> Result<Members, Error> {
-        match self.send(RequestBody::ChangeMembers(change)).await? {
+        self.ask_for_members(RequestBody::ChangeMembers(change)).await
+    }
+
+    /// Removes a member, also if it is down and may have the last copy of eventual keys.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn give_up_member(&self, node: NodeId) -> Result<Members, Error> {
+        self.ask_for_members(RequestBody::GiveUpMember(node)).await
+    }
+
+    async fn ask_for_members(&self, request: RequestBody) -> Result<Members, Error> {
+        match self.send(request).await? {
             NodeResponse::Members(outcome) => outcome,
             other => Err(refusal(other)),
         }

@@ -29,8 +29,8 @@ pub struct Vitals {
     pub eventual_prefixes: watch::Sender<Vec<quorate_node::directory::EventualPrefix>>,
     /// Whether the node has Redis ports, and they have begun to admit clients.
     pub admits_redis_clients: watch::Sender<bool>,
-    /// The members that were on the ring since this node last had all its eventual keys, except those that were drained.
-    pub eventual_holders: watch::Sender<BTreeSet<NodeId>>,
+    /// What this node has seen of the members that have eventual keys.
+    pub ring_memory: watch::Sender<quorate_node::health::RingMemory>,
     /// What is known of damage on this node.
     pub integrity: watch::Sender<Integrity>,
 }

@@ -23,7 +23,7 @@ use crate::host::Owners;
 use crate::model::StateMachine;
 use crate::recovery::Remains;
 use crate::{Context, Replica, member};
-pub use eventual::{EVENTUAL_KEYSPACE, Holding, RingGaps};
+pub use eventual::{EVENTUAL_KEYSPACE, Holding, RingGaps, RingMemory};
 
 /// The state of one replica.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -104,6 +104,9 @@ pub struct KeyspaceHealth {
     /// Of eventual keys: the members that are off the ring, and have handed all their keys over.
     #[prost(fixed64, repeated, tag = "26")]
     pub emptied: Vec<u64>,
+    /// Of eventual keys: the members that answer and lack keys, while another has all of its own.
+    #[prost(fixed64, repeated, tag = "27")]
+    pub refilling: Vec<u64>,
 }
 
 /// The replicas of a shard that needs attention.
@@ -243,6 +246,7 @@ impl Assessor {
                 unavailable,
                 under_replicated,
                 emptied: Vec::new(),
+                refilling: Vec::new(),
             });
         }
         health.keyspaces.extend(eventual::assess(

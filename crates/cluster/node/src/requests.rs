@@ -13,7 +13,7 @@ use quorate_root::{Admitted, Answer, OWN_REQUESTS, Status};
 
 use crate::event_loops::LoopRequest;
 use crate::node::Models;
-use crate::service::{NodeRequest, NodeResponse, RequestBody};
+use crate::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
 
 impl<E: Engine> Models<E> {
     pub(crate) fn ask(&mut self, id: RequestId, request: NodeRequest, cx: &mut Context<'_>) {
@@ -100,6 +100,9 @@ impl<E: Engine> Models<E> {
             },
             RequestBody::Members { is_linearizable } => root.members(id, is_linearizable),
             RequestBody::ChangeMembers(change) => root.change_members(id, change),
+            RequestBody::GiveUpMember(node) => {
+                root.change_members(id, MemberChange::Remove { node })
+            }
             RequestBody::Ranges(request) => root.refuse(self.ranges.ask(id, request, root).err()?),
             RequestBody::SplitShard { group, at } => {
                 root.plan(root.directory().plan_split(group, at.map(Slot::number)))

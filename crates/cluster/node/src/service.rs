@@ -90,6 +90,8 @@ pub enum RequestBody {
     /// Change the members, or what is known of one. Only the leader can, and this is the only request that a node doesn't
     /// pass on.
     ChangeMembers(MemberChange),
+    /// The same for a removal that may lose eventual keys. The process checks for those before a removal reaches the node.
+    GiveUpMember(NodeId),
     /// Have the shard that owns a slot of the hash keyspace carry out a command. All of its keys should be in slots of that
     /// shard. The request is not about [`NodeRequest::shard`].
     Slot {

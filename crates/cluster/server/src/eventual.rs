@@ -59,11 +59,8 @@ async fn check(client: Arc<EventualClient>, vitals: Vitals) -> Result<(), Error>
         let stats = client.stats(space).await?;
         if let Some(keys) = directory.eventual() {
             vitals.eventual_prefixes.send_replace(keys.active().cloned().collect());
-            vitals.eventual_holders.send_modify(|holders| {
-                let is_settled = stats.as_ref().is_some_and(|it| it.is_complete);
-                holders.retain(|node| !is_settled && keys.off_ring().all(|it| it != *node));
-                holders.extend(keys.members());
-            });
+            let is_complete = stats.as_ref().is_some_and(|it| it.is_complete);
+            vitals.ring_memory.send_modify(|memory| memory.note_ring(keys, is_complete));
         }
         vitals.eventual.send_replace(stats);
         tokio::time::sleep(CHECK_EVERY).await;

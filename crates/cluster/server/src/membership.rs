@@ -205,6 +205,9 @@ impl MembershipService {
                         RequestBody::ChangeMembers(change) => {
                             Ok(NodeResponse::Members(membership.change(change).await))
                         }
+                        RequestBody::GiveUpMember(node) => {
+                            Ok(NodeResponse::Members(membership.give_up(node).await))
+                        }
                         _ => membership.node.pass_on(request).await,
                     };
                     if let Ok(response) = response {
@@ -267,8 +270,18 @@ impl MembershipService {
     pub(crate) async fn change(&self, mut change: MemberChange) -> Result<Members, Error> {
         normalize(&mut change)?;
         if let MemberChange::Remove { node } = change {
-            check_eventual_keys_of(node, &self.surveyor).await?;
+            check_eventual_keys_of(node, false, &self.surveyor).await?;
         }
+        self.change_at_leader(change).await
+    }
+
+    /// Removes a member, also if it is down and may have the last copy of eventual keys.
+    async fn give_up(&self, node: NodeId) -> Result<Members, Error> {
+        check_eventual_keys_of(node, true, &self.surveyor).await?;
+        self.change_at_leader(MemberChange::Remove { node }).await
+    }
+
+    async fn change_at_leader(&self, change: MemberChange) -> Result<Members, Error> {
         let deadline = Instant::now() + CHANGE_WITHIN;
         loop {
             let outcome = match self.change_here(change.clone()).await {

@@ -40,12 +40,13 @@ pub(crate) async fn check_shards_of(member: NodeId, client: &NodeClient) -> Resu
     }
 }
 
-/// Asks all members whether the eventual keys can do without `member`.
+/// Asks all members whether the eventual keys can do without `member`. With `may_lose_keys` a silent one may go in any case.
 ///
 /// # Errors
 /// [`Error::Refused`] with the reason if they cannot.
 pub(crate) async fn check_eventual_keys_of(
     member: NodeId,
+    may_lose_keys: bool,
     surveyor: &Surveyor,
 ) -> Result<(), Error> {
     if surveyor.first_loop().await?.directory.eventual().is_none() {
@@ -55,8 +56,7 @@ pub(crate) async fn check_eventual_keys_of(
     let known = surveyor.first_loop().await?;
     let Some(keys) = known.directory.eventual() else { return Ok(()) };
     let reports = surveyor.vitals.ask_members().await.ok_or(Error::NoLeader)?;
-    let recent = surveyor.vitals.eventual_holders.borrow();
-    let is_draining = known.directory.placement().is_some_and(|it| it.is_draining(member));
-    keys.check_removal(member, is_draining, &known.members, &reports, &recent)
+    let memory = surveyor.vitals.ring_memory.borrow();
+    keys.check_removal(member, may_lose_keys, &known.members, &reports, &memory)
         .map_err(Error::Refused)
 }

@@ -163,6 +163,9 @@ impl Surveyor {
             };
             let pause =
                 if survey.health.unavailable().is_empty() { PAUSE } else { PAUSE_IN_OUTAGE };
+            if let Some(keys) = directory.eventual() {
+                self.vitals.ring_memory.send_modify(|it| it.note_health(keys, &survey.health));
+            }
             if survey != previous {
                 log_change(&previous.health, &survey.health);
                 self.vitals.survey.send_replace(survey);

@@ -116,6 +116,7 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
         RequestBody::Digest { .. } => format!("digest {group}").into(),
         RequestBody::Members { .. } => format!("members {group}").into(),
         RequestBody::ChangeMembers(change) => in_group(group, &self::change(change)).into(),
+        RequestBody::GiveUpMember(node) => format!("give up {node}").into(),
         RequestBody::Slot { slot, command, .. } => format!("slot {slot}: {command:?}").into(),
         RequestBody::Shards => "shards".into(),
         RequestBody::Ranges(_) => "ranges".into(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::NodeId;
 use quorate_raft::Membership;
 
-use super::{KeyspaceHealth, NodeReport, ReplicaReport, ShardHealth};
+use super::{Health, KeyspaceHealth, NodeReport, ReplicaReport, ShardHealth};
 use crate::EVENTUAL;
 use crate::directory::{Directory, EventualKeys};
 use crate::member::holders;
@@ -39,6 +39,38 @@ pub struct RingGaps {
     pub refilling: usize,
 }
 
+/// What a node has seen of the ring since its start. A member that is down says nothing, and after a change of the ring all
+/// others say that they are incomplete.
+#[derive(Clone, Debug, Default)]
+pub struct RingMemory {
+    /// The members that were on the ring since this node last had all its keys, except those that were emptied.
+    holders: BTreeSet<NodeId>,
+    /// The members off the ring that have handed all their keys over.
+    emptied: BTreeSet<NodeId>,
+    /// The members whose disks were being filled when a member was last seen complete.
+    refilling: BTreeSet<NodeId>,
+}
+
+impl RingMemory {
+    /// Notes the members of the ring. `is_complete` says that this node has all its keys.
+    pub fn note_ring(&mut self, keys: &EventualKeys, is_complete: bool) {
+        self.holders.retain(|node| !is_complete && !self.emptied.contains(node));
+        self.holders.extend(keys.members());
+    }
+
+    /// Notes the result of a survey.
+    pub fn note_health(&mut self, keys: &EventualKeys, health: &Health) {
+        let Some(seen) = health.keyspaces.iter().find(|it| it.name == EVENTUAL_KEYSPACE) else {
+            return;
+        };
+        self.emptied.extend(seen.emptied.iter().copied().map(NodeId));
+        self.emptied.retain(|node| keys.off_ring().any(|it| it == *node));
+        if seen.unavailable.iter().chain(&seen.under_replicated).all(|ring| ring.working > 0) {
+            self.refilling = seen.refilling.iter().copied().map(NodeId).collect();
+        }
+    }
+}
+
 impl RingGaps {
     /// Counts the members of a ring.
     pub fn of(keys: &EventualKeys, holding: impl Fn(NodeId) -> Holding) -> Self {
@@ -67,18 +99,18 @@ impl ReplicaReport {
 }
 
 impl EventualKeys {
-    /// Whether a member may be removed for the sake of these keys. `recent` has the members that were on the ring since all keys
-    /// last were on their homes. A member that `is_draining` may still be on the ring, which follows a moment later.
+    /// Whether a member may be removed for the sake of these keys. With `may_lose_keys`, the operator gives up what only a silent
+    /// member has.
     ///
     /// # Errors
     /// If it runs and has not handed its keys over, or is silent and may have the last copy of a key.
     pub fn check_removal(
         &self,
         node: NodeId,
-        is_draining: bool,
+        may_lose_keys: bool,
         root: &Membership,
         reports: &BTreeMap<NodeId, NodeReport>,
-        recent: &BTreeSet<NodeId>,
+        memory: &RingMemory,
     ) -> Result<(), &'static str> {
         let Some(n) = self.active().map(|it| it.n as usize).min() else { return Ok(()) };
         let is_settled =
@@ -90,15 +122,30 @@ impl EventualKeys {
             _ => Holding::Silent,
         };
         let is_on_ring = |node: NodeId| self.members().any(|it| it == node);
-        let RingGaps { members, silent, refilling, .. } = RingGaps::of(self, holding);
-        let removed =
-            recent.iter().filter(|it| root.get(**it).is_none() && !is_on_ring(**it)).count();
-        let may_be_last = silent + refilling + removed >= n.min(members + removed);
+        let is_holder = |node: NodeId| holders(root).iter().any(|it| it.node == node);
+        // No member of the ring becomes complete before the drained ones have handed over their keys.
+        let has_settled = self.members().any(|it| holding(it) == Holding::Complete);
+        let has_keys =
+            |node: NodeId| is_on_ring(node) || !(has_settled || memory.emptied.contains(&node));
+        let lacks_keys = |node: &NodeId| match holding(*node) {
+            Holding::Silent => true,
+            Holding::Incomplete => has_settled || memory.refilling.contains(node),
+            _ => false,
+        };
+        let is_removed = |node: &&NodeId| root.get(**node).is_none() && !is_on_ring(**node);
+        let is_cut_short = |node: &NodeId| {
+            is_holder(*node) && holding(*node) == Holding::Silent && has_keys(*node)
+        };
+        let gone = memory.holders.iter().filter(is_removed).count()
+            + self.off_ring().filter(is_cut_short).count();
+        let (lacking, members) =
+            (self.members().filter(lacks_keys).count(), self.members().count());
+        let may_be_last = has_keys(node) && lacking + gone >= n.min(members + gone);
         match (holding(node), is_on_ring(node)) {
-            _ if holders(root).iter().all(|it| it.node != node) => Ok(()),
-            (Holding::Silent, true) if may_be_last && !is_draining => Err(
+            _ if !is_holder(node) => Ok(()),
+            (Holding::Silent, _) if may_be_last && !may_lose_keys => Err(
                 "removing a member that is down and may have the last copy of eventual keys; start it, and run quorate shards \
-                 drain --wait. If it is lost for good, drain it without --wait to give those keys up",
+                 drain --wait. If it is lost for good, quorate member remove --lose-eventual-keys gives those keys up",
             ),
             (Holding::Silent, _) | (Holding::Complete, false) => Ok(()),
             _ => Err(
@@ -129,6 +176,8 @@ pub(super) fn assess(
     let mut health =
         KeyspaceHealth { name: EVENTUAL_KEYSPACE.into(), shards: 1, ..KeyspaceHealth::default() };
     health.emptied = keys.off_ring().filter(is_settled).map(|it| it.0).collect();
+    let is_refilling = |node: &u64| ring.working > 0 && reports.contains_key(&NodeId(*node));
+    health.refilling = ring.missing.iter().copied().filter(is_refilling).collect();
     if keys.members().filter(|it| reports.contains_key(it)).count() < needed as usize {
         health.unavailable.push(ring);
     } else if !ring.missing.is_empty() {

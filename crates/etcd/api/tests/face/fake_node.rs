@@ -134,6 +134,7 @@ impl FakeNode {
                 | RequestBody::Placement
                 | RequestBody::Topology
                 | RequestBody::SetReplicas { .. }
+                | RequestBody::GiveUpMember(_)
                 | RequestBody::ChangePlacement(_)
                 | RequestBody::SplitShard { .. }
                 | RequestBody::MoveReplica { .. }
