@@ -18,20 +18,23 @@ class Scene:
 
     def __init__(self, cluster):
         self.cluster, [self.first] = cluster, cluster.start_kafka(1)
-        cluster.until("the balancer is off", lambda: self.first.command("shards", "placement", "--balancer", "off") is not None)
-        self.producer = Producer(self.connect(self.first), NAME)
+        self.producer = Producer(cluster.cleanup.enter_context(closing(Connection(self.first.kafka_port))), NAME)
+        self.configure("--keyspace", f"topic/{NAME}", "--replicas", "1")
+        self.configure("--keyspace", "kafka-coordinators", "--replicas", "3")
         self.remote, *self.replicas = [cluster.add_data_node() for _ in range(4)]
         for node in cluster.nodes:
             cluster.await_ready(node)
+        cluster.until("the coordinator has grown", lambda: len(self.coordinator()["members"]) == 3)
+        self.configure("--balancer", "off")
         self.place(lambda: self.shards(f"topic/{NAME}")[0], [self.remote])
-        self.first.command("shards", "placement", "--keyspace", "kafka-coordinators", "--replicas", "3")
+        self.place(lambda: self.shards(f"topic/{NAME}")[1], [self.first])
         self.place(self.coordinator, self.replicas)
 
-    def connect(self, node):
-        return self.cluster.cleanup.enter_context(closing(Connection(node.kafka_port)))
+    def configure(self, *words):
+        self.cluster.until("the placement is set", lambda: self.first.command("shards", "placement", *words) is not None)
 
     def shards(self, keyspace):
-        listed = json.loads(self.first.command("shards", "list", "--keyspace", "kafka", "--json"))
+        listed = json.loads(self.first.command("shards", "list", "--keyspace", "kafka", "--json") or "[]")
         return [it for it in listed if it["keyspace"] == keyspace]
 
     def coordinator(self):
@@ -94,8 +97,6 @@ class Scene:
         self.first.kill()
         for node in self.first, survivor:
             node.start()
-        self.cluster.await_ready(self.first)
-        self.producer.broker = self.connect(self.first)
         self.cluster.until("it is planned", lambda: "goes on from" in (self.first.command("shards", "recover", old) or ""))
         recover = "shards", "recover", old, "--yes"
         self.cluster.until("it is recovered", lambda: self.first.command(*recover) or str(self.coordinator()["id"]) != old)
