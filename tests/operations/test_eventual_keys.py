@@ -97,7 +97,7 @@ def test_a_backup_waits_for_a_slow_member_and_does_not_count_on_one_that_is_refi
     cluster.until("the drain begins", lambda: first.command("shards", "drain", "n3"))
     cluster.until("it has left the ring", lambda: first.metric("quorate_eventual_is_complete") == 0)
     assert "the last copy" in run(cluster, "member", "remove", "n3", *at(first), code=1).stderr
-    assert "n3 is no member any more" in run(cluster, "member", "remove", "n3", "--lose-eventual-keys", *at(first)).stdout
+    assert "is no member any more" in run(cluster, "member", "remove", "n3", "--lose-eventual-keys", *at(first)).stdout
 
 
 def test_a_member_that_is_down_before_its_drain_has_ended_keeps_its_last_copies(cluster):

@@ -291,6 +291,8 @@ def test_keys_with_one_copy_follow_the_members_and_a_silent_one_is_named(cluster
     cluster.await_ready(second)
     cluster.until("it gets its share", lambda: second.metric("quorate_eventual_elements") > 50)
     await_rest(cluster, cluster.nodes)
+    # No member becomes complete while another is down.
+    cluster.until("both are complete", lambda: all(it.metric("quorate_eventual_is_complete") == 1 for it in cluster.nodes))
     carts.advance(second)
     assert second.stop() == 0
     warning = "under-replicated shards of eventual: 1023 (no working replica on n2)"
