@@ -67,7 +67,8 @@ async fn a_member_whose_data_was_changed_is_found_and_named_and_nothing_changes_
     let victim = status.header().expect("an answer has a header").member_id();
     cluster.terminate(VICTIM).await.expect("it stops");
     falsify(&cluster.data_dir(VICTIM), b"a genuine value", b"a falsified one");
-    cluster.restart(VICTIM).await.expect("it comes back");
+    // The alarm may come before the node is ready, and then it never is.
+    cluster.launch(VICTIM).expect("it starts");
 
     let began = Instant::now();
     while alarms(&mut client).await.is_empty() {
