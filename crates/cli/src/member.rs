@@ -1,11 +1,11 @@
 //! `quorate member`: lists and changes the members.
 
 use clap::{Args, Subcommand};
-use quorate_client::Client;
 use quorate_client::proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, ResponseHeader,
 };
+use quorate_client::{Client, ClientError};
 use serde_json::{Value, json};
 
 use crate::error::CliError;
@@ -105,14 +105,14 @@ pub(crate) fn run(args: MemberArgs) -> Result<(), CliError> {
         }
         MemberCommand::Remove(RemoveArgs { named, lose_eventual_keys }) => {
             named.about(async |client, Member { id, .. }| {
-                let said = Said { here: "is no member any more", etcdctl: "removed from" };
-                if !lose_eventual_keys {
-                    let answer = client.member_remove(MemberRemoveRequest { id }).await?;
-                    return Ok((answer.header, answer.members, said));
+                let said = |here| Said { here, etcdctl: "removed from" };
+                if lose_eventual_keys {
+                    let MemberListResponse { header, members } = give_up(client, id).await?;
+                    let here = "is no member any more; any eventual keys that only it had are lost";
+                    return Ok((header, members, said(here)));
                 }
-                client.give_up_member(id).await?;
-                let list = client.member_list(MemberListRequest { linearizable: true }).await?;
-                Ok((list.header, list.members, said))
+                let answer = client.member_remove(MemberRemoveRequest { id }).await?;
+                Ok((answer.header, answer.members, said("is no member any more")))
             })
         }
         MemberCommand::Update(UpdateArgs { named, peer_urls }) => {
@@ -187,6 +187,20 @@ fn list(CallArgs { output, endpoints }: &CallArgs) -> Result<(), CliError> {
         }
         Some(WriteOut::Simple) => print(&table::with_commas(&rows())),
     }
+}
+
+/// Removes a member that may have the last copy of eventual keys. Returns the other members.
+async fn give_up(client: &Client, id: u64) -> Result<MemberListResponse, CliError> {
+    client.give_up_member(id).await.map_err(|error| match &error {
+        ClientError::Refused { endpoint, message, .. } if message.starts_with("unknown method") => {
+            let cause = format!(
+                "{endpoint} is too old for --lose-eventual-keys; send this to a member that is upgraded"
+            );
+            CliError::Explained { cause, error }
+        }
+        _ => error.into(),
+    })?;
+    Ok(client.member_list(MemberListRequest { linearizable: true }).await?)
 }
 
 async fn register(client: &Client, args: &AddArgs) -> Result<MemberAddResponse, CliError> {
