@@ -28,7 +28,7 @@ use crate::testbed::Testbed;
 /// Separates these draws from all others of the seed.
 const PURPOSE: u64 = 0x0077_686f_6c65;
 const REPLICAS: u32 = 3;
-/// The level of the earlier version in an upgrade. All keyspaces have their features there, and later levels change their formats.
+/// The level of the earlier version in an upgrade. It has all features, and later levels change their formats.
 const UPGRADE_FROM: Level = Level(12);
 
 /// What a suite adds to the runs.
