@@ -15,7 +15,7 @@ use crate::ensemble::{Ensemble, Tallies};
 use crate::eventual::{self, EventualClients};
 use crate::feeds::Feeds;
 use crate::kafka::{self, files::Harm};
-use crate::levels::RollingUpgrade;
+use crate::levels::{RollingUpgrade, after_upgrade};
 use crate::losses::LostDisks;
 use crate::ranges::{self, RangeTrial};
 use crate::slots::transactions::Profile;
@@ -61,7 +61,7 @@ struct Setting {
     has_queues: bool,
     /// Redis locks, rate limits and expiry. Their rules need one exact clock, so nodes take no clock readings then.
     has_timed: bool,
-    /// The feature level before a rolling upgrade, which brings the next one.
+    /// The feature level before a rolling upgrade.
     upgrade_from: Option<Level>,
     /// Redis transactions across shards.
     has_transactions: bool,
@@ -236,7 +236,7 @@ pub(crate) fn run(
         )
         .with_if(
             setting.upgrade_from.is_some(),
-            RollingUpgrade::new(Level(level.0 + 1), testbed.versions.clone()),
+            RollingUpgrade::new(after_upgrade(level), testbed.versions.clone()),
         );
     let parts = match addition {
         Addition::Kafka(kafka) => kafka.install(&mut testbed, parts),

@@ -28,6 +28,11 @@ pub(crate) use upgrade::RollingUpgrade;
 /// The level that only the next version knows.
 pub(crate) const NEXT: Level = Level(LEVEL.0 + 1);
 
+/// The level that a node knows after an upgrade: this version's, or else the next.
+pub(crate) fn after_upgrade(before: Level) -> Level {
+    if before < LEVEL { LEVEL } else { NEXT }
+}
+
 /// How often nodes are looked after.
 const LOOK: Duration = Duration::from_millis(100);
 /// How long a node is down to be upgraded.

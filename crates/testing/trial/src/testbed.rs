@@ -93,7 +93,7 @@ impl Testbed {
         Outcome { result, trace, workload: workload.workload.tallies() }
     }
 
-    /// Runs one workload. A node of the next version knows one feature level more than its configuration says.
+    /// Runs one workload. A node of the next version knows a later feature level than its configuration says.
     pub(crate) fn simulate<W: Workload<Node>>(
         &self,
         workload: W,
@@ -103,7 +103,7 @@ impl Testbed {
         configs.iter_mut().for_each(configure);
         let upgrade = |config: &Config| {
             let mut next = config.clone();
-            next.level.0 += 1;
+            next.level = crate::levels::after_upgrade(config.level);
             next
         };
         let next_configs = configs.iter().map(upgrade).collect();
