@@ -15,7 +15,10 @@ async function open(context, home) {
   const page = await context.newPage();
   const refused = /status of 400/; // what a refused setup is answered with
   page.on("console", (message) => {
-    if (message.type() === "error" && !refused.test(message.text())) complaints.push(message.text());
+    const { url } = message.location();
+    // The browser asks for an icon by itself, if it stays long enough on a page that only leads to another.
+    if (message.type() !== "error" || refused.test(message.text()) || url.endsWith("/favicon.ico")) return;
+    complaints.push(`${message.text()} at ${url}`);
   });
   page.on("pageerror", (error) => complaints.push(error.message));
   page.on("request", (request) => {
