@@ -14,10 +14,13 @@
 //! *Life of an import.* [`Engine::import`] opens an empty map beside the one in use; sorted pairs are added to it; and
 //! [`Engine::adopt`] replaces the one in use with it, durably and atomically: a crash leaves the old map or the new one.
 //!
+//! The stores are not generic over the engine: they hold an [`AnyEngine`].
+//!
 //! What must never live here: the meaning of the bytes, which only the store knows.
 //!
 //! Open first: this file, then [`memory`], then [`lsm`].
 
+mod any;
 mod disk;
 pub mod lsm;
 pub mod memory;
@@ -28,6 +31,7 @@ use std::ops::{Bound, RangeBounds};
 use bytes::Bytes;
 use thiserror::Error;
 
+pub use any::{AnyEngine, AnyImport, AnyView, ViewRef};
 pub use disk::DiskSpace;
 pub use lsm::{EngineOptions, FlushObserver, Limits, LsmEngine, RangeLimits, Resources};
 pub use memory::{MemoryDisk, MemoryEngine};

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
@@ -31,6 +33,7 @@ struct Kept {
     are_views_failing: bool,
     /// How often it is still used until that fails, if it is to.
     uses_left: Option<u64>,
+    scans: u64,
 }
 
 impl Kept {
@@ -122,6 +125,11 @@ impl MemoryDisk {
         self.kept().is_failing
     }
 
+    /// How many scans the views of its engines have begun.
+    pub fn scans_of_views(&self) -> u64 {
+        self.kept().scans
+    }
+
     fn kept(&self) -> MutexGuard<'_, Kept> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -177,6 +185,7 @@ pub struct MemoryEngine {
     unflushed_bytes: u64,
     /// The flush that was begun: what will be durable, and up to which batch.
     flushing: Option<(Arc<Map>, BatchNumber)>,
+    reads_left: Option<Arc<AtomicUsize>>,
 }
 
 impl MemoryEngine {
@@ -191,7 +200,20 @@ impl MemoryEngine {
             durable: BatchNumber(0),
             unflushed_bytes: 0,
             flushing: None,
+            reads_left: None,
         }
+    }
+
+    /// Has each key or pair that is read take one from a counter, and fail if the counter is zero. So a scan can fail halfway.
+    /// Views are not limited.
+    pub fn with_reads_left(self, reads_left: Arc<AtomicUsize>) -> Self {
+        MemoryEngine { reads_left: Some(reads_left), ..self }
+    }
+
+    fn count_read(&self) -> Result<()> {
+        let Some(left) = &self.reads_left else { return Ok(()) };
+        let counted = left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
+        counted.map(drop).map_err(|_| failure())
     }
 
     /// Reads once. Returns why that fails, if it does.
@@ -218,6 +240,7 @@ impl Default for MemoryEngine {
 
 impl View for MemoryEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.count_read()?;
         match self.read() {
             Some(trouble) => Err(trouble),
             None => self.found.get(&self.map, self.rotten().as_deref(), key),
@@ -231,6 +254,7 @@ impl View for MemoryEngine {
         let trouble = self.read();
         let is_whole = trouble.is_none();
         let pairs = self.found.pairs(&self.map, self.rotten(), range);
+        let pairs = pairs.map(|pair| self.count_read().and(pair));
         trouble.map(Err).into_iter().chain(pairs.filter(move |_| is_whole))
     }
 }
@@ -350,6 +374,7 @@ impl View for MemoryView {
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
         let trouble = self.read();
         let is_whole = trouble.is_none();
+        self.disk.kept().scans += 1;
         let pairs = self.found.pairs(&self.map, self.rotten.clone(), range);
         trouble.map(Err).into_iter().chain(pairs.filter(move |_| is_whole))
     }

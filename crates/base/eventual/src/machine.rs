@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{Input, NodeId, Out, Protocol, RequestId, UnixMillis};
-use quorate_engine::{Engine, EngineError, MemoryEngine};
+use quorate_engine::{AnyEngine, Engine, EngineError};
 
 use super::address::Partition;
 use super::cleanup::Cleanup;
@@ -49,8 +49,10 @@ pub enum Space {
 }
 
 /// The eventual keys of one node. It does nothing until it has a topology with a prefix.
+///
+/// Only the lab chooses another engine: its states must be values that can be cloned and compared.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Eventual<E: Engine = MemoryEngine> {
+pub struct Eventual<E: Engine = AnyEngine> {
     pub(super) config: Config,
     pub(super) disk: Disk<E>,
     pub(super) topology: Topology,

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use quorate_api_etcd::backend::{Backend, BackendError, appendix_offset};
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_kv::request::Revision;
 use quorate_kv::store::snapshot::{CHUNK_HEAD_BYTES, SnapshotWriter, chunk_bytes};
 use quorate_server::Config;
@@ -315,7 +315,7 @@ fn first_chunk(path: &Path) -> Result<Summary, String> {
     let bytes = chunk_bytes(0, start).map_err(|error| error.to_string())?;
     let bytes = usize::try_from(bytes).map_err(|_| "its first chunk is too long")?;
     let chunk = head.get(..bytes).ok_or("its first chunk is too long")?;
-    let mut engine = MemoryEngine::default();
+    let mut engine = AnyEngine::in_memory();
     let begun = SnapshotWriter::begin(&mut engine);
     let mut writer = begun.map_err(|error| error.to_string())?;
     writer.add(chunk).map_err(|error| error.to_string())?;

@@ -377,7 +377,8 @@ mod tests {
     #[tokio::test]
     async fn what_could_not_be_read_is_told_once_it_can_though_nothing_new_comes() {
         let disk = MemoryDisk::new();
-        let mut store = Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).unwrap();
+        let mut store =
+            Store::open(MemoryEngine::open(disk.clone()).into(), Mutants::NONE).unwrap();
         put(&mut store);
         disk.set_failing(true);
         let unreadable = History::new(1, store.prepare_changes());

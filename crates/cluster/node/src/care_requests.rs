@@ -10,7 +10,7 @@ use quorate_root::Root;
 use crate::node::Models;
 use crate::service::NodeResponse;
 
-impl<E: Engine> Models<E> {
+impl Models {
     /// Returns the answer if it is known now.
     pub(crate) fn care(
         &mut self,

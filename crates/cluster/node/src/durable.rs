@@ -4,29 +4,29 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::GroupId;
-use quorate_engine::{Engine, EngineError, MemoryEngine};
+use quorate_engine::{AnyEngine, Engine, EngineError, MemoryEngine};
 use quorate_kafka_log::Volume;
 use quorate_kv::store::applied_in;
 use quorate_multiraft::{Logs, NoVolumes, VolumeFactory, wire};
 use quorate_raft as raft;
 
 /// What a node knows after a crash.
-pub struct Durable<E = MemoryEngine> {
+pub struct Durable {
     /// What the log says.
     pub logs: Logs,
     /// What each group's store is kept in, opened.
-    pub engines: BTreeMap<GroupId, E>,
+    pub engines: BTreeMap<GroupId, AnyEngine>,
     /// Makes engines for replicas that begin while the node runs.
-    pub factory: Box<dyn VolumeFactory<E>>,
+    pub factory: Box<dyn VolumeFactory<AnyEngine>>,
     /// What each replica of a Kafka partition is kept in, opened.
     pub partitions: BTreeMap<GroupId, Volume>,
     /// Makes those for new replicas.
     pub partition_factory: Box<dyn VolumeFactory<Volume>>,
 }
 
-impl<E: Engine> Durable<E> {
+impl Durable {
     /// Nothing but engines, for a log to be folded onto.
-    pub fn new(engines: BTreeMap<GroupId, E>) -> Self {
+    pub fn new(engines: BTreeMap<GroupId, AnyEngine>) -> Self {
         Durable {
             logs: Logs::default(),
             engines,
@@ -37,7 +37,7 @@ impl<E: Engine> Durable<E> {
     }
 
     /// With a place for new replicas.
-    pub fn with_factory(self, factory: impl VolumeFactory<E> + 'static) -> Self {
+    pub fn with_factory(self, factory: impl VolumeFactory<AnyEngine> + 'static) -> Self {
         Durable { factory: Box::new(factory), ..self }
     }
 
@@ -71,7 +71,7 @@ impl<E: Engine> Durable<E> {
 impl Durable {
     /// Nothing, with empty engines in memory.
     pub fn in_memory(groups: &[GroupId]) -> Self {
-        Durable::new(groups.iter().map(|group| (*group, MemoryEngine::default())).collect())
+        Durable::new(groups.iter().map(|group| (*group, AnyEngine::in_memory())).collect())
     }
 }
 
@@ -80,7 +80,7 @@ impl Durable {
 ///
 /// # Errors
 /// If the engine could not be read, which says nothing of what is in it.
-pub fn membership_in(engine: &impl Engine) -> Result<Option<Arc<raft::Membership>>, EngineError> {
+pub fn membership_in(engine: &AnyEngine) -> Result<Option<Arc<raft::Membership>>, EngineError> {
     let applied = applied_in(engine)?.and_then(|applied| wire::decode_snapshot(applied).ok());
     Ok(applied.map(|applied| applied.membership))
 }

@@ -83,14 +83,14 @@ impl From<EventualResponse> for NodeResponse {
     }
 }
 
-impl<E: Engine> Node<E> {
+impl Node {
     /// The machine of eventual keys. There is none until a prefix is declared.
-    pub fn eventual(&self) -> Option<&Eventual<E>> {
+    pub fn eventual(&self) -> Option<&Eventual> {
         self.models.eventual.machine.as_ref()
     }
 }
 
-impl<E: Engine> Models<E> {
+impl Models {
     /// Returns the answer if it is known now.
     pub(crate) fn ask_eventual(
         &mut self,
@@ -141,7 +141,7 @@ impl<E: Engine> Models<E> {
         let directory = cx.host.directory();
         let is_due = |(_, known): &(RequestId, Option<u64>)| *known != Some(directory.version);
         // Clients are admitted without a majority from here on, by the users that root has. So it must have all that it had.
-        let has_caught_up = |root: &crate::Shard<E>| {
+        let has_caught_up = |root: &crate::Shard| {
             root.why_unusable().is_none() && root.applied() >= root.raft().commit()
         };
         if self.eventual.watchers.iter().any(is_due)

@@ -3,7 +3,7 @@
 //! The shards of etcd's keyspace are not among them: a backup has their keys in etcd's own format.
 
 use quorate_core::Mutants;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::{AnyEngine, Engine, EngineError};
 use quorate_etcd_keyspace::salvage::{Source, salvage};
 use quorate_kafka_groups::GroupState;
 use quorate_kafka_log::{Partition, Volume};
@@ -38,7 +38,7 @@ pub enum BackupRequest {
     Salvage(Vec<Source>),
 }
 
-impl<E: Engine> Node<E> {
+impl Node {
     /// How much the usable replicas have yet to apply of what is committed; 0 once they have caught up.
     pub fn backlog(&self) -> u64 {
         let Models { slots, ranges, partitions, coordinators, .. } = &self.models;
@@ -49,7 +49,7 @@ impl<E: Engine> Node<E> {
     }
 }
 
-impl<E: Engine> Models<E> {
+impl Models {
     pub(crate) fn ask_for_backup(&mut self, request: BackupRequest, host: &Host) -> NodeResponse {
         match request {
             BackupRequest::Export(selection) => {
@@ -84,16 +84,16 @@ impl<E: Engine> Models<E> {
 ///
 /// # Errors
 /// As there, or if this version does not have the shard's data model.
-pub fn restore_shard<E: Engine>(
-    engine: E,
+pub fn restore_shard(
+    engine: AnyEngine,
     RestoredShard { kind, entry, .. }: &RestoredShard,
     chunks: Option<ChunkStream<'_>>,
     last_token: u64,
-) -> Result<E, EngineError> {
+) -> Result<AnyEngine, EngineError> {
     match *kind {
-        Kind::SLOTS => restore::<SlotState<E>>(engine, &Mutants::NONE, entry, chunks, last_token),
+        Kind::SLOTS => restore::<SlotState>(engine, &Mutants::NONE, entry, chunks, last_token),
         Kind::COORDINATORS => {
-            restore::<GroupState<E>>(engine, &Mutants::NONE, entry, chunks, last_token)
+            restore::<GroupState>(engine, &Mutants::NONE, entry, chunks, last_token)
         }
         Kind(number) => Err(EngineError::Io {
             action: "restore",

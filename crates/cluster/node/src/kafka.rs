@@ -94,7 +94,7 @@ impl From<KafkaResponse> for NodeResponse {
     }
 }
 
-impl<E: Engine> Node<E> {
+impl Node {
     /// The replica of a partition.
     pub fn partition(&self, group: GroupId) -> Option<&Replica<log::Partition>> {
         self.models.partitions.shards.get(group)
@@ -106,17 +106,17 @@ impl<E: Engine> Node<E> {
     }
 
     /// The replica of a coordinator.
-    pub fn coordinator(&self, group: GroupId) -> Option<&groups::GroupShard<E>> {
+    pub fn coordinator(&self, group: GroupId) -> Option<&groups::GroupShard> {
         self.models.coordinators.shards.get(group)
     }
 
     /// All replicas of coordinators.
-    pub fn coordinators(&self) -> impl Iterator<Item = (GroupId, &groups::GroupShard<E>)> {
+    pub fn coordinators(&self) -> impl Iterator<Item = (GroupId, &groups::GroupShard)> {
         self.models.coordinators.shards.iter()
     }
 }
 
-impl<E: Engine> Models<E> {
+impl Models {
     /// Returns the answer if it is known now.
     pub(crate) fn ask_kafka(
         &mut self,

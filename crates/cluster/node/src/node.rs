@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId, UnixMillis};
-use quorate_engine::{Engine, EngineError, MemoryEngine};
+use quorate_engine::{AnyEngine, Engine, EngineError, MemoryEngine};
 use quorate_etcd_keyspace::{Progress, RangeShard, Ranges};
 use quorate_kafka_groups::{self as groups, Coordinators};
 use quorate_kafka_log::{Partitions, Volume};
@@ -46,46 +46,46 @@ pub const MUTANTS: &[&str] = &[
 ];
 
 /// One event loop of a node.
-pub struct Node<E: Engine = MemoryEngine> {
+pub struct Node {
     pub(crate) host: Host,
-    pub(crate) models: Models<E>,
+    pub(crate) models: Models,
 }
 
 /// All that has replicas on the host.
-pub(crate) struct Models<E: Engine> {
-    pub(crate) roots: Roots<E>,
-    pub(crate) slots: Slots<E>,
-    pub(crate) ranges: Ranges<E>,
+pub(crate) struct Models {
+    pub(crate) roots: Roots,
+    pub(crate) slots: Slots,
+    pub(crate) ranges: Ranges,
     pub(crate) partitions: Partitions,
-    pub(crate) coordinators: Coordinators<E>,
-    pub(crate) eventual: EventualHost<E>,
+    pub(crate) coordinators: Coordinators,
+    pub(crate) eventual: EventualHost,
     /// The answers of this step.
     pub(crate) answers: Vec<(RequestId, NodeResponse)>,
 }
 
-impl<E: Engine> Node<E> {
+impl Node {
     /// The replica of root, or of another group of the configuration.
-    pub fn shard(&self, group: GroupId) -> Option<&Root<E>> {
+    pub fn shard(&self, group: GroupId) -> Option<&Root> {
         self.models.roots.0.get(&group)
     }
 
     /// All such replicas.
-    pub fn shards(&self) -> impl Iterator<Item = (GroupId, &Root<E>)> {
+    pub fn shards(&self) -> impl Iterator<Item = (GroupId, &Root)> {
         self.models.roots.0.iter().map(|(group, root)| (*group, root))
     }
 
     /// The replica of a Redis shard.
-    pub fn slot_shard(&self, group: GroupId) -> Option<&SlotShard<E>> {
+    pub fn slot_shard(&self, group: GroupId) -> Option<&SlotShard> {
         self.models.slots.shards.get(group)
     }
 
     /// All replicas of Redis shards.
-    pub fn slot_shards(&self) -> impl Iterator<Item = (GroupId, &SlotShard<E>)> {
+    pub fn slot_shards(&self) -> impl Iterator<Item = (GroupId, &SlotShard)> {
         self.models.slots.shards.iter()
     }
 
     /// All replicas of etcd shards.
-    pub fn range_shards(&self) -> impl Iterator<Item = (GroupId, &RangeShard<E>)> {
+    pub fn range_shards(&self) -> impl Iterator<Item = (GroupId, &RangeShard)> {
         self.models.ranges.shards.iter()
     }
 
@@ -152,7 +152,7 @@ impl<E: Engine> Node<E> {
     }
 
     /// The engines and the partitions of a node that has stopped, to be flushed.
-    pub fn into_volumes(self) -> (BTreeMap<GroupId, E>, BTreeMap<GroupId, Volume>) {
+    pub fn into_volumes(self) -> (BTreeMap<GroupId, AnyEngine>, BTreeMap<GroupId, Volume>) {
         let Models { roots, slots, ranges, partitions, coordinators, eventual, .. } = self.models;
         let roots = roots.0.into_iter().map(|(group, root)| (group, root.into_engine()));
         let engines = roots.chain(slots.shards.into_volumes()).chain(ranges.shards.into_volumes());
@@ -186,7 +186,7 @@ impl<E: Engine> Node<E> {
     }
 }
 
-impl<E: Engine> Models<E> {
+impl Models {
     pub(crate) fn owners(&mut self) -> [&mut dyn Groups; 5] {
         let Models { roots, slots, ranges, partitions, coordinators, .. } = self;
         [
@@ -276,21 +276,21 @@ impl<E: Engine> Models<E> {
 
 // `inline(never)` shortens builds: a crate reuses a dependency's copy of such a generic function. The tests of `quorate-trial`
 // reuse the node of their library.
-impl<E: Engine> Protocol for Node<E> {
+impl Protocol for Node {
     type Config = Config;
     type Message = Envelope;
     type Timer = Timer;
     type Record = Record;
-    type Durable = Durable<E>;
+    type Durable = Durable;
     type Request = NodeRequest;
     type Response = NodeResponse;
 
-    fn fold(durable: &mut Durable<E>, number: u64, record: Record) {
+    fn fold(durable: &mut Durable, number: u64, record: Record) {
         durable.logs.fold(number, record);
     }
 
     #[inline(never)]
-    fn recover(config: &Config, durable: Durable<E>, out: &mut Out<'_, Self>) -> Self {
+    fn recover(config: &Config, durable: Durable, out: &mut Out<'_, Self>) -> Self {
         let (with_volumes, synced) = (durable.groups(), out.persisted());
         let Durable { mut logs, mut engines, factory, partitions, partition_factory } = durable;
         let (of_root, hosting) = (Arc::new(config.of_root()), Arc::new(config.of_host()));

@@ -15,7 +15,7 @@ use crate::event_loops::LoopRequest;
 use crate::node::Models;
 use crate::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
 
-impl<E: Engine> Models<E> {
+impl Models {
     pub(crate) fn ask(&mut self, id: RequestId, request: NodeRequest, cx: &mut Context<'_>) {
         let answer = match request.body {
             RequestBody::Slot { slot, .. } if !self.slots.is_here(slot, cx.host.directory()) => {

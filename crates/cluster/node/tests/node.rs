@@ -285,8 +285,9 @@ fn a_restart_applies_only_what_its_store_has_not() {
     let disks: BTreeMap<GroupId, MemoryDisk> =
         GROUPS.iter().map(|group| (*group, MemoryDisk::new())).collect();
     let base = || {
-        let open =
-            |(group, disk): (&GroupId, &MemoryDisk)| (*group, MemoryEngine::open(disk.clone()));
+        let open = |(group, disk): (&GroupId, &MemoryDisk)| {
+            (*group, MemoryEngine::open(disk.clone()).into())
+        };
         Durable::new(disks.iter().map(open).collect())
     };
     let mut node = Driven::boot_with(1, base(), |config| {
@@ -303,7 +304,8 @@ fn a_restart_applies_only_what_its_store_has_not() {
         }
     }
     let mut durable = base();
-    let kept = Store::open(MemoryEngine::open(disks[&GROUPS[0]].clone()), Mutants::NONE).unwrap();
+    let kept =
+        Store::open(MemoryEngine::open(disks[&GROUPS[0]].clone()).into(), Mutants::NONE).unwrap();
     assert_eq!(kept.revision(), Revision(3), "two of three puts are durable in the store");
     for (number, record) in (1..).zip(node.deeds.records.clone()) {
         <Node as Protocol>::fold(&mut durable, number, record);

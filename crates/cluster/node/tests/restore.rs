@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::{Mutants, NodeId};
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_kv::error::Error;
 use quorate_kv::request::{
     Command, CompactRequest, KeyRange, KeyValue, LeaseId, PutRequest, Query, RangeEnd,
@@ -52,7 +52,7 @@ fn restore(
     chunks: &[Bytes],
     raised_by: Option<u64>,
 ) -> Result<(SnapshotInfo, Store), RestoreError> {
-    let mut restore = Restore::begin(MemoryEngine::default())?;
+    let mut restore = Restore::begin(AnyEngine::in_memory())?;
     for chunk in chunks {
         restore.add(chunk)?;
     }

@@ -74,13 +74,13 @@ trait Source: Send + Sync {
     fn contents(&self, memory_bytes: usize) -> Box<dyn Contents>;
 }
 
-impl<V: View + Clone + Send + Sync + 'static> Source for Dump<V> {
+impl Source for Dump {
     fn contents(&self, memory_bytes: usize) -> Box<dyn Contents> {
         Box::new(self.clone().within(memory_bytes))
     }
 }
 
-impl<V: View + Send> Contents for Dump<V> {
+impl Contents for Dump {
     fn compact_revision(&self) -> Revision {
         self.compact_revision
     }
@@ -108,7 +108,7 @@ impl<V: View + Send> Contents for Dump<V> {
 
 impl Backup {
     /// Makes a backup of a store, at a replica in this term.
-    pub(crate) fn new<E: Engine>(term: u64, store: &mut Store<E>) -> Self {
+    pub(crate) fn new(term: u64, store: &mut Store) -> Self {
         Backup {
             term,
             revision: store.revision(),

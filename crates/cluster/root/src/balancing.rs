@@ -70,7 +70,7 @@ pub(crate) struct Balancing {
     at_rest: Option<(u64, Vec<Member>)>,
 }
 
-impl<E: Engine> Root<E> {
+impl Root {
     /// Time has passed: notes which members are silent, if this replica leads.
     pub(crate) fn count_silences(&mut self) {
         let (raft, balancing) = (&self.replica.raft, &mut self.balancing);

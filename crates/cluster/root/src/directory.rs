@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::levels::{HASH_KEYSPACE, KEYSPACES, PLACEMENT};
 use crate::{Admitted, Root};
 
-impl<E: Engine> Root<E> {
+impl Root {
     /// The directory that this replica has.
     pub fn directory(&self) -> Directory {
         Directory::read(self.replica.state.store.directory().clone()).unwrap_or_default()
@@ -99,10 +99,7 @@ impl<E: Engine> Root<E> {
 }
 
 /// The command that turns the store's directory into the next. It also tells the ledger if other shards have etcd's keys then.
-pub(crate) fn change_to<E: Engine>(
-    next: &Directory,
-    store: &Store<E>,
-) -> Result<Command, StoreError> {
+pub(crate) fn change_to(next: &Directory, store: &Store) -> Result<Command, StoreError> {
     let version = next.version;
     // A delta against another version could still be accepted later, and would then give a wrong directory.
     if version != store.directory_version() + 1 {

@@ -87,7 +87,7 @@ impl Expiries {
     }
 
     /// Finds the next leases whose time is over.
-    fn find_overdue<E: Engine>(&mut self, store: &Store<E>) -> Vec<LeaseId> {
+    fn find_overdue(&mut self, store: &Store) -> Vec<LeaseId> {
         let exists = |id: &LeaseId| store.leases_from(*id).next() == Some(*id);
         if self.due.len() + self.overdue.len() > 2 * store.leases() {
             self.due.retain(|id, _| exists(id));
@@ -123,7 +123,7 @@ impl Expiries {
     }
 }
 
-impl<E: Engine> Root<E> {
+impl Root {
     /// With shards: the leases whose time has run out at the last tick. [`Root::end_overdue`] may end each.
     pub fn newly_overdue(&self) -> &[LeaseId] {
         &self.replica.state.expiries.newly_overdue

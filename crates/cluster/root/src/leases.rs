@@ -38,7 +38,7 @@ impl LeaseTime {
     }
 }
 
-impl<E: Engine> Root<E> {
+impl Root {
     /// Time has passed, of which the last timer tells. It counts if this replica has led all the while.
     pub(crate) fn count_time(&mut self) {
         let (term, from_ms) = (self.raft().term(), self.store().lease_clock_ms());
@@ -92,7 +92,7 @@ impl<E: Engine> Root<E> {
     }
 }
 
-impl<E: Engine> State<E> {
+impl State {
     /// Applies a tick that is in the log at a place of `term`: ends some of the leases that are over, each at a
     /// revision of its own, and moves the clock. All that is to be read is read before: if that fails, nothing has ended, and
     /// when the tick is applied again, as many do as on every other replica.

@@ -96,7 +96,7 @@ pub const RING_ZONES: Level = Level(13);
 /// The level from which on there may be Redis users, and passwords of more than 72 bytes.
 pub const REDIS_USERS: Level = quorate_kv::auth::redis::LEVEL;
 
-impl<E: Engine> Root<E> {
+impl Root {
     /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.
     fn level_wanted(&self) -> Level {
         let of_shards = match self.store().directory_version() {

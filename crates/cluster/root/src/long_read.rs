@@ -45,7 +45,7 @@ pub trait Reader: Send {
     fn read(&mut self, take: &mut dyn FnMut(KeyValue) -> ControlFlow<()>) -> Result<bool, Error>;
 }
 
-impl<V: View + Send> Reader for PreparedRange<V> {
+impl Reader for PreparedRange {
     fn measure(&mut self, size: &mut dyn FnMut(&KeyValue) -> usize) -> Result<Measure, Error> {
         Ok(PreparedRange::measure(self, size)?)
     }
@@ -88,10 +88,7 @@ impl LongRead {
         LongRead { term, range: Arc::new(reader) }
     }
 
-    pub(crate) fn new<V>(term: u64, range: PreparedRange<V>) -> Self
-    where
-        V: View + Clone + Send + Sync + 'static,
-    {
+    pub(crate) fn new(term: u64, range: PreparedRange) -> Self {
         LongRead::by(term, move || Box::new(range.clone()))
     }
 
@@ -144,10 +141,7 @@ pub struct LongAnswer {
 }
 
 impl LongAnswer {
-    pub(crate) fn new<V>(term: u64, answer: PreparedAnswer<V>) -> Self
-    where
-        V: View + Send + Sync + 'static,
-    {
+    pub(crate) fn new(term: u64, answer: PreparedAnswer) -> Self {
         LongAnswer { term, answer: Arc::new(move || Ok(answer.answer()?)) }
     }
 
@@ -224,15 +218,12 @@ pub struct LongDigest {
 }
 
 impl LongDigest {
-    pub(crate) fn new<V>(
+    pub(crate) fn new(
         term: u64,
         revision: Revision,
-        digest: PreparedDigest<V>,
+        digest: PreparedDigest,
         is_sharded: bool,
-    ) -> Self
-    where
-        V: View + Send + Sync + 'static,
-    {
+    ) -> Self {
         LongDigest {
             term,
             revision,

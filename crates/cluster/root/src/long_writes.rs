@@ -10,7 +10,7 @@ use quorate_kv::wire;
 use crate::long_read::LongWork;
 use crate::{Admitted, Answer, Root};
 
-impl<E: Engine> Root<E> {
+impl Root {
     /// Proposes a valid command, or returns the work that is to be done before. `findings` is what that work has found.
     pub(crate) fn propose_command(
         &mut self,

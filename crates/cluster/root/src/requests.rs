@@ -77,7 +77,7 @@ pub enum Admitted {
     Kept,
 }
 
-impl<E: Engine> Root<E> {
+impl Root {
     /// Checks a client's command.
     pub fn command(&mut self, user: Option<Principal>, mut command: Command) -> Admitted {
         if let Command::LeaseGrant(grant) = &mut command {

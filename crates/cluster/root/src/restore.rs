@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use quorate_core::Mutants;
-use quorate_engine::Engine;
+use quorate_engine::{AnyEngine, Engine};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, CompactRequest, Level, RaiseLevelRequest};
 use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo, SnapshotWriter};
@@ -43,17 +43,17 @@ pub enum RestoreError {
 }
 
 /// A backup that is being taken in.
-pub struct Restore<E: Engine> {
-    store: Store<E>,
-    writer: SnapshotWriter<E>,
+pub struct Restore {
+    store: Store,
+    writer: SnapshotWriter,
 }
 
-impl<E: Engine> Restore<E> {
+impl Restore {
     /// Begins to fill an engine, whose own content is to go.
     ///
     /// # Errors
     /// As [`Engine::import`].
-    pub fn begin(engine: E) -> Result<Self, RestoreError> {
+    pub fn begin(engine: AnyEngine) -> Result<Self, RestoreError> {
         let (mut store, _) = Store::open_anyway(engine, Mutants::NONE);
         let writer = store.import()?;
         Ok(Restore { store, writer })
@@ -85,7 +85,7 @@ impl<E: Engine> Restore<E> {
         self,
         members: Membership,
         raised_by: Option<u64>,
-    ) -> Result<(SnapshotInfo, E), RestoreError> {
+    ) -> Result<(SnapshotInfo, AnyEngine), RestoreError> {
         let Restore { mut store, writer } = self;
         store.adopt(writer)?;
         found_cluster(store, members, raised_by)
@@ -97,8 +97,8 @@ impl<E: Engine> Restore<E> {
 ///
 /// # Errors
 /// If the engine fails.
-pub fn set_directory<E: Engine>(
-    store: &mut Store<E>,
+pub fn set_directory(
+    store: &mut Store,
     directory: &Directory,
     level: Level,
 ) -> Result<(), RestoreError> {
@@ -112,10 +112,7 @@ pub fn set_directory<E: Engine>(
 ///
 /// # Errors
 /// If it can't be raised so far.
-pub fn raise_revision<E: Engine>(
-    store: &mut Store<E>,
-    by: Option<u64>,
-) -> Result<(), RestoreError> {
+pub fn raise_revision(store: &mut Store, by: Option<u64>) -> Result<(), RestoreError> {
     let Some(by) = by else { return Ok(()) };
     let revision = store.revision().0;
     if !store.skip_revisions(by) {
@@ -132,11 +129,11 @@ pub fn raise_revision<E: Engine>(
 ///
 /// # Errors
 /// As there.
-pub fn found_cluster<E: Engine>(
-    mut store: Store<E>,
+pub fn found_cluster(
+    mut store: Store,
     members: Membership,
     raised_by: Option<u64>,
-) -> Result<(SnapshotInfo, E), RestoreError> {
+) -> Result<(SnapshotInfo, AnyEngine), RestoreError> {
     raise_revision(&mut store, raised_by)?;
     let beginning = Snapshot { index: Index(1), term: Term(1), membership: Arc::new(members) };
     store.commit_with(&encode_snapshot(&beginning));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, RequestId};
-use quorate_engine::{Engine, EngineError, MemoryEngine};
+use quorate_engine::{AnyEngine, Engine, EngineError, MemoryEngine};
 use quorate_kv::store::Store;
 use quorate_kv::watch::{History, Known};
 use quorate_multiraft::host::Signal;
@@ -22,10 +22,10 @@ use crate::state::State;
 use crate::{Admitted, Answer, Config, storage};
 
 /// A replica of root.
-pub struct Root<E: Engine = MemoryEngine> {
+pub struct Root {
     group: GroupId,
     pub(crate) config: Arc<Config>,
-    pub(crate) replica: Replica<State<E>>,
+    pub(crate) replica: Replica<State>,
     answers: VecDeque<(RequestId, Answer)>,
     /// Whether it has acted since [`Root::take_state`].
     has_stepped: bool,
@@ -39,15 +39,15 @@ pub struct Root<E: Engine = MemoryEngine> {
 }
 
 /// The groups that a node's configuration names: root in the first event loop, and none in the others.
-pub struct Roots<E: Engine>(pub BTreeMap<GroupId, Root<E>>);
+pub struct Roots(pub BTreeMap<GroupId, Root>);
 
-impl<E: Engine> Root<E> {
+impl Root {
     /// Starts the replica from its log and its engine.
     pub fn recover(
         group: GroupId,
         (config, hosting): (Arc<Config>, Arc<multiraft::Config>),
         durable: raft::Durable,
-        engine: E,
+        engine: AnyEngine,
         cx: &mut Context<'_>,
     ) -> Self {
         let opened = storage::open(engine, &config, |store| State::new(store, config.clone()));
@@ -75,17 +75,17 @@ impl<E: Engine> Root<E> {
     }
 
     /// The store.
-    pub fn store(&self) -> &Store<E> {
+    pub fn store(&self) -> &Store {
         &self.replica.state.store
     }
 
     /// The store, to take a view of it.
-    pub fn store_mut(&mut self) -> &mut Store<E> {
+    pub fn store_mut(&mut self) -> &mut Store {
         &mut self.replica.state.store
     }
 
     /// The engine, once the node has stopped.
-    pub fn into_engine(self) -> E {
+    pub fn into_engine(self) -> AnyEngine {
         self.replica.state.store.into_engine()
     }
 
@@ -261,12 +261,12 @@ impl<E: Engine> Root<E> {
     }
 }
 
-impl<E: Engine> Roots<E> {
+impl Roots {
     fn with<T>(
         &mut self,
         group: GroupId,
         cx: &mut Context<'_>,
-        act: impl FnOnce(&mut Root<E>, &mut Context<'_>) -> T,
+        act: impl FnOnce(&mut Root, &mut Context<'_>) -> T,
     ) -> Option<T> {
         let root = self.0.get_mut(&group)?;
         let result = act(root, cx);
@@ -275,7 +275,7 @@ impl<E: Engine> Roots<E> {
     }
 }
 
-impl<E: Engine> Groups for Roots<E> {
+impl Groups for Roots {
     fn raft(&self, group: GroupId) -> Option<&Raft> {
         self.0.get(&group).map(Root::raft)
     }

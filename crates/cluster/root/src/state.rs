@@ -22,9 +22,9 @@ use crate::stats::Stats;
 use crate::storage::{self, StoreExport, StoreImport};
 use crate::{Answer, Config, KeyOperation, KeyRequest, levels};
 
-pub(crate) struct State<E: Engine> {
+pub(crate) struct State {
     config: Arc<Config>,
-    pub(crate) store: Store<E>,
+    pub(crate) store: Store,
     pub(crate) stats: Stats,
     pub(crate) expiries: Expiries,
     /// Compactions whose answer waits until their garbage is gone, in the order of the log.
@@ -37,8 +37,8 @@ pub(crate) struct State<E: Engine> {
     pub(crate) late_answers: Vec<(RequestId, Answer)>,
 }
 
-impl<E: Engine> State<E> {
-    pub(crate) fn new(store: Store<E>, config: Arc<Config>) -> Self {
+impl State {
+    pub(crate) fn new(store: Store, config: Arc<Config>) -> Self {
         State {
             config,
             store,
@@ -111,7 +111,7 @@ impl<E: Engine> State<E> {
     /// Where a revision comes from is decided here, and only here: it is counted, also for the writes of shards.
     pub(crate) fn change(
         &mut self,
-        change: impl FnOnce(&mut Store<E>, Revision) -> Result<Applied, StoreError>,
+        change: impl FnOnce(&mut Store, Revision) -> Result<Applied, StoreError>,
     ) -> Result<Applied, StoreError> {
         let next = self.store.revision().next();
         let keys_before = self.store.live_keys();
@@ -144,7 +144,7 @@ impl<E: Engine> State<E> {
     }
 }
 
-impl<E: Engine> StateMachine for State<E> {
+impl StateMachine for State {
     type Query = (Option<Principal>, Query);
     /// None if the answer comes [late](State::late_answers), or is not awaited.
     type Reply = Option<Answer>;
@@ -200,9 +200,9 @@ impl<E: Engine> StateMachine for State<E> {
     }
 }
 
-impl<E: Engine> Storage for State<E> {
-    type Export = StoreExport<E::View>;
-    type Import = StoreImport<E>;
+impl Storage for State {
+    type Export = StoreExport;
+    type Import = StoreImport;
 
     fn marker(&self) -> &[u8] {
         self.store.applied()

@@ -100,7 +100,7 @@ impl Status {
     }
 }
 
-impl<E: Engine> Root<E> {
+impl Root {
     /// How this replica is doing. What its node counts is left at 0.
     pub fn status(&self) -> Status {
         let own = self.replica.raft.membership().get(self.config.raft.me);

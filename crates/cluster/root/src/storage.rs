@@ -1,7 +1,7 @@
 //! The parts of [`Storage`](quorate_multiraft::model::Storage) that root and the etcd shards share.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::{AnyEngine, Engine, EngineError, View};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Level;
 use quorate_kv::store::Store;
@@ -13,20 +13,16 @@ use quorate_multiraft::model::{Digest, Export, Import, Stop};
 use crate::Config;
 
 /// An etcd store as a stream of chunks.
-pub struct StoreExport<V>(SnapshotReader<V>);
+pub struct StoreExport(SnapshotReader);
 
 /// Another replica's etcd store, while it arrives.
-pub struct StoreImport<E: Engine> {
-    writer: SnapshotWriter<E>,
+pub struct StoreImport {
+    writer: SnapshotWriter,
     known: Level,
 }
 
 /// Opens the store in an engine, and makes a state of it.
-pub fn open<E: Engine, S>(
-    engine: E,
-    config: &Config,
-    state: impl FnOnce(Store<E>) -> S,
-) -> Opened<S> {
+pub fn open<S>(engine: AnyEngine, config: &Config, state: impl FnOnce(Store) -> S) -> Opened<S> {
     let (mut store, failed) = Store::open_anyway(engine, config.mutants());
     store.write_deletions_later(config.deleted_at_once);
     let is_newer = check_level(store.level(), known_level(config)).err().map(Stop::Unknown);
@@ -34,7 +30,7 @@ pub fn open<E: Engine, S>(
 }
 
 /// The digest of the newest revision. Replicas of a new shard differ in how much history they have copied from their parents.
-pub fn digest<E: Engine>(store: &mut Store<E>) -> Digest {
+pub fn digest(store: &mut Store) -> Digest {
     let digest = store.prepare_digest(None).map_err(storage_error);
     Box::new(move || {
         let mut digest = digest?;
@@ -43,17 +39,14 @@ pub fn digest<E: Engine>(store: &mut Store<E>) -> Digest {
     })
 }
 
-impl<V: View> StoreExport<V> {
+impl StoreExport {
     /// A view of a store as it is now.
-    pub fn of<E: Engine<View = V>>(
-        store: &mut Store<E>,
-        chunk_bytes: usize,
-    ) -> Result<Self, EngineError> {
+    pub fn of(store: &mut Store, chunk_bytes: usize) -> Result<Self, EngineError> {
         store.snapshot(chunk_bytes).map(StoreExport).map_err(storage_error)
     }
 }
 
-impl<V: View> Export for StoreExport<V> {
+impl Export for StoreExport {
     type Position = SnapshotMark;
 
     fn position(&self) -> SnapshotMark {
@@ -69,19 +62,19 @@ impl<V: View> Export for StoreExport<V> {
     }
 }
 
-impl<E: Engine> StoreImport<E> {
+impl StoreImport {
     /// Begins to fill a map beside a store.
-    pub fn beside(store: &mut Store<E>, config: &Config) -> Option<Self> {
+    pub fn beside(store: &mut Store, config: &Config) -> Option<Self> {
         Some(StoreImport { writer: store.import().ok()?, known: known_level(config) })
     }
 
     /// Replaces the store's contents. Returns whether it could.
-    pub fn install(self, store: &mut Store<E>) -> bool {
+    pub fn install(self, store: &mut Store) -> bool {
         store.adopt(self.writer).is_ok()
     }
 }
 
-impl<E: Engine> Import for StoreImport<E> {
+impl Import for StoreImport {
     fn add(&mut self, chunk: &[u8]) -> Result<bool, String> {
         let Some(info) = self.writer.add(chunk).ok().and(self.writer.info()) else {
             return Ok(false);

@@ -18,7 +18,7 @@ pub(crate) const TICK_CATCH_UP: Duration = Duration::from_millis(25);
 /// See [`wire`].
 pub(crate) struct NodeCodec;
 
-impl Codec<Node<LsmEngine>> for NodeCodec {
+impl Codec<Node> for NodeCodec {
     fn encode_message(message: &Envelope, buffer: &mut BytesMut) {
         wire::encode_envelope(message, buffer);
     }
@@ -46,8 +46,8 @@ impl Codec<Node<LsmEngine>> for NodeCodec {
     }
 }
 
-impl Roster<Node<LsmEngine>> for NodeCodec {
-    fn why_halted(state: &Node<LsmEngine>) -> Option<String> {
+impl Roster<Node> for NodeCodec {
+    fn why_halted(state: &Node) -> Option<String> {
         state.why_halted()
     }
 
@@ -59,7 +59,7 @@ impl Roster<Node<LsmEngine>> for NodeCodec {
         (*timer == Timer::Tick).then_some(TICK_CATCH_UP)
     }
 
-    fn load(state: &Node<LsmEngine>, durable: u64) -> Load {
+    fn load(state: &Node, durable: u64) -> Load {
         let (host, raft) = (state.host(), |group| state.raft(group));
         Load {
             held: host.held_requests(raft),
@@ -70,7 +70,7 @@ impl Roster<Node<LsmEngine>> for NodeCodec {
         }
     }
 
-    fn writers(state: &Node<LsmEngine>, durable: u64, writers: &mut Vec<Writer>) {
+    fn writers(state: &Node, durable: u64, writers: &mut Vec<Writer>) {
         writers.extend(state.host().groups_with_unsynced_entries(durable).filter_map(|group| {
             let raft = state.raft(group)?;
             let uncommitted = raft.log().last_index().0 - raft.commit().0;
@@ -82,15 +82,15 @@ impl Roster<Node<LsmEngine>> for NodeCodec {
         matches!(timer, Timer::Group(_, quorate_raft::Timer::Spares))
     }
 
-    fn level(state: &Node<LsmEngine>) -> u32 {
+    fn level(state: &Node) -> u32 {
         state.level().0
     }
 
-    fn version(state: &Node<LsmEngine>) -> u64 {
+    fn version(state: &Node) -> u64 {
         state.peers_version()
     }
 
-    fn peers(state: &Node<LsmEngine>) -> BTreeMap<NodeId, Vec<String>> {
+    fn peers(state: &Node) -> BTreeMap<NodeId, Vec<String>> {
         let urls = state.peer_urls().into_iter();
         urls.map(|(node, urls)| {
             // Other members have agreed on a URL that this version cannot use, but theirs can.

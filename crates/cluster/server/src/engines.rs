@@ -14,7 +14,9 @@ use std::task::Poll;
 use std::thread::{self, JoinHandle};
 
 use quorate_core::GroupId;
-use quorate_engine::{Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine};
+use quorate_engine::{
+    AnyEngine, Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine,
+};
 use quorate_node::directory::{Kind, RANGE_GROUPS};
 use quorate_node::kafka::log::{Folders, Volume};
 use quorate_node::{DEFAULT_GROUP, Fill, Node, VolumeFactory};
@@ -102,7 +104,7 @@ pub(crate) fn open(
     data_dir: &Path,
     groups: &[GroupId],
     resources: &EngineResources,
-) -> Result<BTreeMap<GroupId, LsmEngine>, EnginesError> {
+) -> Result<BTreeMap<GroupId, AnyEngine>, EnginesError> {
     let groups: BTreeSet<GroupId> = groups.iter().copied().chain(found_in(data_dir)?).collect();
     groups.into_iter().map(|group| Ok((group, open_one(data_dir, group, resources)?))).collect()
 }
@@ -149,7 +151,7 @@ pub(crate) struct NewEngines {
     data_dir: PathBuf,
     resources: EngineResources,
     /// The engines that are being made, or have not been asked for since.
-    births: BTreeMap<GroupId, JoinHandle<Result<LsmEngine, EngineError>>>,
+    births: BTreeMap<GroupId, JoinHandle<Result<AnyEngine, EngineError>>>,
     /// The threads that delete the files of removed engines.
     removals: BTreeMap<GroupId, JoinHandle<()>>,
     log_throttle: LogThrottle,
@@ -200,12 +202,12 @@ impl Drop for NewEngines {
     }
 }
 
-impl VolumeFactory<LsmEngine> for NewEngines {
+impl VolumeFactory<AnyEngine> for NewEngines {
     fn create(
         &mut self,
         group: GroupId,
-        fill: Fill<LsmEngine>,
-    ) -> Poll<Result<LsmEngine, EngineError>> {
+        fill: Fill<AnyEngine>,
+    ) -> Poll<Result<AnyEngine, EngineError>> {
         if let Entry::Occupied(birth) = self.births.entry(group) {
             if !birth.get().is_finished() {
                 return Poll::Pending;
@@ -228,7 +230,7 @@ impl VolumeFactory<LsmEngine> for NewEngines {
         Poll::Pending
     }
 
-    fn remove(&mut self, group: GroupId, engine: LsmEngine) {
+    fn remove(&mut self, group: GroupId, engine: AnyEngine) {
         drop(engine);
         let (from, mark) = (self.dir_of(group), self.mark_of(group));
         for (_, removal) in self.removals.extract_if(.., |of, it| *of == group || it.is_finished())
@@ -316,7 +318,7 @@ fn create(
     data_dir: &Path,
     group: GroupId,
     resources: &EngineResources,
-) -> Result<LsmEngine, EngineError> {
+) -> Result<AnyEngine, EngineError> {
     let engine = open_one(data_dir, group, resources).map_err(|error| match error {
         EnginesError::Engine(error) => error,
         other => not_created(group, &other),
@@ -343,14 +345,14 @@ fn open_one(
     data_dir: &Path,
     group: GroupId,
     resources: &EngineResources,
-) -> Result<LsmEngine, EnginesError> {
+) -> Result<AnyEngine, EnginesError> {
     let dir = data_dir.join(DIRECTORY).join(group.0.to_string());
     let options = resources.options(group);
-    match LsmEngine::open(&dir, options.clone()) {
+    match LsmEngine::open(&dir, options.clone()).map(AnyEngine::from) {
         Err(damage @ EngineError::Corrupt { .. }) => {
             let to = set_aside(data_dir, &dir)?;
             warn!(%damage, kept = %to.display(), "an engine is damaged; what was in it is fetched again");
-            Ok(LsmEngine::open(&dir, options)?)
+            Ok(LsmEngine::open(&dir, options)?.into())
         }
         outcome => Ok(outcome?),
     }
@@ -375,7 +377,7 @@ fn set_aside(data_dir: &Path, from: &Path) -> Result<PathBuf, EnginesError> {
 }
 
 /// Makes durable what is only in memory, so that the next start need not apply it again.
-pub(crate) fn close(node: Node<LsmEngine>) {
+pub(crate) fn close(node: Node) {
     let (mut engines, partitions) = node.into_volumes();
     // All flushes begin before the first is waited for.
     engines.values_mut().for_each(Engine::flush);

@@ -91,7 +91,7 @@ pub(crate) struct Threads {
     failures: mpsc::UnboundedReceiver<ServerError>,
 }
 
-pub(crate) type Loop = NodeHandle<Node<LsmEngine>>;
+pub(crate) type Loop = NodeHandle<Node>;
 
 impl Threads {
     /// None yet.

@@ -91,9 +91,7 @@ fn decode(text: &str) -> Option<(String, Vec<Member>)> {
 ///
 /// # Errors
 /// If the store could not be read.
-pub(crate) fn first_in<E: Engine>(
-    durable: &Durable<E>,
-) -> Result<Option<Arc<Membership>>, EngineError> {
+pub(crate) fn first_in(durable: &Durable) -> Result<Option<Arc<Membership>>, EngineError> {
     named_in(durable, |entries| entries.iter().find_map(|entry| entry.membership.clone()))
 }
 
@@ -101,15 +99,13 @@ pub(crate) fn first_in<E: Engine>(
 ///
 /// # Errors
 /// As with [`first_in`].
-pub(crate) fn last_in<E: Engine>(
-    durable: &Durable<E>,
-) -> Result<Option<Arc<Membership>>, EngineError> {
+pub(crate) fn last_in(durable: &Durable) -> Result<Option<Arc<Membership>>, EngineError> {
     named_in(durable, |entries| entries.iter().rev().find_map(|entry| entry.membership.clone()))
 }
 
 /// The membership that `pick` finds in the log, or else the one in the store.
-fn named_in<E: Engine>(
-    durable: &Durable<E>,
+fn named_in(
+    durable: &Durable,
     pick: impl FnOnce(&[Entry]) -> Option<Arc<Membership>>,
 ) -> Result<Option<Arc<Membership>>, EngineError> {
     let log = durable.logs.groups.get(&DEFAULT_GROUP).map(|group| &group.log);

@@ -432,7 +432,7 @@ async fn run(
 }
 
 /// The peer URLs of a node that its own log or store has; none if they can't be read, which [`check_state`] reports.
-fn known_urls(durable: &Durable<LsmEngine>, node: NodeId) -> Vec<String> {
+fn known_urls(durable: &Durable, node: NodeId) -> Vec<String> {
     let members = founders::last_in(durable).ok().flatten();
     let member = members.as_ref().and_then(|members| members.get(node));
     member
@@ -456,7 +456,7 @@ fn log_start(config: &Config, node_identity: &NodeIdentity) {
 fn connections_max(
     config: &Config,
     files_max: usize,
-    node: &Node<LsmEngine>,
+    node: &Node,
     identity: &NodeIdentity,
 ) -> usize {
     let peers = node.peer_urls().len().max(identity.addresses.len());
@@ -468,7 +468,7 @@ fn connections_max(
 }
 
 /// Refuses to serve a state that can't be read, or that was lost while no other member has it.
-fn check_state(config: &Config, node: &Node<LsmEngine>) -> Result<(), ServerError> {
+fn check_state(config: &Config, node: &Node) -> Result<(), ServerError> {
     if let Some(error) = node.why_unread() {
         return Err(EnginesError::Engine(error.clone()).into());
     }

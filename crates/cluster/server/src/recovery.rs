@@ -27,7 +27,7 @@ pub(crate) fn recover<V: Vfs + Clone>(
     metrics: &Arc<Metrics>,
     resources: &EngineResources,
     is_alone: impl FnOnce(&DataDir<V>) -> Result<bool, ServerError>,
-) -> Result<Recovered<Node<LsmEngine>, V>, ServerError> {
+) -> Result<Recovered<Node, V>, ServerError> {
     let mut recovered = match open(data_dir, vfs, config, metrics, resources) {
         Err(ServerError::Driver(DriverError::Log(damage))) if damage.is_damage() => {
             if is_alone(data_dir)? {
@@ -55,7 +55,7 @@ fn open<V: Vfs + Clone>(
     config: &node::Config,
     metrics: &Arc<Metrics>,
     resources: &EngineResources,
-) -> Result<Recovered<Node<LsmEngine>, V>, ServerError> {
+) -> Result<Recovered<Node, V>, ServerError> {
     let engines = engines::open(data_dir.path(), &config.groups, resources)?;
     let options = LogOptions::new(data_dir.log_id());
     let base = Durable::new(engines).with_factory(NewEngines::new(data_dir.path(), resources)?);

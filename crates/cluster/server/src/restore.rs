@@ -15,7 +15,7 @@ use bytes::Bytes;
 use quorate_api_etcd::backend::{Backend, BackendError};
 use quorate_bolt::ReadAt;
 use quorate_core::GroupId;
-use quorate_engine::{EngineError, EngineOptions, Limits, LsmEngine, Resources};
+use quorate_engine::{AnyEngine, EngineError, EngineOptions, Limits, LsmEngine, Resources};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Event, KeyRange, Revision};
 use quorate_kv::store::dump::{Dumped, MEMORY_BYTES};
@@ -149,14 +149,14 @@ impl Engines {
         Engines { dir, resources: self.resources.clone() }
     }
 
-    fn open(&self, group: GroupId) -> Result<LsmEngine, EngineError> {
+    fn open(&self, group: GroupId) -> Result<AnyEngine, EngineError> {
         let resources = self.resources.clone();
         let options = EngineOptions { resources, ..EngineOptions::default() };
-        LsmEngine::open(self.dir.join(group.0.to_string()), options)
+        LsmEngine::open(self.dir.join(group.0.to_string()), options).map(AnyEngine::from)
     }
 
     /// Adds a change to a load of these engines, and waits while the disk is behind.
-    fn add(&self, load: &mut Load<LsmEngine>, event: &Event) -> Result<(), RestoreError> {
+    fn add(&self, load: &mut Load, event: &Event) -> Result<(), RestoreError> {
         if load.add(event).map_err(|error| refused(event, error))? {
             load.poll()?;
             while self.resources.memtables_bytes() > MEMTABLES_BYTES_MAX {
@@ -235,7 +235,7 @@ pub(crate) fn restore_contents(
 fn fill(
     config: Config,
     beginning: &Beginning,
-    fill: impl FnOnce(&Engines, &Config) -> Result<(SnapshotInfo, LsmEngine), RestoreError>,
+    fill: impl FnOnce(&Engines, &Config) -> Result<(SnapshotInfo, AnyEngine), RestoreError>,
 ) -> Result<Restored, RestoreError> {
     let config = beginning.of(config)?;
     let vfs = DiskVfs;
@@ -269,7 +269,7 @@ fn take_in(
     config: &Config,
     beginning: &Beginning,
     mut chunks: impl Iterator<Item = io::Result<Bytes>>,
-) -> Result<(SnapshotInfo, LsmEngine), RestoreError> {
+) -> Result<(SnapshotInfo, AnyEngine), RestoreError> {
     let mut restore = Restore::begin(engines.open(DEFAULT_GROUP)?)?;
     let mut taken = 0;
     while !restore.is_whole() {
@@ -288,8 +288,8 @@ fn found(
     beginning: &Beginning,
     shards: Option<&ShardStates<'_>>,
     compacted: Revision,
-    read: impl FnOnce(&mut Load<LsmEngine>) -> Result<(), RestoreError>,
-) -> Result<(SnapshotInfo, LsmEngine), RestoreError> {
+    read: impl FnOnce(&mut Load) -> Result<(), RestoreError>,
+) -> Result<(SnapshotInfo, AnyEngine), RestoreError> {
     let founders = node_identity::founders(config);
     let mut load = Load::begin(engines.open(DEFAULT_GROUP)?, compacted)?;
     let Some(shards) = shards.filter(|it| it.manifest.directory.version > 0) else {

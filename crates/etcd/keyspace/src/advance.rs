@@ -14,7 +14,7 @@ use crate::{RangeShard, Ranges};
 /// How many commits one entry names at most.
 const COMMITS_MAX: usize = 2048;
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// From now on, this node has no shard compacted beyond a revision; none ends that. Clients are not affected: root decides
     /// which revisions they can read.
     pub fn keep_history(&mut self, revision: Option<Revision>) {
@@ -22,7 +22,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Root has a new revision: has the shards that are led from here apply the commits that they lack.
-    pub(crate) fn advance_led(&mut self, root: Option<&Root<E>>, cx: &mut Context<'_>) {
+    pub(crate) fn advance_led(&mut self, root: Option<&Root>, cx: &mut Context<'_>) {
         let led = self.shards.iter().filter(|(_, replica)| replica.raft.is_leader());
         for group in led.map(|(group, _)| group).collect::<Vec<_>>() {
             self.advance(group, false, root, cx);
@@ -30,7 +30,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// At a tick: also has garbage removed, and finds the replicas that their leaders leave behind.
-    pub(crate) fn advance_all(&mut self, root: Option<&Root<E>>, cx: &mut Context<'_>) {
+    pub(crate) fn advance_all(&mut self, root: Option<&Root>, cx: &mut Context<'_>) {
         for group in self.shards.iter().map(|(group, _)| group).collect::<Vec<_>>() {
             self.advance(group, true, root, cx);
             let last = self.commits(root).and_then(|it| it.last(group)).unwrap_or_default();
@@ -41,10 +41,10 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Whether a replica has yet to learn of root's last compaction, which reaches the shards at the pace of the floor.
-    pub fn awaits_compaction(&self, group: GroupId, root: Option<&Root<E>>) -> bool {
+    pub fn awaits_compaction(&self, group: GroupId, root: Option<&Root>) -> bool {
         let Some(commits) = self.commits(root).filter(|it| it.is_live(group)) else { return false };
         let is_behind =
-            |it: &RangeShard<E>| it.state.store.compact_revision() < commits.head().compacted;
+            |it: &RangeShard| it.state.store.compact_revision() < commits.head().compacted;
         self.shards.get(group).is_some_and(is_behind)
     }
 
@@ -53,7 +53,7 @@ impl<E: Engine> Ranges<E> {
         &mut self,
         group: GroupId,
         is_applied: bool,
-        root: Option<&Root<E>>,
+        root: Option<&Root>,
         cx: &mut Context<'_>,
     ) {
         if let Some(replica) = self.shards.get_mut(group) {
@@ -66,13 +66,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Advances a shard if it is led from here, or its leader has not done it for a while: that node's replica of root may be
     /// stuck. With `tidies`, also if there is only something to remove.
-    fn advance(
-        &mut self,
-        group: GroupId,
-        tidies: bool,
-        root: Option<&Root<E>>,
-        cx: &mut Context<'_>,
-    ) {
+    fn advance(&mut self, group: GroupId, tidies: bool, root: Option<&Root>, cx: &mut Context<'_>) {
         let Some(advance) = self.due_advance(group, tidies, root) else { return };
         if let Some(replica) = self.shards.get_mut(group) {
             replica.state.is_advancing = true;
@@ -83,7 +77,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Any state of root will do, however old: a commit leaves the ledger only after the shard has applied it, and so before
     /// this entry.
-    fn due_advance(&self, group: GroupId, tidies: bool, root: Option<&Root<E>>) -> Option<Advance> {
+    fn due_advance(&self, group: GroupId, tidies: bool, root: Option<&Root>) -> Option<Advance> {
         let replica = self.shards.get(group)?;
         let (ledger, store) = (self.commits(root)?, &replica.state.store);
         let (head, last, is_live) = (ledger.head(), ledger.last(group)?, ledger.is_live(group));

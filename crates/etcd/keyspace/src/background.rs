@@ -77,7 +77,7 @@ impl Background {
     }
 
     /// The next leases whose footprints are not known.
-    fn unsurveyed<E: Engine>(&mut self, root: &Store<E>) -> Vec<LeaseId> {
+    fn unsurveyed(&mut self, root: &Store) -> Vec<LeaseId> {
         let mut leases = root.leases_from(self.surveyed.unwrap_or(LeaseId(i64::MIN)));
         let unknown =
             leases.by_ref().take(LEASES_PER_ROUND).filter(|id| root.footprint(*id).is_none());
@@ -115,9 +115,9 @@ impl Background {
     }
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Begins the jobs that are due.
-    pub(crate) fn start_background(&mut self, root: &Root<E>, directory: &Directory) {
+    pub(crate) fn start_background(&mut self, root: &Root, directory: &Directory) {
         let (store, placement, now) = (root.store(), self.config.placement, self.now());
         let floor = self.background.revision_before(placement.commit_within, now, store.revision());
         let Some(ledger) = store.ledger().filter(|_| root.raft().is_leader()) else { return };
@@ -155,7 +155,7 @@ impl<E: Engine> Ranges<E> {
         }
     }
 
-    fn start_survey(&mut self, root: &Root<E>) {
+    fn start_survey(&mut self, root: &Root) {
         if root.store().level() < BATCHES || self.background.running.contains(&Job::Survey) {
             return;
         }
@@ -170,7 +170,7 @@ impl<E: Engine> Ranges<E> {
     /// If a job fails, a later look begins it again.
     pub(crate) fn start_job(
         &mut self,
-        root: &Root<E>,
+        root: &Root,
         job: Job,
         work: impl AsyncFnOnce(Task) -> Result<(), Error> + 'static,
     ) {

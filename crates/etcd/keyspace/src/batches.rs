@@ -64,9 +64,9 @@ pub(crate) enum Sent {
     },
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Sends all batches. The node calls this at [`Timer::Flush`].
-    pub fn flush(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
+    pub fn flush(&mut self, root: &Root, cx: &mut Context<'_>) {
         for ((group, _), batch) in std::mem::take(&mut self.batches.stages) {
             self.send_stages(group, batch, root, cx);
         }
@@ -77,7 +77,7 @@ impl<E: Engine> Ranges<E> {
         &mut self,
         id: CallId,
         part: Part,
-        root: &Root<E>,
+        root: &Root,
         cx: &mut Context<'_>,
     ) {
         match part {
@@ -112,12 +112,12 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Has root end a reservation. If that is lost, a later tick finds the reservation again.
-    pub(crate) fn release(&mut self, holder: Holder, root: &Root<E>, cx: &mut Context<'_>) {
+    pub(crate) fn release(&mut self, holder: Holder, root: &Root, cx: &mut Context<'_>) {
         self.make_room(holder.encoded_len(), root, cx).batch.released.push(holder);
     }
 
     /// Tells root that this node still needs its reservations.
-    pub(crate) fn renew(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
+    pub(crate) fn renew(&mut self, root: &Root, cx: &mut Context<'_>) {
         let me = self.config.raft.me.0;
         self.make_room(size_of::<u64>(), root, cx).batch.renewed = Some(me);
     }
@@ -151,7 +151,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// The batch for root, to which so many bytes are added.
-    fn make_room(&mut self, bytes: usize, root: &Root<E>, cx: &mut Context<'_>) -> &mut ForRoot {
+    fn make_room(&mut self, bytes: usize, root: &Root, cx: &mut Context<'_>) -> &mut ForRoot {
         if self.is_too_long(self.batches.root.bytes + bytes) {
             self.send_to_root(root, cx);
         }
@@ -160,13 +160,7 @@ impl<E: Engine> Ranges<E> {
         &mut self.batches.root
     }
 
-    fn send_stages(
-        &mut self,
-        group: GroupId,
-        batch: ForShard,
-        root: &Root<E>,
-        cx: &mut Context<'_>,
-    ) {
+    fn send_stages(&mut self, group: GroupId, batch: ForShard, root: &Root, cx: &mut Context<'_>) {
         let ForShard { stages, calls, .. } = batch;
         self.start_for(&calls.clone(), root, cx, |task| {
             Box::pin(async move {
@@ -176,7 +170,7 @@ impl<E: Engine> Ranges<E> {
         });
     }
 
-    fn send_to_root(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
+    fn send_to_root(&mut self, root: &Root, cx: &mut Context<'_>) {
         let ForRoot { batch, attempts, reservations, bytes } =
             std::mem::take(&mut self.batches.root);
         if bytes == 0 {
@@ -195,7 +189,7 @@ impl<E: Engine> Ranges<E> {
     fn start_for(
         &mut self,
         calls: &[CallId],
-        root: &Root<E>,
+        root: &Root,
         cx: &mut Context<'_>,
         work: impl FnOnce(Task) -> Work<Output>,
     ) {

@@ -44,7 +44,7 @@ pub(crate) struct ShardCall {
     pub(crate) is_paged: bool,
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Lets some tasks go on that have paused.
     pub fn on_timer(&mut self, cx: &mut Context<'_>) {
         let paused = &mut self.calls.paused;
@@ -64,7 +64,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Polls a task that can go on, and executes its calls.
-    pub(crate) fn poll_task(&mut self, root: &mut Root<E>, cx: &mut Context<'_>) -> Progress {
+    pub(crate) fn poll_task(&mut self, root: &mut Root, cx: &mut Context<'_>) -> Progress {
         if self.tasks.running() > 0 {
             self.surroundings.directory.replace(cx.host.directory().clone());
         }
@@ -101,7 +101,7 @@ impl<E: Engine> Ranges<E> {
         self.tasks.answer(call.id, answer);
     }
 
-    fn call(&mut self, id: CallId, call: Call, root: &mut Root<E>, cx: &mut Context<'_>) {
+    fn call(&mut self, id: CallId, call: Call, root: &mut Root, cx: &mut Context<'_>) {
         let request = match call {
             // Any query will do that needs no user.
             Call::CatchUp => Admitted::Read(None, Query::Auth(AuthQuery::TokenKey)),
@@ -147,7 +147,7 @@ impl<E: Engine> Ranges<E> {
         id: CallId,
         (group, kind): (GroupId, Kind),
         timeout: Duration,
-        root: &Store<E>,
+        root: &Store,
         cx: &mut Context<'_>,
     ) {
         let mutants = self.config.mutants();
@@ -189,8 +189,8 @@ impl<E: Engine> Ranges<E> {
     }
 }
 
-fn view_of<E: Engine>(
-    root: &Root<E>,
+fn view_of(
+    root: &Root,
     directory: &Arc<Directory>,
     leases: Option<Vec<LeaseId>>,
 ) -> Result<View, Error> {

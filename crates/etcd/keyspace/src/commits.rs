@@ -26,8 +26,8 @@ pub(crate) struct Head {
 }
 
 /// Root at one revision, as far as replicas need it.
-pub(crate) enum Commits<'a, E: Engine> {
-    Root(&'a Store<E>, &'a Ledger, Head),
+pub(crate) enum Commits<'a> {
+    Root(&'a Store, &'a Ledger, Head),
     Copied(&'a LedgerCopy),
 }
 
@@ -51,10 +51,7 @@ struct ShardCommits {
 
 impl Head {
     /// None while root has no ledger.
-    pub(crate) fn of(
-        root: &Store<impl Engine>,
-        kept_for_backups: Option<Revision>,
-    ) -> Option<Self> {
+    pub(crate) fn of(root: &Store, kept_for_backups: Option<Revision>) -> Option<Self> {
         Some(Head {
             directory_version: root.directory_version(),
             revision: root.revision(),
@@ -66,10 +63,10 @@ impl Head {
     }
 }
 
-impl<'a, E: Engine> Commits<'a, E> {
+impl<'a> Commits<'a> {
     /// Those of root if the loop has it, and else those of its copy. There are none without a ledger.
     pub(crate) fn of(
-        root: Option<&'a Root<E>>,
+        root: Option<&'a Root>,
         copy: &'a LedgerCopy,
         kept_for_backups: Option<Revision>,
     ) -> Option<Self> {
@@ -133,7 +130,7 @@ impl LedgerCopy {
     /// What a loop lacks whose copy has the head `known`.
     pub(crate) fn update_for(
         (event_loop, known): (EventLoop, Head),
-        (root, head): (&Store<impl Engine>, Head),
+        (root, head): (&Store, Head),
         directory: &Directory,
     ) -> Self {
         let shards = || directory.shards_in(Kind::RANGES, event_loop);

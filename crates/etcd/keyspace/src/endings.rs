@@ -80,7 +80,7 @@ impl Silence {
     }
 
     /// The first so many leases that are over, and that may be able to end.
-    pub(crate) fn expired<E: Engine>(&self, root: &Store<E>, most: usize) -> Vec<LeaseId> {
+    pub(crate) fn expired(&self, root: &Store, most: usize) -> Vec<LeaseId> {
         let (shards, mut stuck) = (self.shards.borrow(), self.stuck.borrow_mut());
         stuck.retain(|id, (seen, awaited)| {
             awaited.iter().all(|group| shards.contains(group))

@@ -16,7 +16,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use quorate_core::GroupId;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::{AnyEngine, Engine, EngineError};
 use quorate_kv::request::{KeyRange, RangeEnd, Revision};
 use quorate_kv::store::{Allowance, FollowingPart, PreparedPart, applied_in};
 use quorate_multiraft::directory::{Directory, Halves, ShardEntry};
@@ -33,40 +33,40 @@ const STEP: Allowance = Allowance { keys: 512, bytes: 1 << 20 };
 const FLUSH_TICKS: u64 = 3;
 
 /// The planned splits, as one node takes part in them.
-pub(crate) struct Splits<E: Engine> {
+pub(crate) struct Splits {
     /// By the parent.
-    copies: BTreeMap<GroupId, Copies<E>>,
+    copies: BTreeMap<GroupId, Copies>,
     /// On root's leader: since when a majority of a shard's nodes is ready.
     majority_since: BTreeMap<GroupId, Duration>,
 }
 
 /// The copies of one replica.
-struct Copies<E: Engine> {
+struct Copies {
     /// Those whose replicas have not started. There are none if they have fallen too far behind.
-    halves: BTreeMap<GroupId, Half<E>>,
+    halves: BTreeMap<GroupId, Half>,
     /// How many snapshots the parent had installed when they began.
     adoptions: u64,
     /// Whether they have been up to date once.
     is_ready: bool,
 }
 
-enum Half<E: Engine> {
+enum Half {
     /// The flag is set when this part is in the volume. The volume of an earlier attempt has another part.
-    Copying(PreparedPart<E::View>, KeyRange, Arc<AtomicBool>),
-    Following(FollowingPart<E>),
+    Copying(PreparedPart, KeyRange, Arc<AtomicBool>),
+    Following(FollowingPart),
     /// It has its marker, and is being flushed.
-    Complete(FollowingPart<E>),
+    Complete(FollowingPart),
 }
 
-impl<E: Engine> Default for Splits<E> {
+impl Default for Splits {
     fn default() -> Self {
         Splits { copies: BTreeMap::new(), majority_since: BTreeMap::new() }
     }
 }
 
-impl<E: Engine> Copies<E> {
+impl Copies {
     /// None while the parent cannot be copied.
-    fn begin(parent: &mut RangeShard<E>, keys: KeyRange, planned: &Halves) -> Option<Self> {
+    fn begin(parent: &mut RangeShard, keys: KeyRange, planned: &Halves) -> Option<Self> {
         let lower = KeyRange { start: keys.start, end: RangeEnd::Before(planned.at.clone()) };
         let upper = KeyRange { start: planned.at.clone(), end: keys.end };
         let half = |(group, keys): (GroupId, KeyRange)| {
@@ -80,12 +80,12 @@ impl<E: Engine> Copies<E> {
     }
 
     /// Whether they still follow this replica.
-    fn are_of(&self, parent: &RangeShard<E>) -> bool {
+    fn are_of(&self, parent: &RangeShard) -> bool {
         has_state(parent) && parent.state.adoptions == self.adoptions
     }
 
     /// Takes the volumes that are filled, and flushes.
-    fn tick(&mut self, shards: &mut Shards<RangeState<E>>, host: &Host) -> Result<(), EngineError> {
+    fn tick(&mut self, shards: &mut Shards<RangeState>, host: &Host) -> Result<(), EngineError> {
         for (group, half) in &mut self.halves {
             match half {
                 Half::Copying(part, keys, is_copied) => {
@@ -106,7 +106,7 @@ impl<E: Engine> Copies<E> {
     }
 
     /// Takes a step. Returns whether the copies are up to date; none if no step can bring them closer.
-    fn update(&mut self, parent: &mut RangeShard<E>) -> Result<Option<bool>, EngineError> {
+    fn update(&mut self, parent: &mut RangeShard) -> Result<Option<bool>, EngineError> {
         if !self.are_of(parent) || !parent.state.store.is_followed() {
             return Ok(None);
         }
@@ -131,8 +131,8 @@ impl<E: Engine> Copies<E> {
         &mut self,
         group: GroupId,
         members: &Arc<Membership>,
-        parent: &mut RangeShard<E>,
-    ) -> Result<Option<E>, EngineError> {
+        parent: &mut RangeShard,
+    ) -> Result<Option<AnyEngine>, EngineError> {
         let has_all =
             !parent.state.store.has_unwritten_deletions() && self.update(parent)? == Some(true);
         let half = match self.halves.remove(&group) {
@@ -152,7 +152,7 @@ impl<E: Engine> Copies<E> {
     }
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// The next directory, if this event loop has something to tell root.
     pub fn due_directory(&self, host: &Host) -> Option<Directory> {
         let mut ready = self.splits.copies.iter().filter(|(_, copies)| copies.is_ready);
@@ -227,7 +227,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Step 3, at a tick.
-    pub(crate) fn complete_splits(&mut self, root: &Root<E>, directory: &Directory) {
+    pub(crate) fn complete_splits(&mut self, root: &Root, directory: &Directory) {
         let (now, since) = (self.now(), std::mem::take(&mut self.splits.majority_since));
         for shard in directory.ranges().iter().filter(|_| root.raft().is_leader()) {
             let (group, Some(halves)) = (shard.group(), shard.halves()) else { continue };
@@ -294,11 +294,11 @@ impl<E: Engine> Ranges<E> {
 }
 
 /// Whether a replica has a state that can be copied.
-pub(crate) fn has_state<E: Engine>(replica: &RangeShard<E>) -> bool {
+pub(crate) fn has_state(replica: &RangeShard) -> bool {
     replica.applied() >= FIRST_INDEX && replica.why_unusable().is_none()
 }
 
-fn fill<E: Engine>(part: PreparedPart<E::View>, is_copied: Arc<AtomicBool>) -> Fill<E> {
+fn fill(part: PreparedPart, is_copied: Arc<AtomicBool>) -> Fill<AnyEngine> {
     Box::new(move |mut engine| {
         if applied_in(&engine)?.is_none() {
             part.copy_into(&mut engine, &[])?;

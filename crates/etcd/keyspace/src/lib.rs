@@ -68,7 +68,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
+use quorate_engine::{AnyEngine, Engine};
 use quorate_kv::request::Revision;
 use quorate_multiraft::tasks::Tasks;
 use quorate_multiraft::{Context, Event, Shards, Volumes};
@@ -110,9 +110,9 @@ pub const MUTANTS: &[&str] = &[
 ];
 
 /// The shards of etcd's keyspace on one node, and the requests that the node coordinates.
-pub struct Ranges<E: Engine> {
+pub struct Ranges {
     /// The replicas.
-    pub shards: Shards<RangeState<E>>,
+    pub shards: Shards<RangeState>,
     config: Arc<Config>,
     /// The replicas that need garbage collection.
     garbage: BTreeSet<GroupId>,
@@ -126,8 +126,8 @@ pub struct Ranges<E: Engine> {
     waiting: Waiting,
     background: Background,
     holds: Holds,
-    loops: Loops<E>,
-    splits: Splits<E>,
+    loops: Loops,
+    splits: Splits,
     /// The oldest revision that a backup still reads.
     kept_for_backups: Option<Revision>,
 }
@@ -144,12 +144,12 @@ pub enum Progress {
     Reply(RequestId, Result<RangesReply, Error>),
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Begins without replicas: see [`Shards::new`].
     pub fn new(
         config: Arc<Config>,
         hosting: quorate_multiraft::Config,
-        volumes: Volumes<E>,
+        volumes: Volumes<AnyEngine>,
     ) -> Self {
         Ranges {
             shards: Shards::new(hosting, config.clone(), volumes),
@@ -172,7 +172,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Handles the events of the shards, and polls one task. The node repeats this at the end of each step until it is idle. Only
     /// the first event loop has root.
-    pub fn run(&mut self, mut root: Option<&mut Root<E>>, cx: &mut Context<'_>) -> Progress {
+    pub fn run(&mut self, mut root: Option<&mut Root>, cx: &mut Context<'_>) -> Progress {
         if let Some(root) = root.as_deref_mut() {
             let now = (root.store().directory_version(), root.store().revision());
             if root.store().ledger().is_some() && std::mem::replace(&mut self.followed, now) != now
@@ -202,7 +202,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Does the regular work.
-    pub fn tick(&mut self, root: Option<&Root<E>>, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, root: Option<&Root>, cx: &mut Context<'_>) {
         self.surroundings.now.update(|now| now + self.config.tick_interval);
         self.tick_loops(cx.host.directory());
         if self.commits(root).is_some() {
@@ -221,7 +221,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// What the replicas here know of root's ledger.
-    fn commits<'a>(&'a self, root: Option<&'a Root<E>>) -> Option<Commits<'a, E>> {
+    fn commits<'a>(&'a self, root: Option<&'a Root>) -> Option<Commits<'a>> {
         Commits::of(root, &self.loops.ledger, self.kept_for_backups)
     }
 

@@ -86,9 +86,9 @@ impl LongRange {
     }
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Counts a long read as answered, and has its revision held.
-    pub(crate) fn begin_long_read(&mut self, read: &mut LongRange, root: &mut Root<E>) {
+    pub(crate) fn begin_long_read(&mut self, read: &mut LongRange, root: &mut Root) {
         let counted = RangeResponse { revision: read.now, kvs: Vec::new(), more: false, count: 0 };
         root.pass_on(Ok(Response::Range(counted)));
         read.term = root.raft().term().0;
@@ -100,7 +100,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// At a tick of the node that coordinates.
-    pub(crate) fn renew_holds(&mut self, root: &Root<E>) {
+    pub(crate) fn renew_holds(&mut self, root: &Root) {
         self.holds.wanted.retain(|(.., mark)| mark.strong_count() > 0);
         if self.is_due(RENEW_EVERY) {
             self.ask_for_holds(0, root);
@@ -108,7 +108,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Asks the shards for the wanted holds from a place on.
-    fn ask_for_holds(&mut self, first: usize, root: &Root<E>) {
+    fn ask_for_holds(&mut self, first: usize, root: &Root) {
         let directory = self.surroundings.directory.borrow().clone();
         let mut holds = BTreeSet::new();
         for (at, range, _) in &self.holds.wanted[first..] {

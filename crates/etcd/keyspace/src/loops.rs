@@ -50,7 +50,7 @@ enum Asker {
 type Ticket = (u64, u64);
 
 #[derive(Clone)]
-enum Mail<V> {
+enum Mail {
     Question(Mailed),
     Reply(Ticket, Result<Reply, Failure>),
     /// An update for a copy with this head.
@@ -59,7 +59,7 @@ enum Mail<V> {
     Missed(Head),
     /// One of the first shards needs its keys from root.
     WantsPart(GroupId),
-    Part(GroupId, PreparedPart<V>),
+    Part(GroupId, PreparedPart),
     Usage(Usage),
 }
 
@@ -75,8 +75,8 @@ struct Mailed {
 }
 
 /// What a loop keeps about the others.
-pub(crate) struct Loops<E: Engine> {
-    outboxes: BTreeMap<EventLoop, Outbox<E::View>>,
+pub(crate) struct Loops {
+    outboxes: BTreeMap<EventLoop, Outbox>,
     /// In the first loop: the calls that other loops route, each with the time at which it is given up.
     mailed: BTreeMap<Ticket, (ShardCall, Duration)>,
     last_ticket: u64,
@@ -86,13 +86,13 @@ pub(crate) struct Loops<E: Engine> {
     early: Vec<(Mailed, Duration)>,
     pub(crate) ledger: LedgerCopy,
     /// In another loop: root's keys for the first shards that are being created.
-    parts: BTreeMap<GroupId, PreparedPart<E::View>>,
+    parts: BTreeMap<GroupId, PreparedPart>,
 }
 
-struct Outbox<V> {
+struct Outbox {
     /// The request of the process that waits for the next parcel.
     poll: Option<RequestId>,
-    mail: Vec<Mail<V>>,
+    mail: Vec<Mail>,
     /// The head of the last update, and the last head that had nothing urgent.
     told: Head,
     seen: Head,
@@ -100,7 +100,7 @@ struct Outbox<V> {
     is_due: bool,
 }
 
-impl<E: Engine> Default for Loops<E> {
+impl Default for Loops {
     fn default() -> Self {
         Loops {
             outboxes: BTreeMap::new(),
@@ -114,8 +114,8 @@ impl<E: Engine> Default for Loops<E> {
     }
 }
 
-impl<E: Engine> Loops<E> {
-    fn outbox(&mut self, to: EventLoop) -> &mut Outbox<E::View> {
+impl Loops {
+    fn outbox(&mut self, to: EventLoop) -> &mut Outbox {
         self.outboxes.entry(to).or_insert_with(|| {
             let (told, seen) = Default::default();
             Outbox { poll: None, mail: Vec::new(), told, seen, is_due: false }
@@ -123,7 +123,7 @@ impl<E: Engine> Loops<E> {
     }
 
     /// Root's keys for one of the first shards. If they are not here, the first loop is asked for them.
-    pub(crate) fn part_of_root(&mut self, group: GroupId) -> Option<PreparedPart<E::View>> {
+    pub(crate) fn part_of_root(&mut self, group: GroupId) -> Option<PreparedPart> {
         let part = self.parts.get(&group).cloned();
         let outbox = self.outbox(EventLoop::FIRST);
         if part.is_none() && outbox.poll.is_some() {
@@ -133,14 +133,9 @@ impl<E: Engine> Loops<E> {
     }
 }
 
-impl<V> Outbox<V> {
+impl Outbox {
     /// Adds an update of the ledger: now if a shard of the loop has something to do, and else once in a tick.
-    fn add_commits<E: Engine>(
-        &mut self,
-        to: EventLoop,
-        (root, head): (&Root<E>, Head),
-        directory: &Directory,
-    ) {
+    fn add_commits(&mut self, to: EventLoop, (root, head): (&Root, Head), directory: &Directory) {
         let (store, told) = (root.store(), self.told);
         let has_commit = || {
             let mut shards = directory.shards_in(Kind::RANGES, to);
@@ -160,7 +155,7 @@ impl<V> Outbox<V> {
     }
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// The process waits for the next parcel to a loop. [`Ranges::take_parcel`] gives the answer.
     pub fn await_parcel(&mut self, id: RequestId, to: EventLoop) {
         self.loops.outbox(to).poll = Some(id);
@@ -169,7 +164,7 @@ impl<E: Engine> Ranges<E> {
     /// A parcel that the process waits for. The node repeats this at the end of each step until there is none.
     pub fn take_parcel(
         &mut self,
-        root: Option<&Root<E>>,
+        root: Option<&Root>,
         directory: &Directory,
     ) -> Option<(RequestId, Parcel)> {
         for (to, outbox) in self.loops.outboxes.iter_mut().filter(|(_, it)| it.poll.is_some()) {
@@ -195,11 +190,10 @@ impl<E: Engine> Ranges<E> {
     pub fn on_parcel(
         &mut self,
         Parcel { from, mail }: Parcel,
-        mut root: Option<&mut Root<E>>,
+        mut root: Option<&mut Root>,
         cx: &mut Context<'_>,
     ) {
-        let mail =
-            mail.downcast::<Vec<Mail<E::View>>>().expect("all loops have one type of engine");
+        let mail = mail.downcast::<Vec<Mail>>().expect("all loops have one type of engine");
         for mail in Arc::unwrap_or_clone(mail) {
             match mail {
                 Mail::Question(mailed) => {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 use quorate_core::GroupId;
 use quorate_engine::{
-    BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Scrub, Size,
+    AnyEngine, BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Scrub, Size,
 };
 use quorate_kv::ledger::{Advance, Stage};
 use quorate_kv::request::{LeaseId, Revision};
@@ -25,12 +25,12 @@ use crate::loops::Caller;
 use crate::messages::{Question, Reply, Stages};
 
 /// One replica of a shard of etcd's keyspace.
-pub type RangeShard<E = MemoryEngine> = Replica<RangeState<E>>;
+pub type RangeShard = Replica<RangeState>;
 
 /// The state of such a replica.
-pub struct RangeState<E: Engine> {
+pub struct RangeState {
     /// The store.
-    pub store: Store<E>,
+    pub store: Store,
     config: Arc<Config>,
     /// Whether it has proposed to advance, and has no answer.
     pub(crate) is_advancing: bool,
@@ -77,7 +77,7 @@ impl Entry {
     }
 }
 
-impl<E: Engine> StateMachine for RangeState<E> {
+impl StateMachine for RangeState {
     /// Raft is asked for a read only to find out that the leader still leads.
     type Query = ();
     type Reply = Reply;
@@ -96,9 +96,9 @@ impl<E: Engine> StateMachine for RangeState<E> {
     }
 }
 
-impl<E: Engine> Storage for RangeState<E> {
-    type Export = StoreExport<E::View>;
-    type Import = StoreImport<E>;
+impl Storage for RangeState {
+    type Export = StoreExport;
+    type Import = StoreImport;
 
     fn marker(&self) -> &[u8] {
         self.store.applied()
@@ -154,19 +154,19 @@ impl<E: Engine> Storage for RangeState<E> {
     }
 }
 
-impl<E: Engine> Model for RangeState<E> {
+impl Model for RangeState {
     const KIND: Kind = Kind::RANGES;
     const COMMAND: Codec<Question> = Codec::PROTOBUF;
     const REPLY: Codec<Reply> = Codec::PROTOBUF;
 
-    type Volume = E;
+    type Volume = AnyEngine;
     type Options = Arc<Config>;
     type Command = Question;
     type Caller = Caller;
     /// The model's only own entry is an [`Advance`].
     type Purpose = ();
 
-    fn open(engine: E, config: &Arc<Config>) -> Opened<Self> {
+    fn open(engine: AnyEngine, config: &Arc<Config>) -> Opened<Self> {
         storage::open(engine, config, |store| RangeState {
             spread: store.revision(),
             store,
@@ -178,7 +178,7 @@ impl<E: Engine> Model for RangeState<E> {
         })
     }
 
-    fn close(self) -> E {
+    fn close(self) -> AnyEngine {
         self.store.into_engine()
     }
 

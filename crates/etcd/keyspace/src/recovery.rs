@@ -25,9 +25,9 @@ use crate::{KeyMap, RangeState, Ranges};
 /// How many commits or bound keys one tick takes.
 const STEPS_AT_ONCE: usize = 1024;
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Takes some steps for each shard that is being recovered here.
-    pub(crate) fn catch_up_recoveries(&mut self, root: Option<&Root<E>>, directory: &Directory) {
+    pub(crate) fn catch_up_recoveries(&mut self, root: Option<&Root>, directory: &Directory) {
         let usable = Commits::of(root, &self.loops.ledger, None)
             .filter(|_| root.is_none_or(|root| root.why_unusable().is_none()));
         self.shards.catch_up_rebuilds(|group, state| {
@@ -39,11 +39,11 @@ impl<E: Engine> Ranges<E> {
     }
 }
 
-impl<E: Engine> RangeState<E> {
+impl RangeState {
     /// Returns whether the state is complete.
     fn catch_up(
         &mut self,
-        root: &Commits<'_, E>,
+        root: &Commits<'_>,
         shard: &ShardEntry,
         keys: &KeyRange,
     ) -> Result<bool, EngineError> {
@@ -75,7 +75,7 @@ impl<E: Engine> RangeState<E> {
     /// Step 1, for the commits to all groups that the shard has come from. Returns whether none is left.
     fn apply_commits(
         &mut self,
-        root: &Commits<'_, E>,
+        root: &Commits<'_>,
         shard: &ShardEntry,
     ) -> Result<bool, EngineError> {
         let (after, former) = (self.store.revision(), shard.all_groups().skip(1));
@@ -87,7 +87,7 @@ impl<E: Engine> RangeState<E> {
     }
 
     /// Step 2. Returns whether all bound keys are checked.
-    fn end_leases(&mut self, root: &Commits<'_, E>) -> Result<bool, EngineError> {
+    fn end_leases(&mut self, root: &Commits<'_>) -> Result<bool, EngineError> {
         for _ in 0..STEPS_AT_ONCE {
             let Some(((lease, key), written)) = self.store.next_bound_key(&self.unchecked)? else {
                 return Ok(true);
@@ -113,7 +113,7 @@ impl<E: Engine> RangeState<E> {
 
 /// The revision at which the shard begins: one that root has compacted up to, before the shard's first commit. There is a commit
 /// only if the replica has started once, and its node has crashed before its log was durable.
-fn first_revision<E: Engine>(root: &Commits<'_, E>, shard: &ShardEntry) -> Option<Revision> {
+fn first_revision(root: &Commits<'_>, shard: &ShardEntry) -> Option<Revision> {
     let committed = root.due(shard.group(), Revision(0), 1).pop();
     let unchanged = committed.map(|due| Revision(due.revision - 1)).or(root.last(shard.group()))?;
     Some(unchanged.min(root.head().kept))

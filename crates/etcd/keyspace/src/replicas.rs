@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use quorate_core::GroupId;
-use quorate_engine::Engine;
+use quorate_engine::{AnyEngine, Engine};
 use quorate_kv::request::Revision;
 use quorate_kv::store::{PreparedPart, applied_in};
 use quorate_multiraft::directory::{Directory, ShardEntry};
@@ -19,7 +19,7 @@ use quorate_root::Root;
 use crate::halves::has_state;
 use crate::{KeyMap, Ranges};
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Takes a step in removing the garbage of one replica.
     pub fn collect_garbage(&mut self, cx: &mut Context<'_>) {
         self.update_halves(cx);
@@ -50,7 +50,7 @@ impl<E: Engine> Ranges<E> {
         &mut self,
         group: GroupId,
         initial_members: Option<Arc<Membership>>,
-        root: Option<&mut Root<E>>,
+        root: Option<&mut Root>,
         cx: &mut Context<'_>,
     ) {
         let parent = cx.host.directory().shard(group).and_then(ShardEntry::parent);
@@ -72,8 +72,8 @@ impl<E: Engine> Ranges<E> {
         (group, members): (GroupId, Arc<Membership>),
         last: Option<Revision>,
         directory: &Directory,
-        root: Option<&mut Root<E>>,
-    ) -> Option<Fill<E>> {
+        root: Option<&mut Root>,
+    ) -> Option<Fill<AnyEngine>> {
         let (parent, keys) = (directory.shard(group)?.parent()?, directory.keys_of(group)?);
         let part = if parent == ROOT {
             match root {
@@ -97,11 +97,11 @@ impl<E: Engine> Ranges<E> {
 }
 
 /// Root's keys for one of the first shards; none if root cannot give them now, or has begun to remove them.
-pub(crate) fn part_of_root<E: Engine>(
-    root: &mut Root<E>,
+pub(crate) fn part_of_root(
+    root: &mut Root,
     group: GroupId,
     directory: &Directory,
-) -> Option<PreparedPart<E::View>> {
+) -> Option<PreparedPart> {
     let is_kept = directory.shard(group)?.parent() == Some(ROOT) && root.store().ledger().is_some();
     let keys = directory.keys_of(group).filter(|_| is_kept && root.why_unusable().is_none())?;
     root.store_mut().prepare_part(keys)

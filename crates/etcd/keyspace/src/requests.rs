@@ -150,13 +150,13 @@ pub struct RangeStatus {
     pub preferred_leader: Option<NodeId>,
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Begins a request that root has found valid. Unless it is refused here, [`Ranges::run`] gives the answer.
     pub fn coordinate(
         &mut self,
         id: RequestId,
         request: KeyRequest,
-        root: &Root<E>,
+        root: &Root,
     ) -> Result<(), Error> {
         self.check_load()?;
         self.start(root, |task| {
@@ -172,12 +172,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// The same for a request about the shards.
-    pub fn ask(
-        &mut self,
-        id: RequestId,
-        request: RangesRequest,
-        root: &Root<E>,
-    ) -> Result<(), Error> {
+    pub fn ask(&mut self, id: RequestId, request: RangesRequest, root: &Root) -> Result<(), Error> {
         if matches!(request, RangesRequest::Begin { .. }) && root.store().level() < RANGES {
             return Err(Error::Unsupported(
                 "shards before all members run with --shards, which takes some seconds to be known",

@@ -168,9 +168,9 @@ impl Task {
     }
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Answers a call once this node's replica of root shows what it waits for.
-    pub(crate) fn wait(&mut self, id: CallId, wait: Wait, since: Duration, root: &Root<E>) {
+    pub(crate) fn wait(&mut self, id: CallId, wait: Wait, since: Duration, root: &Root) {
         let awaited = root.store().ledger().and_then(|ledger| match wait {
             Wait::Turn(own) => ledger.awaited_by(own),
             Wait::End(other) => ledger.is_holder(other).then_some(other),
@@ -182,7 +182,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Releases the reservations of tasks that have ended, and wakes the tasks that have waited for one that has ended.
-    pub(crate) fn follow_queue(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
+    pub(crate) fn follow_queue(&mut self, root: &Root, cx: &mut Context<'_>) {
         for holder in self.surroundings.holders.ended.take() {
             self.release(holder, root, cx);
         }
@@ -197,7 +197,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// At a tick: renews reservations and ends them, and has the tasks that have waited for long check that root still answers.
-    pub(crate) fn tend_queue(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
+    pub(crate) fn tend_queue(&mut self, root: &Root, cx: &mut Context<'_>) {
         let (now, period) = (self.now(), self.config.raft.request_timeout / RENEWALS_PER_TIMEOUT);
         let Some(ledger) = root.store().ledger().filter(|_| self.is_due(period)) else { return };
         let patience = period * RENEWALS_MISSED;

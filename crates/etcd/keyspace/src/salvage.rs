@@ -73,11 +73,7 @@ impl Source {
         Source { group, bytes: 0, applied: Revision::LAST, compacted, open: Arc::new(open) }
     }
 
-    fn local<V: View + Clone + Send + Sync + 'static>(
-        group: GroupId,
-        dump: Dump<V>,
-        bytes: u64,
-    ) -> Self {
+    fn local(group: GroupId, dump: Dump, bytes: u64) -> Self {
         let (applied, compacted) = (dump.revision, dump.compact_revision);
         let open = move |wanted: Wanted| -> Box<dyn Contents> {
             let mut dump = dump.clone().within(wanted.memory_bytes);
@@ -102,7 +98,7 @@ impl Source {
     }
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Views of the usable replicas on this node.
     pub fn sources(&mut self) -> Vec<Source> {
         let groups: Vec<GroupId> = self.shards.infos().map(|info| info.group).collect();
@@ -117,7 +113,7 @@ impl<E: Engine> Ranges<E> {
 }
 
 /// Has a backup of root read the keys of each shard from the newest of these sources.
-pub fn salvage<E: Engine>(backup: Backup, root: &mut Root<E>, sources: &[Source]) -> Backup {
+pub fn salvage(backup: Backup, root: &mut Root, sources: &[Source]) -> Backup {
     let (directory, newest) = (root.directory(), backup.revision());
     let (mut parts, mut lost) = (Vec::new(), Vec::new());
     for shard in directory.ranges() {
@@ -148,11 +144,7 @@ pub fn salvage<E: Engine>(backup: Backup, root: &mut Root<E>, sources: &[Source]
 }
 
 /// The newest source of a shard. While the shard has none, that of its parent, or of a group that its recovery keeps.
-fn source_of<E: Engine>(
-    shard: &ShardEntry,
-    root: &mut Root<E>,
-    sources: &[Source],
-) -> Option<Source> {
+fn source_of(shard: &ShardEntry, root: &mut Root, sources: &[Source]) -> Option<Source> {
     let newest =
         |group| sources.iter().filter(|it| it.group == group).max_by_key(|it| it.applied).cloned();
     shard.all_groups().filter_map(newest).max_by_key(|it| it.group).or_else(|| {
@@ -169,7 +161,7 @@ fn source_of<E: Engine>(
 }
 
 /// The last revision before a commit that a shard's state may lack, if that state has applied the commits up to `applied`.
-fn settled<E: Engine>(shard: &ShardEntry, applied: Revision, root: &Root<E>) -> Revision {
+fn settled(shard: &ShardEntry, applied: Revision, root: &Root) -> Revision {
     let Some(ledger) = root.store().ledger() else { return Revision::LAST };
     let groups = shard.parent().into_iter().chain([shard.group()]);
     let behind = groups.filter(|group| ledger.last(group.0) > Some(applied));

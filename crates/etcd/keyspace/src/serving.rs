@@ -24,7 +24,7 @@ const CHANGES: Portion = Portion { changes: 1024, bytes: Allowance::SHORT.bytes 
 pub(crate) type Waiting = BTreeMap<(GroupId, i64, RequestId), (Kind, Duration)>;
 
 /// Answers a read from a store that is settled far enough.
-pub(crate) fn read<E: Engine>(store: &Store<E>, kind: &Kind) -> Result<Reply, StoreError> {
+pub(crate) fn read(store: &Store, kind: &Kind) -> Result<Reply, StoreError> {
     let item = |kv: KeyValue| Item { kv: kv.into(), ..Item::default() };
     Ok(match kind {
         Kind::Keys(wanted) => {
@@ -88,7 +88,7 @@ pub(crate) fn read<E: Engine>(store: &Store<E>, kind: &Kind) -> Result<Reply, St
     })
 }
 
-fn state_of<E: Engine>(replica: &RangeShard<E>, config: &Config) -> ReplicaState {
+fn state_of(replica: &RangeShard, config: &Config) -> ReplicaState {
     ReplicaState {
         node: config.raft.me.0,
         run: replica.raft().boot(),
@@ -101,7 +101,7 @@ fn state_of<E: Engine>(replica: &RangeShard<E>, config: &Config) -> ReplicaState
     }
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Has the replica here answer a question.
     pub(crate) fn serve(
         &mut self,
@@ -140,12 +140,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Passes on what a replica has applied and answered.
-    pub(crate) fn after_step(
-        &mut self,
-        group: GroupId,
-        root: Option<&Root<E>>,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn after_step(&mut self, group: GroupId, root: Option<&Root>, cx: &mut Context<'_>) {
         let Some(replica) = self.shards.get_mut(group) else { return };
         let revision = replica.state.store.revision();
         if std::mem::replace(&mut replica.state.spread, revision) != revision {
@@ -180,7 +175,7 @@ impl<E: Engine> Ranges<E> {
 
     fn answer_read(&mut self, group: GroupId, id: RequestId, kind: &Kind, cx: &mut Context<'_>) {
         // The changes of a large deletion, and those after it, can be paged only when it is written.
-        let is_held_up = |it: &RangeShard<E>| {
+        let is_held_up = |it: &RangeShard| {
             let Kind::Changes(wanted) = kind else { return false };
             it.state.store.first_unwritten_deletion().is_some_and(|at| at.0 <= wanted.from.revision)
         };

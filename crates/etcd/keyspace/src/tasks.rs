@@ -276,9 +276,9 @@ pub(crate) fn not_done(error: Error) -> Error {
     if error == Error::TimedOut { Error::NoLeader } else { error }
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Starts a task.
-    pub(crate) fn start(&mut self, root: &Root<E>, work: impl FnOnce(Task) -> Work<Output>) {
+    pub(crate) fn start(&mut self, root: &Root, work: impl FnOnce(Task) -> Work<Output>) {
         let config = &self.config.raft;
         self.tasks.start(|mailbox| {
             work(Task {

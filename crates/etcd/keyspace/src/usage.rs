@@ -20,7 +20,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    pub(crate) fn of<E: Engine>(shards: &Shards<RangeState<E>>, directory: &Directory) -> Self {
+    pub(crate) fn of(shards: &Shards<RangeState>, directory: &Directory) -> Self {
         let replicas = || shards.iter().map(|(_, replica)| replica);
         let live = directory.ranges().iter().filter_map(|shard| shards.get(shard.group()));
         Usage {
@@ -34,7 +34,7 @@ impl Usage {
     }
 }
 
-impl<E: Engine> Ranges<E> {
+impl Ranges {
     /// Root's status, with what the node's replicas hold. The quota is for those of live shards together, so that the copies of a
     /// split do not count twice.
     pub fn add_to(&self, root: Status, directory: &Directory) -> Status {

@@ -63,12 +63,7 @@ fn timed(what: &str, times: usize, mut each: impl FnMut(usize)) {
 const UPKEEP_TURNS: usize = 20;
 const FLUSH_BYTES: u64 = 64 << 20;
 
-fn puts<E: Engine>(
-    what: &str,
-    store: &mut Store<E>,
-    commands: &[Command],
-    pick: impl Fn(usize) -> usize,
-) {
+fn puts(what: &str, store: &mut Store, commands: &[Command], pick: impl Fn(usize) -> usize) {
     let mut committing = Duration::ZERO;
     let behind = cpu_of_engine();
     timed(what, commands.len(), |number| {
@@ -117,13 +112,13 @@ fn main() {
         None => measure(Store::in_memory(), keys, value_bytes),
         Some(dir) => {
             assert!(!std::path::Path::new(&dir).exists(), "{dir} is there already");
-            let engine = LsmEngine::open(dir, EngineOptions::default()).expect("an engine");
+            let engine = LsmEngine::open(dir, EngineOptions::default()).expect("an engine").into();
             measure(Store::open(engine, Mutants::NONE).expect("a store"), keys, value_bytes);
         }
     }
 }
 
-fn measure<E: Engine>(mut store: Store<E>, keys: usize, value_bytes: usize) {
+fn measure(mut store: Store, keys: usize, value_bytes: usize) {
     let value = random_value(value_bytes);
     let commands: Vec<Command> = (0..keys).map(|number| put(number, &value)).collect();
     puts("put of a new key", &mut store, &commands, |number| number);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
+use quorate_engine::{AnyEngine, Engine};
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{
     Config, Context, Event, Failure, Fill, Model, Replica, Shards, Volumes, first_marker,
@@ -27,7 +27,7 @@ const HELD_MAX: usize = 65_536;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The replica of a shard.
-pub type GroupShard<E> = Replica<GroupState<E>>;
+pub type GroupShard = Replica<GroupState>;
 
 /// The settings of leaders. Nodes may differ in them.
 #[derive(Clone, Debug)]
@@ -41,9 +41,9 @@ pub struct Options {
 }
 
 /// The coordinators of one event loop.
-pub struct Coordinators<E: Engine> {
+pub struct Coordinators {
     /// The replicas.
-    pub shards: Shards<GroupState<E>>,
+    pub shards: Shards<GroupState>,
     options: Options,
     leaders: BTreeMap<GroupId, Leader>,
     /// The requests that wait for a read index, and are held if they are still pending then.
@@ -81,9 +81,9 @@ impl Options {
     }
 }
 
-impl<E: Engine> Coordinators<E> {
+impl Coordinators {
     /// Begins without replicas.
-    pub fn new(config: Config, options: Options, volumes: Volumes<E>) -> Self {
+    pub fn new(config: Config, options: Options, volumes: Volumes<AnyEngine>) -> Self {
         let mutants = config.mutants();
         let shards = Shards::new(config, mutants, volumes);
         Coordinators {
@@ -133,7 +133,7 @@ impl<E: Engine> Coordinators<E> {
         loop {
             match self.shards.next_event(cx)? {
                 Event::Wanted { group, initial_members } => {
-                    let fill = initial_members.map(|members| -> Fill<E> {
+                    let fill = initial_members.map(|members| -> Fill<AnyEngine> {
                         Box::new(move |engine| Table::bootstrap(engine, &first_marker(members)))
                     });
                     // After an error the event comes again.
@@ -151,7 +151,7 @@ impl<E: Engine> Coordinators<E> {
     }
 
     /// The shards that are led from here, with their times.
-    fn led(&self) -> impl Iterator<Item = (GroupId, &Store<E>, u64)> {
+    fn led(&self) -> impl Iterator<Item = (GroupId, &Store, u64)> {
         let leaders = self.leaders.iter();
         leaders.filter_map(|(shard, it)| {
             Some((*shard, &self.shards.get(*shard)?.state.store, it.now_ms))
@@ -173,7 +173,7 @@ impl<E: Engine> Coordinators<E> {
         if let Some(answer) = self.answer_from_memory(shard, &request) {
             return self.shards.answer(shard, origin, answer, cx);
         }
-        if GroupState::<E>::access(&request) == Access::Write {
+        if GroupState::access(&request) == Access::Write {
             let Request { group, command, .. } = request;
             return self.propose(
                 shard,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::{GroupId, Mutants, RequestId};
-use quorate_engine::Engine;
+use quorate_engine::{AnyEngine, Engine};
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
 use quorate_multiraft::model::{
@@ -20,8 +20,8 @@ use crate::table::newer_format;
 use crate::{Command, Reply, Request};
 
 /// The state of one replica.
-pub struct GroupState<E> {
-    pub(crate) store: Store<E>,
+pub struct GroupState {
+    pub(crate) store: Store,
 }
 
 /// A request, as the node that was asked keeps it.
@@ -30,7 +30,7 @@ pub struct Client {
     pub(crate) shard: u32,
 }
 
-impl<E: Engine> GroupState<E> {
+impl GroupState {
     /// Answers a read from this replica, which may be behind.
     ///
     /// # Errors
@@ -59,7 +59,7 @@ impl<E: Engine> GroupState<E> {
     }
 }
 
-impl<E: Engine> StateMachine for GroupState<E> {
+impl StateMachine for GroupState {
     type Query = Request;
     type Reply = Reply;
 
@@ -72,9 +72,9 @@ impl<E: Engine> StateMachine for GroupState<E> {
     }
 }
 
-impl<E: Engine> Storage for GroupState<E> {
-    type Export = Reader<E::View>;
-    type Import = Writer<E::Import>;
+impl Storage for GroupState {
+    type Export = Reader;
+    type Import = Writer;
 
     fn marker(&self) -> &[u8] {
         self.store.table.marker()
@@ -135,7 +135,7 @@ impl<E: Engine> Storage for GroupState<E> {
     }
 }
 
-impl<E: Engine> Model for GroupState<E> {
+impl Model for GroupState {
     const KIND: Kind = Kind::COORDINATORS;
     /// A deposed leader hears no heartbeats, so its timeouts must not count.
     const BINDS_TO_TERM: bool = true;
@@ -143,19 +143,19 @@ impl<E: Engine> Model for GroupState<E> {
         Codec { encode: entry::encode_request, decode: entry::decode_request };
     const REPLY: Codec<Reply> = Codec { encode: entry::encode_reply, decode: entry::decode_reply };
 
-    type Volume = E;
+    type Volume = AnyEngine;
     type Options = Mutants;
     type Command = Request;
     type Caller = Client;
     type Purpose = ();
 
-    fn open(engine: E, mutants: &Mutants) -> Opened<Self> {
+    fn open(engine: AnyEngine, mutants: &Mutants) -> Opened<Self> {
         let mut store = Store::new(engine, *mutants);
         let stop = store.load().err();
         Opened { state: GroupState { store }, stop }
     }
 
-    fn close(self) -> E {
+    fn close(self) -> AnyEngine {
         self.store.table.engine
     }
 

@@ -36,7 +36,7 @@ pub(crate) struct Record {
 /// Keys with their new records; none for those that are deleted.
 pub(crate) type Changes = BTreeMap<Bytes, Option<Bytes>>;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(crate) fn may_commit(&self, id: &str, commit: &Commit) -> Result<(), Refusal> {
         match self.groups.get(id) {
             Some(group) => group.may_commit(&commit.membership),

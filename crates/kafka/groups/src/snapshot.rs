@@ -13,7 +13,7 @@
 use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_engine::{EngineError, KEY_BYTES_MAX, View};
+use quorate_engine::{AnyImport, AnyView, EngineError, Import as _, KEY_BYTES_MAX, View};
 use quorate_multiraft::model::{Export, Import};
 
 use crate::limits::GROUP_BYTES_MAX;
@@ -23,8 +23,8 @@ const FRAME_BYTES: usize = 6;
 const VALUE_BYTES_MAX: usize = 2 * GROUP_BYTES_MAX;
 
 /// Cuts a view into chunks.
-pub struct Reader<V> {
-    view: V,
+pub struct Reader {
+    view: AnyView,
     body_bytes_max: usize,
     at: Position,
 }
@@ -40,8 +40,8 @@ pub struct Position {
 }
 
 /// Fills an engine's import from chunks.
-pub struct Writer<I> {
-    import: I,
+pub struct Writer {
+    import: AnyImport,
     checksum: u32,
     last_key: Bytes,
     /// The beginning of the next record.
@@ -51,14 +51,14 @@ pub struct Writer<I> {
     has_failed: bool,
 }
 
-impl<V: View> Reader<V> {
-    pub(crate) fn new(view: V, chunk_bytes: usize) -> Self {
+impl Reader {
+    pub(crate) fn new(view: AnyView, chunk_bytes: usize) -> Self {
         let body_bytes_max = chunk_bytes.saturating_sub(FRAME_BYTES).max(1);
         Reader { view, body_bytes_max, at: Position::default() }
     }
 }
 
-impl<V: View> Export for Reader<V> {
+impl Export for Reader {
     type Position = Position;
 
     fn position(&self) -> Position {
@@ -98,8 +98,8 @@ impl<V: View> Export for Reader<V> {
     }
 }
 
-impl<I: quorate_engine::Import> Writer<I> {
-    pub(crate) fn new(import: I) -> Self {
+impl Writer {
+    pub(crate) fn new(import: AnyImport) -> Self {
         Writer {
             import,
             checksum: 0,
@@ -112,7 +112,7 @@ impl<I: quorate_engine::Import> Writer<I> {
     }
 
     /// The import, if it is whole.
-    pub(crate) fn finish(self) -> Option<I> {
+    pub(crate) fn finish(self) -> Option<AnyImport> {
         self.marker().map(|_| self.import)
     }
 
@@ -143,7 +143,7 @@ impl<I: quorate_engine::Import> Writer<I> {
     }
 }
 
-impl<I: quorate_engine::Import> Import for Writer<I> {
+impl Import for Writer {
     fn add(&mut self, chunk: &[u8]) -> Result<bool, String> {
         let Some((covered @ [format, is_last, body @ ..], checksum)) = chunk.split_last_chunk()
         else {

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quorate_core::Mutants;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::{AnyEngine, Engine, EngineError};
 use quorate_multiraft::model::Stop;
 
 use crate::entry::Timeout;
@@ -43,8 +43,8 @@ pub(crate) const PARTICIPANT: u8 = b'y';
 pub(crate) const COUNTERS_KEY: &[u8] = b"c";
 const TIME_KEY: &[u8] = b"t";
 
-pub(crate) struct Store<E> {
-    pub(crate) table: Table<E>,
+pub(crate) struct Store {
+    pub(crate) table: Table,
     pub(crate) groups: BTreeMap<String, Group>,
     pub(crate) ids: Ids,
     pub(crate) stakes: Stakes,
@@ -59,9 +59,9 @@ pub(crate) struct Store<E> {
     absent: Group,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// A store that is yet to be [loaded](Store::load).
-    pub(crate) fn new(engine: E, mutants: Mutants) -> Self {
+    pub(crate) fn new(engine: AnyEngine, mutants: Mutants) -> Self {
         Store {
             table: Table::new(engine),
             groups: BTreeMap::new(),

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_engine::{Batch, BatchNumber, Engine, EngineError, Import, View};
+use quorate_engine::{AnyEngine, Batch, BatchNumber, Engine, EngineError, Import, View};
 use quorate_multiraft::model::{Digest, Stop};
 use sha2::{Digest as _, Sha256};
 
@@ -17,8 +17,8 @@ pub(crate) const FORMAT: u8 = 1;
 const PENDING_BYTES_MAX: u64 = 32 << 20;
 const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
 
-pub(crate) struct Table<E> {
-    pub(crate) engine: E,
+pub(crate) struct Table {
+    pub(crate) engine: AnyEngine,
     marker: Bytes,
     pending: BTreeMap<Bytes, Option<Bytes>>,
     pending_bytes: u64,
@@ -27,9 +27,9 @@ pub(crate) struct Table<E> {
     written: BatchNumber,
 }
 
-impl<E: Engine> Table<E> {
+impl Table {
     /// A table that is yet to be [loaded](Table::load).
-    pub(crate) fn new(engine: E) -> Self {
+    pub(crate) fn new(engine: AnyEngine) -> Self {
         Table {
             engine,
             marker: Bytes::new(),
@@ -41,7 +41,10 @@ impl<E: Engine> Table<E> {
     }
 
     /// Gives an engine its first marker, durably, unless it has one.
-    pub(crate) fn bootstrap(mut engine: E, marker: &[u8]) -> Result<E, EngineError> {
+    pub(crate) fn bootstrap(
+        mut engine: AnyEngine,
+        marker: &[u8],
+    ) -> Result<AnyEngine, EngineError> {
         if engine.get(MARKER_KEY)?.is_none() {
             let mut import = engine.import()?;
             import.add(MARKER_KEY.into(), marker_record(marker))?;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{MemoryDisk, MemoryEngine};
+use quorate_engine::{AnyEngine, MemoryDisk, MemoryEngine};
 use quorate_multiraft::Model;
 use quorate_multiraft::directory::ShardEntry;
 use quorate_multiraft::model::{Export, Import, Stop, Storage};
@@ -16,7 +16,7 @@ const DONE: Reply = Reply::Done(());
 const PENDING: Reply = Reply::Pending(());
 
 struct Shard {
-    state: GroupState<MemoryEngine>,
+    state: GroupState,
     group: String,
     now_ms: u64,
 }
@@ -58,7 +58,7 @@ fn partition(topic: &str, index: i32) -> Partition {
 
 impl Shard {
     fn new() -> Self {
-        let state = GroupState::open(MemoryEngine::default(), &Mutants::NONE).state;
+        let state = GroupState::open(AnyEngine::in_memory(), &Mutants::NONE).state;
         Shard { state, group: "g".into(), now_ms: 0 }
     }
 
@@ -370,7 +370,7 @@ fn a_snapshot_in_chunks_of_any_size_gives_the_same_state_and_damage_is_refused()
 #[test]
 fn an_entry_that_cannot_read_the_engine_changes_nothing() {
     let (disk, mut shard) = (MemoryDisk::new(), Shard::new());
-    shard.state = GroupState::open(MemoryEngine::open(disk.clone()), &Mutants::NONE).state;
+    shard.state = GroupState::open(MemoryEngine::open(disk.clone()).into(), &Mutants::NONE).state;
     shard.commit(at("", -1), "t");
     let before = shard.state.digest()();
     let offset =

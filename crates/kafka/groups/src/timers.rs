@@ -48,7 +48,7 @@ struct Wait {
 }
 
 impl Timers {
-    pub(crate) fn start<E: Engine>(store: &Store<E>, options: &Options) -> Self {
+    pub(crate) fn start(store: &Store, options: &Options) -> Self {
         let now_ms = store.now_ms;
         let next_sweep_ms = now_ms.saturating_add(options.sweep_interval_ms());
         let mut timers = Timers { groups: BTreeMap::new(), next_sweep_ms, sweep: None };
@@ -106,9 +106,9 @@ impl Timers {
     }
 
     /// The timeouts that are to be proposed, with their groups.
-    pub(crate) fn due<E: Engine>(
+    pub(crate) fn due(
         &mut self,
-        store: &Store<E>,
+        store: &Store,
         now_ms: u64,
         options: &Options,
     ) -> Vec<(String, Timeout)> {
@@ -133,9 +133,9 @@ impl Timers {
         due
     }
 
-    fn go_on_sweeping<E: Engine>(
+    fn go_on_sweeping(
         &mut self,
-        store: &Store<E>,
+        store: &Store,
         now_ms: u64,
         retention_ms: u64,
         due: &mut Vec<(String, Timeout)>,

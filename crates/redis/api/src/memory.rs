@@ -5,7 +5,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_frontend::clock::now;
 use quorate_redis::extended::BEFORE_UPGRADE;
 use quorate_redis::feed::Receipt;
@@ -57,7 +57,7 @@ impl MemoryKeyspace {
             })
             .collect();
         let store = |shard: &Shard| {
-            let mut store = Store::open(MemoryEngine::default()).expect("memory can be read");
+            let mut store = Store::open(AnyEngine::in_memory()).expect("memory can be read");
             store.own(&shard.slots).expect("memory can be read");
             let raise = Command::RaiseLevel(quorate_redis::StoreLevel::LATEST);
             store.apply(now(), raise).expect("memory can be read");

@@ -137,7 +137,7 @@ impl Blocking {
     }
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     pub(crate) fn serve_blocked(
         &mut self,
         group: GroupId,
@@ -361,7 +361,7 @@ impl<E: Engine> Slots<E> {
 }
 
 /// Adds the replies that need not wait any more to a replica's answers.
-fn pass_replies<E: Engine>(replica: &mut SlotShard<E>) {
+fn pass_replies(replica: &mut SlotShard) {
     let Blocking { waiters, withheld, .. } = &mut replica.state.blocking;
     replica.answers.extend(waiters.replies.drain(..).map(|(id, reply)| (id, Ok(reply))));
     let is_due = |it: &mut Withheld| it.ticks > HELD_TICKS || !waiters.is_unsettled(&it.keys);
@@ -369,6 +369,6 @@ fn pass_replies<E: Engine>(replica: &mut SlotShard<E>) {
 }
 
 /// The engine reports damage by itself.
-fn reader<E: Engine>(store: &Store<E>, now: UnixMillis) -> impl Fn(&Command) -> Option<Reply> {
+fn reader(store: &Store, now: UnixMillis) -> impl Fn(&Command) -> Option<Reply> {
     move |question| store.read(now, question).ok()
 }

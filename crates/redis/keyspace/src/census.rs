@@ -56,7 +56,7 @@ struct Deferred {
     command: Command,
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Takes the process's request for the questions of the next census.
     pub fn poll_census(&mut self, id: RequestId) {
         self.census.poll = Some(id);

@@ -17,7 +17,7 @@ use crate::participant::knows_locks;
 use crate::requests::{BACKGROUND, Purpose};
 use crate::{Answer, SlotShard, Slots};
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// What the leader here executes for a command, and the name of that request; none if the command is to be sent again
     /// later.
     pub(crate) fn admit(
@@ -49,7 +49,7 @@ impl<E: Engine> Slots<E> {
         &mut self,
         group: GroupId,
         host: &Host,
-    ) -> Option<(&mut Evictor, &mut Store<E>)> {
+    ) -> Option<(&mut Evictor, &mut Store)> {
         let state = &mut self.shards.get_mut(group).filter(|it| it.state.store.is_limited())?.state;
         let evictor = state.evictor.get_or_insert_with(|| Box::new(Evictor::new(self.now)));
         if shares_limit(&state.store, host) {
@@ -125,7 +125,7 @@ impl<E: Engine> Slots<E> {
 }
 
 /// Takes locked keys out of an eviction. Returns whether the step has anything left to do.
-fn spare_locked<E: Engine>(replica: &mut SlotShard<E>, step: &mut Command) -> bool {
+fn spare_locked(replica: &mut SlotShard, step: &mut Command) -> bool {
     let is_known = knows_locks(replica);
     let locks = &mut replica.state.locks;
     if let Command::Extended(extended) = step.unwrapped_mut()
@@ -144,17 +144,14 @@ fn spare_locked<E: Engine>(replica: &mut SlotShard<E>, step: &mut Command) -> bo
 }
 
 /// Whether a shard has a limit that it divides with others by a census.
-pub(crate) fn shares_limit<E: Engine>(store: &Store<E>, host: &Host) -> bool {
+pub(crate) fn shares_limit(store: &Store, host: &Host) -> bool {
     store.is_limited()
         && store.slots() != [SlotRange::ALL]
         && store.rules().max(store_level(host)) >= StoreLevel::CrossShard
 }
 
 /// Tells a replica's evictor of answers. Returns whether a command was executed under a limit.
-pub(crate) fn note_answers<E: Engine>(
-    replica: &mut SlotShard<E>,
-    answers: &[(RequestId, Answer)],
-) -> bool {
+pub(crate) fn note_answers(replica: &mut SlotShard, answers: &[(RequestId, Answer)]) -> bool {
     if let Some(evictor) = &mut replica.state.evictor {
         answers.iter().for_each(|(id, _)| evictor.end(id.0));
     }

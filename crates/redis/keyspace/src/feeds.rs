@@ -81,12 +81,12 @@ impl Feeds {
     }
 }
 
-fn answer<E: Engine>(replica: &mut SlotShard<E>, id: RequestId, reply: Reply) {
+fn answer(replica: &mut SlotShard, id: RequestId, reply: Reply) {
     replica.answers.push((id, Ok(reply)));
 }
 
 /// Tells the feed how far the log is applied, and in which term this replica leads.
-fn update_feed<E: Engine>(replica: &mut SlotShard<E>) {
+fn update_feed(replica: &mut SlotShard) {
     let term = if replica.raft.is_leader() { replica.raft.term().0 } else { 0 };
     let (applied, feed) = (replica.applied(), replica.state.store.feed_mut());
     feed.skip_to(applied.0);
@@ -94,7 +94,7 @@ fn update_feed<E: Engine>(replica: &mut SlotShard<E>) {
 }
 
 /// Drops some listeners. Their requests, and the answers that wait for them, are answered next.
-fn drop_listeners<E: Engine>(replica: &mut SlotShard<E>, is_gone: impl Fn(&Listener) -> bool) {
+fn drop_listeners(replica: &mut SlotShard, is_gone: impl Fn(&Listener) -> bool) {
     let feed = replica.state.store.feed_mut();
     replica.state.feeds.listeners.retain(|name, listener| {
         if is_gone(listener) {
@@ -104,7 +104,7 @@ fn drop_listeners<E: Engine>(replica: &mut SlotShard<E>, is_gone: impl Fn(&Liste
     });
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Takes a listener's request, if it is one.
     pub(crate) fn listen(
         &mut self,

@@ -28,7 +28,7 @@ pub(crate) fn is_poll(command: &Command) -> bool {
     matches!(Glance::of(command), Some((Glance::AtNews, ..)))
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Takes a request, if it is a glance at an idle outbox.
     pub(crate) fn glance(
         &mut self,
@@ -38,9 +38,8 @@ impl<E: Engine> Slots<E> {
         cx: &mut Context<'_>,
     ) -> bool {
         let Some((glance, shard, feed)) = Glance::of(command) else { return false };
-        let is_idle = |it: &&mut SlotShard<E>| {
-            it.has_caught_up() && it.state.store.has_idle_outbox(shard, feed)
-        };
+        let is_idle =
+            |it: &&mut SlotShard| it.has_caught_up() && it.state.store.has_idle_outbox(shard, feed);
         let Some(replica) = self.shards.get_mut(group).filter(is_idle) else { return false };
         match glance {
             Glance::Now => {

@@ -34,7 +34,7 @@ impl<T: Send + 'static> Job<T> {
     }
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Has the jobs of a shard polled soon.
     pub(crate) fn await_job(&mut self, group: GroupId, cx: &mut Context<'_>) {
         self.working.insert(group);

@@ -11,7 +11,7 @@ use quorate_redis::{Command, StoreLevel};
 use crate::Slots;
 use crate::requests::{BACKGROUND, Purpose};
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// The highest level that all members are known to have; none if a command needs a higher one.
     pub(crate) fn level_for(
         &self,

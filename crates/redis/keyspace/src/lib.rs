@@ -34,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
-use quorate_engine::Engine;
+use quorate_engine::{AnyEngine, Engine};
 use quorate_multiraft::clock::Clock;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::model::Storage;
@@ -145,9 +145,9 @@ pub struct Options {
 }
 
 /// The Redis keyspace on one event loop.
-pub struct Slots<E: Engine> {
+pub struct Slots {
     /// The replicas.
-    pub shards: Shards<SlotState<E>>,
+    pub shards: Shards<SlotState>,
     config: Arc<Config>,
     options: Options,
     clock: Clock,
@@ -169,9 +169,9 @@ pub struct Slots<E: Engine> {
     is_sweeping: bool,
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Begins without replicas: see [`Shards::new`].
-    pub fn new(config: Config, options: Options, volumes: Volumes<E>) -> Self {
+    pub fn new(config: Config, options: Options, volumes: Volumes<AnyEngine>) -> Self {
         let (me, mutants) = (config.raft.me, config.mutants());
         let shards = Shards::new(config, mutants, volumes);
         Slots {

@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use quorate_core::{GroupId, Mutants, RequestId, UnixMillis};
-use quorate_engine::{BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size, View};
+use quorate_engine::{
+    AnyEngine, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size, View,
+};
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
 use quorate_multiraft::model::{
@@ -37,7 +39,7 @@ use crate::transfer::Transfer;
 use crate::waits::{self, Waits};
 
 /// One replica of a shard of the Redis keyspace.
-pub type SlotShard<E> = Replica<SlotState<E>>;
+pub type SlotShard = Replica<SlotState>;
 
 /// An entry that holds a command.
 const COMMAND: u8 = 1;
@@ -55,12 +57,12 @@ const LOCKED: u8 = 6;
 pub(crate) const RECEIVERS: u8 = 7;
 
 /// The state of such a replica.
-pub struct SlotState<E: Engine> {
+pub struct SlotState {
     /// The store.
-    pub store: Store<E>,
+    pub store: Store,
     pub(crate) mutants: Mutants,
     /// The shards that were split off, until their first states are durable.
-    pub(crate) children: Vec<Child<E>>,
+    pub(crate) children: Vec<Child>,
 
     /// The last proposal towards a rewind.
     pub(crate) rewind: Option<RequestId>,
@@ -157,7 +159,7 @@ fn read_entry(mut entry: Bytes) -> Option<Entry> {
     Some(Entry::Command(time(&mut entry)?, wire::decode_command(entry).ok()?, seen))
 }
 
-impl<E: Engine> SlotState<E> {
+impl SlotState {
     /// Applies a command, and notes what it means for blocked clients. `id` is the request that gets the reply, if that is here.
     fn apply_command(
         &mut self,
@@ -181,7 +183,7 @@ impl<E: Engine> SlotState<E> {
     }
 }
 
-impl<E: Engine> StateMachine for SlotState<E> {
+impl StateMachine for SlotState {
     type Query = Read;
     type Reply = Reply;
 
@@ -268,9 +270,9 @@ impl<E: Engine> StateMachine for SlotState<E> {
     }
 }
 
-impl<E: Engine> Storage for SlotState<E> {
-    type Export = Chunks<SnapshotReader<E::View>>;
-    type Import = Chunks<SnapshotWriter<E>>;
+impl Storage for SlotState {
+    type Export = Chunks<SnapshotReader>;
+    type Import = Chunks<SnapshotWriter>;
 
     fn marker(&self) -> &[u8] {
         self.store.applied()
@@ -342,7 +344,7 @@ impl<E: Engine> Storage for SlotState<E> {
     }
 }
 
-impl<E: Engine> Model for SlotState<E> {
+impl Model for SlotState {
     const KIND: Kind = Kind::SLOTS;
     const BINDS_TO_TERM: bool = true;
     const COMMAND: Codec<Command> =
@@ -350,13 +352,13 @@ impl<E: Engine> Model for SlotState<E> {
     const REPLY: Codec<Reply> =
         Codec { encode: wire::encode_reply, decode: |bytes| wire::decode_reply(bytes).ok() };
 
-    type Volume = E;
+    type Volume = AnyEngine;
     type Options = Mutants;
     type Command = Command;
     type Caller = Client;
     type Purpose = Purpose;
 
-    fn open(engine: E, mutants: &Mutants) -> Opened<Self> {
+    fn open(engine: AnyEngine, mutants: &Mutants) -> Opened<Self> {
         let (mut store, failed) = Store::open_anyway(engine);
         store.set_mutants(*mutants);
         let state = SlotState {
@@ -383,7 +385,7 @@ impl<E: Engine> Model for SlotState<E> {
         Opened { state, stop: failed.map(Stop::Storage) }
     }
 
-    fn close(self) -> E {
+    fn close(self) -> AnyEngine {
         self.store.into_engine()
     }
 
@@ -415,7 +417,7 @@ impl<E: Engine> Model for SlotState<E> {
     /// While root does not know yet that a shard was split, its replica here may.
     fn locate(client: &Client, directory: &Directory, shards: &Shards<Self>) -> Option<GroupId> {
         let shard = directory.shard_of(client.slot.number())?;
-        let is_split = |replica: &SlotShard<E>| {
+        let is_split = |replica: &SlotShard| {
             replica.applied() >= FIRST_INDEX
                 && !replica.state.store.slots().iter().any(|own| own.contains(client.slot))
         };
@@ -479,7 +481,7 @@ impl<E: Engine> Model for SlotState<E> {
 /// The store's reader or writer of a snapshot.
 pub struct Chunks<T>(T);
 
-impl<V: View> Export for Chunks<SnapshotReader<V>> {
+impl Export for Chunks<SnapshotReader> {
     type Position = SnapshotMark;
 
     fn position(&self) -> SnapshotMark {
@@ -495,7 +497,7 @@ impl<V: View> Export for Chunks<SnapshotReader<V>> {
     }
 }
 
-impl<E: Engine> Import for Chunks<SnapshotWriter<E>> {
+impl Import for Chunks<SnapshotWriter> {
     fn add(&mut self, chunk: &[u8]) -> Result<bool, String> {
         Ok(self.0.add(chunk).is_ok())
     }

@@ -57,7 +57,7 @@ struct HeldStep {
 }
 
 /// Whether a replica has no lock to look after, and none to take over or to drop.
-pub(crate) fn is_idle<E: Engine>(replica: &SlotShard<E>) -> bool {
+pub(crate) fn is_idle(replica: &SlotShard) -> bool {
     let state = &replica.state;
     state.participant.term == replica.raft.is_leader().then(|| replica.raft.term())
         && state.locks.load() == 0
@@ -65,7 +65,7 @@ pub(crate) fn is_idle<E: Engine>(replica: &SlotShard<E>) -> bool {
 }
 
 /// Drops the locks of an earlier term, and takes over those in the log. Returns whether the table is complete.
-pub(crate) fn knows_locks<E: Engine>(replica: &mut SlotShard<E>) -> bool {
+pub(crate) fn knows_locks(replica: &mut SlotShard) -> bool {
     let term = replica.raft.is_leader().then(|| replica.raft.term());
     if replica.state.participant.term == term {
         return term.is_some();
@@ -98,7 +98,7 @@ fn prepared_keys(journal: &Journal) -> Footprint {
 }
 
 /// Ends the locks whose transactions have ended in the log.
-fn release_ended<E: Engine>(replica: &mut SlotShard<E>) {
+fn release_ended(replica: &mut SlotShard) {
     let state = &mut replica.state;
     let has_ended = |&(id, lock): &(_, &Lock)| {
         matches!(lock.stage, Stage::Logged(last) if last <= state.applied_write)
@@ -108,14 +108,14 @@ fn release_ended<E: Engine>(replica: &mut SlotShard<E>) {
     ended.into_iter().for_each(|id| state.locks.release(id));
 }
 
-impl<E: Engine> SlotState<E> {
+impl SlotState {
     /// Whether this replica has a lock, a fork, or a request that waits for one.
     pub fn has_locks(&self) -> bool {
         self.locks.load() + self.participant.workspaces.len() + self.participant.polls.len() > 0
     }
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// The transactions in the shards that are led from here which need [recovery](Orphan). The process asks regularly.
     pub fn orphans(&self) -> Vec<Orphan> {
         let mut orphans = Vec::new();

@@ -38,7 +38,7 @@ impl LongReads {
     }
 }
 
-impl<E: Engine> SlotState<E> {
+impl SlotState {
     /// Answers a read from the store. None if its answer is [replaced](SlotState::replacements).
     pub(crate) fn read(&mut self, read: &Read, raft: &Raft) -> Result<Option<Reply>, EngineError> {
         let Read { id, at, ref command, .. } = *read;
@@ -86,7 +86,7 @@ impl<E: Engine> SlotState<E> {
     }
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Begins a linearizable read at the present time.
     pub(crate) fn read(
         &mut self,

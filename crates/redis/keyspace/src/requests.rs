@@ -41,7 +41,7 @@ pub enum Purpose {
     Background,
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Sends a client's command to the shard that owns a slot. Unless it is refused here, [`Slots::run`] gives the answer.
     pub fn ask(
         &mut self,
@@ -161,7 +161,7 @@ impl<E: Engine> Slots<E> {
         let has_time = self.has_time
             || (matches!(command.as_message(), Some(Message::Listen(_)))
                 && cx.host.peers().is_stopping(self.config.raft.me));
-        let is_ready = |it: &&SlotShard<E>| has_time && (it.state.transfer.is_none() || !is_logged);
+        let is_ready = |it: &&SlotShard| has_time && (it.state.transfer.is_none() || !is_logged);
         let replica = self.shards.get(group).filter(is_ready).ok_or(Failure::Unavailable)?;
         if command.takes_room() && replica.is_full() {
             return Err(Failure::NoSpace);
@@ -218,7 +218,7 @@ impl<E: Engine> Slots<E> {
 
     /// Has the shards that are led from here remove keys that have expired, where no other command does.
     pub(crate) fn propose_removals(&mut self, cx: &mut Context<'_>) {
-        let is_due = |(group, replica): &(GroupId, &SlotShard<E>)| {
+        let is_due = |(group, replica): &(GroupId, &SlotShard)| {
             replica.state.store.next_removal().is_some_and(|due| due <= self.now)
                 && self.shards.can_serve(*group, Access::Write)
         };
@@ -230,7 +230,7 @@ impl<E: Engine> Slots<E> {
     /// Has the shards that are led from here sweep the queues of tasks that need it. Returns whether there may be some.
     pub(crate) fn propose_sweeps(&mut self, cx: &mut Context<'_>) -> bool {
         let now = self.now;
-        let is_due = |(group, replica): &(GroupId, &SlotShard<E>)| {
+        let is_due = |(group, replica): &(GroupId, &SlotShard)| {
             replica.state.store.may_need_sweeps(now) && self.shards.can_serve(*group, Access::Write)
         };
         let groups: Vec<_> = self.shards.iter().filter(is_due).map(|(group, _)| group).collect();
@@ -245,7 +245,7 @@ impl<E: Engine> Slots<E> {
 
     /// Passes on the answers of a replica, except those that wait for listeners.
     pub(crate) fn take_answers(&mut self, group: GroupId, cx: &mut Context<'_>) {
-        let has_work = |it: &&mut SlotShard<E>| !it.answers.is_empty() || !it.state.feeds.is_idle();
+        let has_work = |it: &&mut SlotShard| !it.answers.is_empty() || !it.state.feeds.is_idle();
         let Some(replica) = self.shards.get_mut(group).filter(has_work) else { return };
         replace_answers(replica);
         self.answer_feeds(group);
@@ -280,7 +280,7 @@ impl<E: Engine> Slots<E> {
 }
 
 /// Puts the [replacements](crate::SlotState::replacements) in the place of successful answers.
-fn replace_answers<E: Engine>(replica: &mut SlotShard<E>) {
+fn replace_answers(replica: &mut SlotShard) {
     replica.answers.retain_mut(|(id, answer)| match replica.state.replacements.remove(id) {
         Some(Some(replacement)) if answer.is_ok() => {
             *answer = replacement;

@@ -90,7 +90,7 @@ pub(crate) struct Pace {
     paused: VecDeque<GroupId>,
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// How long a round may run. With a heartbeat interval before it, that is well within an election timeout.
     fn script_time_max(&self) -> Duration {
         self.config.raft.election_timeout * 2 / 5

@@ -46,7 +46,7 @@ impl LiveSize {
     }
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Measures the replicas. To be called at each survey.
     pub(crate) fn measure(&mut self, host: &Host) {
         let directory = host.directory();

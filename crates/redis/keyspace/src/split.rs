@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use prost::Message as _;
 use quorate_core::{GroupId, NodeId};
-use quorate_engine::{Engine, EngineError, MemoryEngine, View};
+use quorate_engine::{AnyEngine, Engine, EngineError, MemoryEngine, View};
 use quorate_multiraft::directory::{Directory, InitialMember, membership_of};
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::wire::{decode_snapshot, encode_snapshot};
@@ -54,16 +54,16 @@ pub(crate) struct Split {
 const CHUNKS_AT_ONCE: usize = 8;
 
 /// A shard that was split off, and is yet to begin here.
-pub(crate) struct Child<E: Engine> {
+pub(crate) struct Child {
     pub(crate) group: GroupId,
-    state: SnapshotReader<E::View>,
-    copy: Option<PartialCopy<E>>,
+    state: SnapshotReader,
+    copy: Option<PartialCopy>,
 }
 
 /// The part of a new shard's first state that is copied already, beside the store of its empty replica.
-struct PartialCopy<E: Engine> {
-    writer: SnapshotWriter<E>,
-    state: SnapshotReader<E::View>,
+struct PartialCopy {
+    writer: SnapshotWriter,
+    state: SnapshotReader,
 }
 
 impl Split {
@@ -75,9 +75,9 @@ impl Split {
 
     /// Gives the upper slots up, and keeps a copy of them for the new shard. An entry that doesn't fit any more does nothing:
     /// every replica finds the same.
-    pub(crate) fn apply<E: Engine>(
+    pub(crate) fn apply(
         &self,
-        shard: &mut SlotState<E>,
+        shard: &mut SlotState,
         raft: &Raft,
         index: Index,
     ) -> Result<(), EngineError> {
@@ -103,9 +103,9 @@ impl Split {
 
     /// As [`Split::apply`], without a copy, in the store of a shard that is recovered with these slots. Returns whether the log
     /// goes on for them.
-    pub(crate) fn replay<E: Engine>(
+    pub(crate) fn replay(
         &self,
-        store: &mut Store<E>,
+        store: &mut Store,
         members: &Membership,
         slots: SlotRange,
     ) -> Result<bool, EngineError> {
@@ -129,14 +129,14 @@ pub(crate) fn is_settled(membership: &Membership) -> bool {
 }
 
 /// The slots of a store below a slot, and those from there on; none if it does not own both.
-fn parts<E: Engine>(store: &Store<E>, at: u32) -> Option<(SlotRange, SlotRange)> {
+fn parts(store: &Store, at: u32) -> Option<(SlotRange, SlotRange)> {
     let at = Slot::new(u16::try_from(at).ok()?)?;
     let range = store.slots().iter().find(|range| range.contains(at))?;
     let below = Slot::new(at.number().checked_sub(1)?)?;
     Some((SlotRange::new(range.first, below)?, SlotRange::new(at, range.last)?))
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Proposes the split that root has planned for a shard, if its leader is here. Returns whether there is such a plan, and
     /// the shard was not split yet.
     pub(crate) fn propose_split(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
@@ -201,7 +201,7 @@ impl<E: Engine> Slots<E> {
             .directory()
             .shard(group)
             .and_then(|it| Some(slot_range(it.bootstrap()?.slots())));
-        let fill = slots.zip(initial_members).map(|(slots, members)| -> Fill<E> {
+        let fill = slots.zip(initial_members).map(|(slots, members)| -> Fill<AnyEngine> {
             Box::new(move |engine| bootstrap(engine, slots, members))
         });
         // After an error the next tick asks again.
@@ -232,17 +232,17 @@ impl<E: Engine> Slots<E> {
     /// Has the first state of a new shard copied. Returns whether the copy is no longer needed.
     fn create_child(
         &mut self,
-        child: &mut Child<E>,
+        child: &mut Child,
         may_fill: &mut bool,
         cx: &mut Context<'_>,
     ) -> Result<bool, EngineError> {
-        let has_state = |replica: &SlotShard<E>| replica.applied() >= FIRST_INDEX;
+        let has_state = |replica: &SlotShard| replica.applied() >= FIRST_INDEX;
         match self.shards.get(child.group) {
             // The entry is applied again, and the new shard's replica has left since.
             None if self.shards.has_tombstone(child.group) => Ok(true),
             None => {
                 let mut state = child.state.clone();
-                let copy = move |engine: E| match applied_in(&engine)? {
+                let copy = move |engine: AnyEngine| match applied_in(&engine)? {
                     Some(_) => Ok(engine),
                     None => fill(engine, &mut state),
                 };
@@ -264,7 +264,7 @@ impl<E: Engine> Slots<E> {
     /// Returns whether the replica has all of it.
     fn fill_replica(
         &mut self,
-        child: &mut Child<E>,
+        child: &mut Child,
         cx: &mut Context<'_>,
     ) -> Result<bool, EngineError> {
         let group = child.group;
@@ -298,19 +298,19 @@ pub(crate) fn slot_range(slots: RangeInclusive<u16>) -> SlotRange {
 }
 
 /// Puts the first state of an empty shard into its engine, durably.
-fn bootstrap<E: Engine>(
-    engine: E,
+fn bootstrap(
+    engine: AnyEngine,
     slots: SlotRange,
     members: Arc<Membership>,
-) -> Result<E, EngineError> {
-    let mut first = Store::open(MemoryEngine::default())?;
+) -> Result<AnyEngine, EngineError> {
+    let mut first = Store::open(AnyEngine::in_memory())?;
     first.own(&[slots])?;
     first.commit_with(&first_marker(members));
     fill(engine, &mut first.snapshot(CHUNK_BYTES)?)
 }
 
 /// Puts a state into an engine, durably.
-fn fill<E: Engine>(engine: E, state: &mut SnapshotReader<impl View>) -> Result<E, EngineError> {
+fn fill(engine: AnyEngine, state: &mut SnapshotReader) -> Result<AnyEngine, EngineError> {
     let (mut store, _) = Store::open_anyway(engine);
     let mut writer = store.import().map_err(not_begun)?;
     while let Some(chunk) = state.read()? {

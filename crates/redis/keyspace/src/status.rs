@@ -40,7 +40,7 @@ pub struct ShardStatus {
     pub is_catching_up: bool,
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// All shards, as far as this node knows them.
     pub fn status(&self, host: &Host) -> Vec<ShardStatus> {
         let status = |shard: &ShardEntry| {

@@ -30,7 +30,7 @@ const OTHERS_DOUBT_MS_MAX: i64 = 600_000;
 /// How long a starting node rewinds nothing. After a power cut all clocks may be behind until their time service has set them.
 const REWIND_AFTER_MS: u64 = 15_000;
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Notes the steady time of a request or an envelope.
     pub fn note_time(&mut self, steady: UnixMillis) {
         self.clock.advance(steady);
@@ -126,7 +126,7 @@ impl<E: Engine> Slots<E> {
         {
             return;
         }
-        let entry = |(group, replica): (GroupId, &SlotShard<E>)| {
+        let entry = |(group, replica): (GroupId, &SlotShard)| {
             let store = &replica.state.store;
             let is_due = store.now() > self.now.after(SHARD_AHEAD_MS_MAX)
                 && replica.raft().is_leader()

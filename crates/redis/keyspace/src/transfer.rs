@@ -42,7 +42,7 @@ impl Transfer {
     }
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Begins to transfer the leadership of a shard.
     pub(crate) fn transfer_leadership(&mut self, group: GroupId, to: NodeId, cx: &mut Context<'_>) {
         let Some(replica) = self.shards.get_mut(group) else { return };

@@ -76,7 +76,7 @@ pub(crate) fn waiter(command: &Command) -> Option<(u64, Option<&Bytes>)> {
     }
 }
 
-fn look<E: Engine>(store: &Store<E>, now: UnixMillis, command: &Command) -> Look {
+fn look(store: &Store, now: UnixMillis, command: &Command) -> Look {
     match store.read(now, command) {
         Ok(Reply::List(found)) => match &found[..] {
             [Reply::Value(key), Reply::Integer(length)] => {
@@ -89,7 +89,7 @@ fn look<E: Engine>(store: &Store<E>, now: UnixMillis, command: &Command) -> Look
     }
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// Has a request wait, if it is of that kind.
     pub(crate) fn wait(
         &mut self,

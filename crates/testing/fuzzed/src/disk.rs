@@ -7,7 +7,7 @@ use quorate_api_etcd::backend::{Backend, BackendError};
 use quorate_api_etcd::proto::mvccpb::KeyValue;
 use quorate_bolt::{Extent, Writer};
 use quorate_core::{Mutants, NodeId};
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_kv::request::{Command, LeaseId, PutRequest};
 use quorate_kv::store::Store;
 use quorate_kv::store::load::Load;
@@ -65,7 +65,7 @@ pub(crate) fn log(bytes: &[u8]) {
 }
 
 pub(crate) fn backups() -> Vec<Vec<u8>> {
-    let mut store = Store::open(MemoryEngine::default(), Mutants::NONE).expect("it is empty");
+    let mut store = Store::open(AnyEngine::in_memory(), Mutants::NONE).expect("it is empty");
     for number in 0..40 {
         let put = PutRequest {
             key: format!("key-{}", number % 7).into(),
@@ -87,7 +87,7 @@ pub(crate) fn backups() -> Vec<Vec<u8>> {
 
 /// Takes a file of chunks in, as `quorate snapshot restore` does.
 pub(crate) fn backup(mut bytes: &[u8]) {
-    let mut restore = Restore::begin(MemoryEngine::default()).expect("it is empty");
+    let mut restore = Restore::begin(AnyEngine::in_memory()).expect("it is empty");
     for number in 0.. {
         let Some(head) = bytes.first_chunk::<CHUNK_HEAD_BYTES>() else { break };
         let Ok(length) = chunk_bytes(number, head) else { return };
@@ -157,7 +157,7 @@ pub(crate) fn backend(bytes: &[u8]) {
         Ok(backend)
     };
     let Ok(backend) = whole() else { return };
-    let engine = MemoryEngine::default();
+    let engine = AnyEngine::in_memory();
     let mut load = Load::begin(engine, backend.compact_revision()).expect("it is empty");
     for event in backend.changes() {
         if load.add(&event.expect("it was read before")).is_err() {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_api_redis::keyspace::{Member, MemberId};
 use quorate_api_redis::memory::MemoryKeyspace;
 use quorate_api_redis::{Config, Port, Service, serve};
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_frontend::listener::ClientListener;
 use quorate_redis::command::{Expiry, Set, SetCondition, UnixMillis};
 use quorate_redis::wire::{decode_command, decode_reply, encode_command, encode_reply};
@@ -70,7 +70,7 @@ pub(crate) fn snapshots() -> Vec<Vec<u8>> {
 pub(crate) fn snapshot(bytes: &[u8]) {
     let Some((checked, _)) = bytes.split_last_chunk::<4>() else { return };
     let chunk = [checked, &crc32c::crc32c(checked).to_le_bytes()].concat();
-    let mut store = Store::open(MemoryEngine::default()).expect("memory can be read");
+    let mut store = Store::open(AnyEngine::in_memory()).expect("memory can be read");
     let mut import = store.import().expect("memory has room");
     if import.add(&chunk).is_ok() && store.adopt(import).is_ok() {
         // Whatever was adopted can be used.

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use quorate_core::{GroupId, Mutants};
-use quorate_engine::{Engine, EngineError, MemoryDisk, MemoryEngine};
+use quorate_engine::{AnyEngine, Engine, EngineError, MemoryDisk, MemoryEngine};
 use quorate_kv::request::{Command, Level, RaiseLevelRequest};
 use quorate_kv::store::Store;
 use quorate_node::{DEFAULT_GROUP, Durable, Fill, VolumeFactory};
@@ -49,7 +49,7 @@ impl Disks {
     /// Those of a new node, whose cluster has a level.
     pub(crate) fn at_level(level: Level) -> Self {
         let root = MemoryDisk::new();
-        let engine = MemoryEngine::open(root.clone());
+        let engine = AnyEngine::from(MemoryEngine::open(root.clone()));
         let mut store = Store::open(engine, Mutants::NONE).expect("an empty engine is a store");
         let raise = RaiseLevelRequest { level, term: 0 };
         store.apply(&Command::RaiseLevel(raise)).expect("a level can be raised");
@@ -106,19 +106,19 @@ impl Disks {
         let mut disks = self.0.borrow_mut();
         disks.by_group.values_mut().for_each(|place| place.is_made = false);
         let open = |(group, place): (&GroupId, &ReplicaDisk)| {
-            Some((*group, MemoryEngine::open(place.disk.clone()?)))
+            Some((*group, MemoryEngine::open(place.disk.clone()?).into()))
         };
         Durable::new(disks.by_group.iter().filter_map(open).collect()).with_factory(self.clone())
     }
 }
 
-impl VolumeFactory<MemoryEngine> for Disks {
+impl VolumeFactory<AnyEngine> for Disks {
     /// As in the server, the engine is on the disk a look before the node gets it.
     fn create(
         &mut self,
         group: GroupId,
-        fill: Fill<MemoryEngine>,
-    ) -> Poll<Result<MemoryEngine, EngineError>> {
+        fill: Fill<AnyEngine>,
+    ) -> Poll<Result<AnyEngine, EngineError>> {
         let mut disks = self.0.borrow_mut();
         let Places { is_behind, delay, .. } = *disks;
         let place = disks.by_group.entry(group).or_default();
@@ -127,7 +127,8 @@ impl VolumeFactory<MemoryEngine> for Disks {
             place.delay_left -= 1;
             return Poll::Pending;
         }
-        let engine = MemoryEngine::open(place.disk.get_or_insert_default().clone());
+        let engine =
+            AnyEngine::from(MemoryEngine::open(place.disk.get_or_insert_default().clone()));
         if std::mem::take(&mut place.is_made) {
             return Poll::Ready(Ok(engine));
         }
@@ -136,7 +137,7 @@ impl VolumeFactory<MemoryEngine> for Disks {
         Poll::Pending
     }
 
-    fn remove(&mut self, group: GroupId, _: MemoryEngine) {
+    fn remove(&mut self, group: GroupId, _: AnyEngine) {
         assert!(!self.0.borrow().is_behind, "an old directory takes a replica away");
         self.0
             .borrow_mut()

@@ -484,7 +484,7 @@ fn draw(choice: u64, seed: u64) -> Command {
 }
 
 /// What a replica would answer for each key that it has.
-fn contents<E: Engine>(store: &Store<E>) -> Result<Vec<Reply>, String> {
+fn contents(store: &Store) -> Result<Vec<Reply>, String> {
     let pot = Collection::Named {
         kind: Kind::Set,
         key: Bytes::from_static(POT.as_bytes()),

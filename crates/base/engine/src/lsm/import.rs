@@ -1,5 +1,7 @@
 //! A tree that is being filled beside the one in use.
 
+use std::fmt;
+
 use bytes::Bytes;
 use lsm_tree::{InternalValue, Table, ValueType};
 
@@ -47,6 +49,12 @@ impl LsmImport {
         self.chunk.clear();
         self.chunk_bytes = 0;
         Ok(())
+    }
+}
+
+impl fmt::Debug for LsmImport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LsmImport").finish_non_exhaustive()
     }
 }
 

@@ -277,6 +277,12 @@ impl LsmEngine {
     }
 }
 
+impl fmt::Debug for LsmEngine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LsmEngine").finish_non_exhaustive()
+    }
+}
+
 impl View for LsmEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let Some(rows) = &self.rows else { return self.now.get(key) };
@@ -436,6 +442,12 @@ impl Engine for LsmEngine {
 #[derive(Clone)]
 pub struct LsmView {
     snapshot: Arc<Snapshot>,
+}
+
+impl fmt::Debug for LsmView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LsmView").finish_non_exhaustive()
+    }
 }
 
 impl View for LsmView {

@@ -214,7 +214,7 @@ impl Cluster {
         for (number, record) in &disk.log {
             log.fold(*number, Record::decode(record.clone()).expect("a record can be read"));
         }
-        let durable = Durable { engine: MemoryEngine::open(disk.engine.clone()), log };
+        let durable = Durable { engine: MemoryEngine::open(disk.engine.clone()).into(), log };
         *host = Some(Host::boot(config, durable, disk.last, outside));
     }
 

@@ -42,7 +42,7 @@ struct Followed {
 }
 
 /// An observer for one event loop of the node `me`.
-pub fn observer<E: Engine>(spans: &Arc<Spans>, me: NodeId) -> Box<dyn Observer<Node<E>>> {
+pub fn observer(spans: &Arc<Spans>, me: NodeId) -> Box<dyn Observer<Node>> {
     Box::new(Tracer(Arc::new(Mutex::new(Followed {
         spans: spans.clone(),
         requests: Requests::new(spans.clone(), me),
@@ -89,8 +89,8 @@ impl Followed {
     }
 }
 
-impl<E: Engine> Observer<Node<E>> for Tracer {
-    fn activate(&mut self, node: &Node<E>) {
+impl Observer<Node> for Tracer {
+    fn activate(&mut self, node: &Node) {
         let tracer = self.clone();
         node.set_observer(Some(Box::new(move |activity| tracer.lock().on_activity(activity))));
     }
@@ -145,7 +145,7 @@ impl<E: Engine> Observer<Node<E>> for Tracer {
         self.lock().entries.before_sync();
     }
 
-    fn after_sync(&mut self, node: &Node<E>, records: u64) {
+    fn after_sync(&mut self, node: &Node, records: u64) {
         let followers = |group| {
             let raft = node.raft(group).filter(|raft| raft.is_leader())?;
             Some(raft.membership().members.len().saturating_sub(1))
@@ -153,7 +153,7 @@ impl<E: Engine> Observer<Node<E>> for Tracer {
         self.lock().entries.after_sync(records, followers);
     }
 
-    fn end_turn(&mut self, node: &Node<E>) -> bool {
+    fn end_turn(&mut self, node: &Node) -> bool {
         let mut followed = self.lock();
         followed.requests.end_turn();
         if followed.swept.elapsed() >= SWEEP_EVERY {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_core::NodeId;
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::{AnyEngine, AnyView, Engine, EngineError, View};
 use quorate_eventual::{Element, Ring};
 use quorate_multiraft::EVENTUAL;
 use quorate_multiraft::backup::{CHUNK_BYTES, ChunkStream, Exported, StateInfo};
@@ -26,8 +26,8 @@ const BATCH_BYTES_MAX: usize = 64 << 20;
 /// How much a restore keeps in memory before it waits for the disk.
 const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
 
-struct Chunks<V> {
-    view: V,
+struct Chunks {
+    view: AnyView,
     at: Position,
 }
 
@@ -39,7 +39,7 @@ struct Position {
     rest: Bytes,
 }
 
-impl<E: Engine> EventualHost<E> {
+impl EventualHost {
     /// Keeps the hints while a backup runs.
     pub(crate) fn set_in_backup(&mut self, is_in_backup: bool) {
         self.machine.iter_mut().for_each(|machine| machine.set_in_backup(is_in_backup));
@@ -70,7 +70,7 @@ impl<E: Engine> EventualHost<E> {
     }
 }
 
-impl<V: View> Chunks<V> {
+impl Chunks {
     /// The position with the next batch; none after the last.
     fn next_batch(&self) -> Result<Option<Position>, EngineError> {
         let (mut batch, mut after) = (vec![0; LENGTH_BYTES], None);
@@ -88,7 +88,7 @@ impl<V: View> Chunks<V> {
     }
 }
 
-impl<V: View> Export for Chunks<V> {
+impl Export for Chunks {
     type Position = Position;
 
     fn position(&self) -> Position {
@@ -114,12 +114,12 @@ impl<V: View> Export for Chunks<V> {
 ///
 /// # Errors
 /// If the chunks cannot be read, are damaged, or cannot be written.
-pub fn restore<'a, E: Engine>(
-    mut engine: E,
+pub fn restore<'a>(
+    mut engine: AnyEngine,
     (keys, me): (&EventualKeys, NodeId),
     states: impl Iterator<Item = ChunkStream<'a>>,
     pause: &dyn Fn(),
-) -> Result<E, EngineError> {
+) -> Result<AnyEngine, EngineError> {
     let topology = topology(keys);
     let ring = Ring::new(&topology);
     let is_at_home = |it: &Element| {

@@ -22,7 +22,7 @@ pub(super) struct Damages {
 }
 
 impl Damages {
-    pub(super) fn note<E: Engine>(&mut self, machine: &Eventual<E>) {
+    pub(super) fn note(&mut self, machine: &Eventual) {
         let (stats, found) = (machine.stats(), machine.failure().filter(|it| it.is_damage()));
         let was_reset = std::mem::replace(&mut self.resets, stats.counters.resets) < self.resets;
         let was_damaged = std::mem::replace(&mut self.is_damaged, found.is_some());
@@ -40,7 +40,7 @@ impl Damages {
     }
 }
 
-impl<E: Engine> EventualHost<E> {
+impl EventualHost {
     pub(crate) fn info(&self) -> Option<ReplicaInfo> {
         let machine = self.machine.as_ref()?;
         Some(ReplicaInfo {

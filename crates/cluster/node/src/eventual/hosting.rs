@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use quorate_core::{Effect, GroupId, Input, NodeId, Out, Protocol, RequestId, Sink};
-use quorate_engine::Engine;
+use quorate_engine::{AnyEngine, Engine};
 use quorate_eventual::{
     self as eventual, Durable, Eventual, Log, Member, Message, Prefix, PrefixId, Quorums, Record,
     Request, Response, Topology,
@@ -19,12 +19,12 @@ use super::care::Damages;
 use crate::{Config, Node};
 
 /// The machine, and what the node keeps for it.
-pub(crate) struct EventualHost<E: Engine> {
-    pub(super) machine: Option<Eventual<E>>,
+pub(crate) struct EventualHost {
+    pub(super) machine: Option<Eventual>,
     pub(super) config: eventual::Config,
     /// False in the other event loops, and in a node that is offline.
     pub(super) is_active: bool,
-    volumes: Volumes<E>,
+    volumes: Volumes<AnyEngine>,
     /// The records that wait for an engine.
     log: Log,
     /// The number of a record that this version cannot read.
@@ -51,12 +51,12 @@ struct HostSink<'a, 'b> {
     answers: &'a mut Vec<Answer>,
 }
 
-impl<E: Engine> EventualHost<E> {
+impl EventualHost {
     /// Starts from the engine and the records that the node has found. `synced` is the last record of its log.
     pub(crate) fn recover(
         config: &Config,
-        (engine, records): (Option<E>, Vec<(u64, Bytes)>),
-        volumes: Volumes<E>,
+        (engine, records): (Option<AnyEngine>, Vec<(u64, Bytes)>),
+        volumes: Volumes<AnyEngine>,
         synced: u64,
         cx: &mut Context<'_>,
     ) -> Self {
@@ -99,7 +99,7 @@ impl<E: Engine> EventualHost<E> {
         ))
     }
 
-    pub(crate) fn into_volume(self) -> Option<(GroupId, E)> {
+    pub(crate) fn into_volume(self) -> Option<(GroupId, AnyEngine)> {
         Some((EVENTUAL, self.machine?.into_engine()))
     }
 
@@ -161,7 +161,7 @@ impl<E: Engine> EventualHost<E> {
     }
 
     /// Sends the answers of a step.
-    pub(crate) fn reply(&mut self, out: &mut Out<'_, Node<E>>) {
+    pub(crate) fn reply(&mut self, out: &mut Out<'_, Node>) {
         for Answer { id, response, is_early } in self.answers.drain(..) {
             let response = EventualResponse::Keys(response).into();
             if is_early { out.reply_early(id, response) } else { out.reply(id, response) }
@@ -179,7 +179,7 @@ impl<E: Engine> EventualHost<E> {
         }
     }
 
-    fn start(&mut self, engine: E, cx: &mut Context<'_>) {
+    fn start(&mut self, engine: AnyEngine, cx: &mut Context<'_>) {
         cx.start_eventual();
         let durable = Durable { engine, log: std::mem::take(&mut self.log) };
         let mut sink = HostSink { cx, answers: &mut self.answers };
@@ -187,7 +187,7 @@ impl<E: Engine> EventualHost<E> {
     }
 
     /// Returns whether there is a machine that takes input.
-    fn step(&mut self, input: Input<Eventual<E>>, cx: &mut Context<'_>) -> bool {
+    fn step(&mut self, input: Input<Eventual>, cx: &mut Context<'_>) -> bool {
         let Some(machine) = self.machine.as_mut().filter(|_| self.is_active) else { return false };
         machine.step(
             &self.config,
@@ -198,8 +198,8 @@ impl<E: Engine> EventualHost<E> {
     }
 }
 
-impl<E: Engine> Sink<Eventual<E>> for HostSink<'_, '_> {
-    fn effect(&mut self, effect: Effect<Eventual<E>>) {
+impl Sink<Eventual> for HostSink<'_, '_> {
+    fn effect(&mut self, effect: Effect<Eventual>) {
         match effect {
             Effect::Persist(record) => {
                 let mut bytes = Vec::with_capacity(record.size());

@@ -93,7 +93,7 @@ impl KafkaRequest {
     }
 }
 
-impl<E: Engine> Models<E> {
+impl Models {
     pub(super) fn unfinished(&mut self, with_doubts: bool, directory: &Directory) -> Unfinished {
         let (mut doubts, mut participants) = (Vec::new(), BTreeMap::new());
         if with_doubts {

@@ -182,7 +182,7 @@ fn any_beginning() -> impl Strategy<Value = Revision> {
 fn disk_at(revision: Revision) -> MemoryDisk {
     let disk = MemoryDisk::new();
     let mut store =
-        Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).expect("it is new");
+        Store::open(MemoryEngine::open(disk.clone()).into(), Mutants::NONE).expect("it is new");
     if revision > store.revision() {
         store.apply_at(&put_of("first".into(), "v".into()), revision).expect("it is a put");
     }
@@ -195,7 +195,7 @@ fn disk_at(revision: Revision) -> MemoryDisk {
 /// A node that has this disk, and these records in its log.
 fn start(members: u64, disk: &MemoryDisk, records: &[Record], mutants: Mutants) -> Driven {
     let mut durable = Durable::in_memory(&GROUPS);
-    durable.engines.insert(GROUPS[0], MemoryEngine::open(disk.clone()));
+    durable.engines.insert(GROUPS[0], MemoryEngine::open(disk.clone()).into());
     for (number, record) in (1..).zip(records.iter().cloned()) {
         <Node as Protocol>::fold(&mut durable, number, record);
     }

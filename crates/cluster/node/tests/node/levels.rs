@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_core::{Host, Mutants, NodeId, RequestId};
 use quorate_engine::memory::MemoryDisk;
-use quorate_engine::{MemoryEngine, View};
+use quorate_engine::{AnyEngine, MemoryEngine, View};
 use quorate_kv::request::{Command, Level, RaiseLevelRequest};
 use quorate_kv::store::Store;
 use quorate_kv::wire;
@@ -21,7 +21,7 @@ const NEXT: Level = Level(1);
 /// The first of three nodes, which knows a level.
 fn start(level: Level, disk: &MemoryDisk, mutants: Mutants) -> Driven {
     let mut durable = Durable::in_memory(&GROUPS);
-    durable.engines.insert(GROUPS[0], MemoryEngine::open(disk.clone()));
+    durable.engines.insert(GROUPS[0], MemoryEngine::open(disk.clone()).into());
     let members = (1..=3).map(NodeId).collect();
     let mut config = Config::new(GROUPS.to_vec(), raft::Config::new(NodeId(1), members));
     (config.level, config.flush_entries) = (level, 1);
@@ -253,7 +253,7 @@ fn a_snapshot_carries_the_level() {
         let mut store = Store::in_memory();
         store.apply(&raise(NEXT, 1)).expect("it is higher");
         store.apply(&raise(Level(0), 1)).expect("it is lower");
-        let mut other = Store::open(MemoryEngine::default(), mutants).expect("it is new");
+        let mut other = Store::open(AnyEngine::in_memory(), mutants).expect("it is new");
         let mut writer = other.import().expect("memory has room");
         let mut reader = store.snapshot(100).expect("memory can be read");
         while let Some(chunk) = reader.read().expect("memory can be read") {

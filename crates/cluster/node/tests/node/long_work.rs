@@ -15,7 +15,7 @@ fn boot_with_many_keys(members: u64) -> Driven {
 
 fn boot_with_many_keys_on(members: u64, disk: &MemoryDisk, configure: fn(&mut Config)) -> Driven {
     let mut store =
-        Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).expect("it is empty");
+        Store::open(MemoryEngine::open(disk.clone()).into(), Mutants::NONE).expect("it is empty");
     let grant = LeaseGrantRequest { id: LeaseId(1), ttl_seconds: 1000 };
     store.apply(&Command::LeaseGrant(grant)).expect("it is in order");
     for number in 0..KEYS {
@@ -129,7 +129,7 @@ fn a_store_is_made_durable_as_soon_as_its_deletions_are_written() {
         node.fire(Timer::Collect);
     }
     node.fire(Timer::Tick);
-    let durable = Store::open(MemoryEngine::open(disk), Mutants::NONE).expect("it is whole");
+    let durable = Store::open(MemoryEngine::open(disk).into(), Mutants::NONE).expect("it is whole");
     assert_eq!((durable.live_keys(), durable.has_unwritten_deletions()), (0, false));
 }
 
@@ -149,7 +149,7 @@ fn the_first_of_three_members_makes_its_store_durable_at_a_third_of_the_size_and
         node.hear(NodeId(2), GROUP, appended);
         node.settle();
         node.fire(Timer::Tick);
-        let durable = Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE);
+        let durable = Store::open(MemoryEngine::open(disk.clone()).into(), Mutants::NONE);
         durable.expect("it is whole").live_keys() - KEYS
     });
     assert_eq!(new_durable_keys, [1, 1, 1, 4]);

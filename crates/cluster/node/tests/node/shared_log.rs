@@ -8,7 +8,8 @@ const PUTS: u64 = 2_000;
 
 /// A node on disks that outlive it.
 fn on_disks(disks: &BTreeMap<GroupId, MemoryDisk>) -> Durable {
-    let open = |(group, disk): (&GroupId, &MemoryDisk)| (*group, MemoryEngine::open(disk.clone()));
+    let open =
+        |(group, disk): (&GroupId, &MemoryDisk)| (*group, MemoryEngine::open(disk.clone()).into());
     Durable::new(disks.iter().map(open).collect())
 }
 

@@ -26,7 +26,7 @@ fn chunks_sent(leader: &mut Driven) -> Vec<(u64, u64)> {
 #[test]
 fn a_transfer_restarts_if_the_wanted_chunk_cannot_be_found_again() {
     let (disk, mut durable) = (MemoryDisk::new(), Durable::in_memory(&GROUPS));
-    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()));
+    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()).into());
     let mut leader = Driven::boot_on(3, durable);
     leader.lead_all();
     let large = put_of("k".into(), vec![7; 1 << 20].into());

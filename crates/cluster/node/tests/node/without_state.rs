@@ -1,6 +1,6 @@
 //! Replicas whose store can't be read: what they refuse, and what they keep.
 
-use quorate_engine::{Batch, Engine as _, View as _};
+use quorate_engine::{AnyEngine, Batch, Engine as _, View as _};
 use quorate_kv::store::Portion;
 use quorate_kv::watch::Known;
 use quorate_node::membership_in;
@@ -13,7 +13,7 @@ const GROUP: GroupId = GROUPS[0];
 fn stored() -> MemoryDisk {
     let disk = MemoryDisk::new();
     let mut store =
-        Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).expect("it is new");
+        Store::open(MemoryEngine::open(disk.clone()).into(), Mutants::NONE).expect("it is new");
     store.apply(&put_of("k".into(), "v".into())).expect("it is in order");
     store.commit();
     store.flush();
@@ -24,7 +24,7 @@ fn stored() -> MemoryDisk {
 /// One of three nodes, with this store for its first shard.
 fn boot(disk: &MemoryDisk, mutants: Mutants) -> Driven {
     let mut durable = Durable::in_memory(&GROUPS);
-    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()));
+    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()).into());
     let mut raft = raft::Config::new(NodeId(1), (1..=3).map(NodeId).collect());
     raft.mutants = mutants;
     let config = Config { flush_entries: 1, ..Config::new(GROUPS.to_vec(), raft) };
@@ -130,7 +130,7 @@ fn a_node_that_could_not_read_its_store_at_the_start_says_that_it_must_not_run()
 fn nobody_waits_for_ever_for_a_command_that_can_not_be_applied() {
     let disk = stored();
     let mut durable = Durable::in_memory(&GROUPS);
-    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()));
+    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()).into());
     let mut node = Driven::boot_on(1, durable);
     node.fire(Timer::Group(GROUP, raft::Timer::Election));
     node.settle();
@@ -153,7 +153,7 @@ fn nobody_waits_for_ever_for_a_command_that_can_not_be_applied() {
 fn a_compaction_goes_on_when_its_store_can_be_read_again_though_nothing_else_happens() {
     let disk = stored();
     let mut durable = Durable::in_memory(&GROUPS);
-    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()));
+    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()).into());
     let mut node = Driven::boot_with(1, durable, |config| {
         config.collected_at_once = 1;
     });
@@ -181,7 +181,7 @@ fn a_compaction_goes_on_when_its_store_can_be_read_again_though_nothing_else_hap
 #[test]
 fn a_store_of_a_newer_format_is_no_damage_and_keeps_its_node_from_running() {
     let disk = stored();
-    let mut engine = MemoryEngine::open(disk.clone());
+    let mut engine = AnyEngine::from(MemoryEngine::open(disk.clone()));
     let record = engine.get(b"m").expect("memory can be read").expect("a store has one");
     let mut batch = Batch::default();
     batch.put(&b"m"[..], [&9_u16.to_le_bytes(), &record[2..]].concat());
@@ -198,14 +198,14 @@ fn a_store_of_a_newer_format_is_no_damage_and_keeps_its_node_from_running() {
 fn a_store_that_can_not_be_read_does_not_pass_for_one_that_names_nobody() {
     let disk = MemoryDisk::new();
     let mut durable = Durable::in_memory(&GROUPS);
-    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()));
+    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()).into());
     let mut node = Driven::boot_with(1, durable, |config| {
         config.flush_entries = 1;
     });
     node.fire(Timer::Group(GROUP, raft::Timer::Election));
     node.settle();
     node.fire(Timer::Tick);
-    let members = || membership_in(&MemoryEngine::open(disk.clone()));
+    let members = || membership_in(&MemoryEngine::open(disk.clone()).into());
     let alone = raft::Membership::of_voters([NodeId(1)]);
     assert_eq!(members().unwrap().as_deref(), Some(&alone));
     disk.set_failing(true);
@@ -219,13 +219,14 @@ fn a_store_that_can_not_be_read_does_not_pass_for_one_that_names_nobody() {
 fn outlives_a_backup_that_could_not_read_it(mutants: Mutants) -> bool {
     let disk = stored();
     disk.set_failing(true);
-    let (mut store, failed) = Store::open_anyway(MemoryEngine::open(disk.clone()), mutants);
+    let (mut store, failed) = Store::open_anyway(MemoryEngine::open(disk.clone()).into(), mutants);
     assert!(failed.is_some(), "it can't be read");
     disk.set_failing(false);
     let _ = store.snapshot(1 << 10);
     store.flush();
     store.poll().expect("there is room");
-    let store = Store::open(MemoryEngine::open(disk), Mutants::NONE).expect("it can be read");
+    let store =
+        Store::open(MemoryEngine::open(disk).into(), Mutants::NONE).expect("it can be read");
     store.revision() == Revision(2)
 }
 

@@ -58,7 +58,7 @@ pub(super) struct Replayed {
 
 struct Loop {
     config: node::Config,
-    host: Host<Node<LsmEngine>>,
+    host: Host<Node>,
     /// It is unlocked after the engines are closed.
     data_dir: DataDir<DiskVfs>,
 }
@@ -237,7 +237,7 @@ impl Loop {
         answer.expect("these requests are answered in their own step")
     }
 
-    fn step(&mut self, input: Input<Node<LsmEngine>>) -> Option<NodeResponse> {
+    fn step(&mut self, input: Input<Node>) -> Option<NodeResponse> {
         let mut world = Isolation::default();
         self.host.step(&self.config, input, &mut world);
         self.host.synced(&self.config, self.host.persisted(), &mut world);
@@ -245,10 +245,10 @@ impl Loop {
     }
 }
 
-impl World<Node<LsmEngine>> for Isolation {
+impl World<Node> for Isolation {
     fn persist(&mut self, _: Record) {}
 
-    fn emit(&mut self, visible: Visible<Node<LsmEngine>>) {
+    fn emit(&mut self, visible: Visible<Node>) {
         if let Visible::Reply { response, .. } = visible {
             self.0 = Some(response);
         }

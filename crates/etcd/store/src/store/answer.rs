@@ -5,7 +5,7 @@
 //! carried out afterwards, from a view. The store keeps every version, so that each of its reads still finds what it
 //! would have found in its place.
 
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::{AnyView, Engine, EngineError, View};
 
 use super::Store;
 use super::layout::Place;
@@ -18,8 +18,9 @@ use crate::request::{
 };
 
 /// A state of the store, to be read.
-pub(super) struct State<'a, V> {
-    pub(super) map: Map<'a, V>,
+#[derive(Clone, Copy)]
+pub(super) struct State<'a> {
+    pub(super) map: Map<'a>,
     /// Its revision, and the oldest that can be read.
     pub(super) now: Revision,
     pub(super) compacted: Revision,
@@ -27,16 +28,8 @@ pub(super) struct State<'a, V> {
     pub(super) live_keys: Option<usize>,
 }
 
-impl<V> Clone for State<'_, V> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<V> Copy for State<'_, V> {}
-
-impl<'a, V: View> State<'a, V> {
-    pub(super) fn reading(self, request: &'a RangeRequest) -> Reading<'a, V> {
+impl<'a> State<'a> {
+    pub(super) fn reading(self, request: &'a RangeRequest) -> Reading<'a> {
         Reading { map: self.map, request, now: self.now, upto: None, live_keys: self.live_keys }
     }
 
@@ -121,25 +114,25 @@ pub(super) struct Blank {
 
 /// The result of a request to read.
 #[derive(Debug)]
-pub enum Answered<V> {
+pub enum Answered {
     /// It took little, and is answered.
     Now(Response),
     /// It takes more, and is best answered elsewhere.
-    Later(PreparedAnswer<V>),
+    Later(PreparedAnswer),
 }
 
 /// A state of the store that stays as it is, and can be read on any thread.
 #[derive(Debug)]
-pub(super) struct FrozenState<V> {
-    view: V,
+pub(super) struct FrozenState {
+    view: AnyView,
     range_tombstones: Vec<RangeTombstone>,
     now: Revision,
     compacted: Revision,
     live_keys: Option<usize>,
 }
 
-impl<V: View> FrozenState<V> {
-    pub(super) fn state(&self) -> State<'_, V> {
+impl FrozenState {
+    pub(super) fn state(&self) -> State<'_> {
         let map = Map::new(&self.view).hidden_by(&self.range_tombstones);
         State { map, now: self.now, compacted: self.compacted, live_keys: self.live_keys }
     }
@@ -147,8 +140,8 @@ impl<V: View> FrozenState<V> {
 
 /// An answer that is ready to be put together, on any thread, from the store as it was when it was prepared.
 #[derive(Debug)]
-pub struct PreparedAnswer<V> {
-    frozen: FrozenState<V>,
+pub struct PreparedAnswer {
+    frozen: FrozenState,
     question: Question,
 }
 
@@ -162,7 +155,7 @@ enum Question {
     Command(Applied),
 }
 
-impl<V: View> PreparedAnswer<V> {
+impl PreparedAnswer {
     /// Puts the answer together. It reads from the disk, so this is not for an event loop.
     ///
     /// # Errors
@@ -181,8 +174,8 @@ impl<V: View> PreparedAnswer<V> {
     }
 }
 
-impl<E: Engine> Store<E> {
-    pub(super) fn state(&self) -> State<'_, E> {
+impl Store {
+    pub(super) fn state(&self) -> State<'_> {
         State {
             map: self.map(),
             now: self.meta.revision,
@@ -201,11 +194,7 @@ impl<E: Engine> Store<E> {
     ///
     /// # Errors
     /// As [`Store::query`].
-    pub fn answer(
-        &mut self,
-        query: &Query,
-        mut allowance: Allowance,
-    ) -> Result<Answered<E::View>, Error> {
+    pub fn answer(&mut self, query: &Query, mut allowance: Allowance) -> Result<Answered, Error> {
         let question = match query {
             Query::Txn(txn) => match self.state().read_txn(txn, &mut allowance) {
                 Err(Error::AnswerTooLarge) => Question::Txn(txn.clone()),
@@ -225,16 +214,16 @@ impl<E: Engine> Store<E> {
 
     /// Prepares what the answer to a command lacks. Nothing may have been removed since it was applied. What was applied and
     /// not committed is committed.
-    pub fn prepare_rest(&mut self, applied: Applied) -> PreparedAnswer<E::View> {
+    pub fn prepare_rest(&mut self, applied: Applied) -> PreparedAnswer {
         self.prepare_answer(Question::Command(applied))
     }
 
-    fn prepare_answer(&mut self, question: Question) -> PreparedAnswer<E::View> {
+    fn prepare_answer(&mut self, question: Question) -> PreparedAnswer {
         PreparedAnswer { frozen: self.freeze(), question }
     }
 
     /// The state as it is. What was applied and not committed is committed.
-    pub(super) fn freeze(&mut self) -> FrozenState<E::View> {
+    pub(super) fn freeze(&mut self) -> FrozenState {
         self.commit();
         FrozenState {
             view: self.engine.view(),

@@ -9,7 +9,7 @@ use crate::ledger::LedgerCommand;
 use crate::request::{Command, Response, Revision, TXN_OPERATIONS_MAX};
 use crate::validate::{is_read_only, validate};
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Carries out a command, and counts its revision: one above the last, if it changes anything.
     ///
     /// # Errors

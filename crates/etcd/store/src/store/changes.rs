@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::{AnyView, Engine, EngineError, View};
 
 use super::layout::{Place, at_or_before, damaged, history_prefix, index_bounds, place_of_index};
 use super::map::Map;
@@ -55,8 +55,8 @@ pub enum Detail {
 
 /// A store's past, from its last compaction up to when it was prepared. It may go to another thread.
 #[derive(Clone, Debug)]
-pub struct PreparedChanges<V> {
-    pub(super) view: V,
+pub struct PreparedChanges {
+    pub(super) view: AnyView,
     /// The revision of the store.
     pub now: Revision,
     /// The revision of the last compaction: a watch can't begin before it.
@@ -154,10 +154,10 @@ impl Ordered {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The store's past as it is now. What was applied and not committed is committed. What comes next is kept until the
     /// answer is dropped, whatever is compacted.
-    pub fn prepare_changes(&mut self) -> PreparedChanges<E::View> {
+    pub fn prepare_changes(&mut self) -> PreparedChanges {
         self.commit();
         let follower = Some(self.followers.add(self.meta.revision));
         PreparedChanges { follower, ..self.committed_changes() }
@@ -216,7 +216,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// The store's past as it is now, if all that was applied is committed.
-    pub fn committed_changes(&self) -> PreparedChanges<E::View> {
+    pub fn committed_changes(&self) -> PreparedChanges {
         PreparedChanges {
             view: self.engine.view(),
             now: self.meta.revision,
@@ -233,7 +233,7 @@ impl<E: Engine> Store<E> {
     }
 }
 
-impl<V: View> PreparedChanges<V> {
+impl PreparedChanges {
     /// The changes from the revision `from` on, but none after `upto`: all, or as many whole revisions as the portion
     /// has room for, and at least one. `from` must be the last compaction or come after it, or after `whole_after`.
     ///
@@ -334,7 +334,7 @@ impl<V: View> PreparedChanges<V> {
 
     fn event(
         &self,
-        map: Map<'_, V>,
+        map: Map<'_>,
         change: Change,
         place: Place,
         prev_kv: bool,
@@ -375,11 +375,7 @@ fn without_version(key: Bytes, place: Place) -> KeyValue {
 }
 
 /// What a write at a place left behind: the newest version of its key, or one that was superseded since.
-fn version<V: View>(
-    map: Map<'_, V>,
-    key: &[u8],
-    at: Place,
-) -> Result<Option<Version>, EngineError> {
+fn version(map: Map<'_>, key: &[u8], at: Place) -> Result<Option<Version>, EngineError> {
     if let Some(newest) = map.live(key)?.filter(|newest| newest.place == at) {
         return Ok(Some(newest));
     }

@@ -21,7 +21,7 @@ use crate::request::{CompactRequest, CompactResponse, Revision};
 /// To write the deletion of a key takes as long as to look at so many changes.
 const WORK_OF_A_DELETION: usize = 2;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn compact(&mut self, request: &CompactRequest) -> Result<CompactResponse, Error> {
         if request.revision <= self.meta.compacted {
             return Err(Error::Compacted);

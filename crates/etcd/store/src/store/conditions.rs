@@ -40,7 +40,7 @@ impl Found {
     }
 }
 
-impl<V: View> State<'_, V> {
+impl State<'_> {
     /// Whether a condition holds. It is `AnswerTooLarge` if it takes more than is allowed to find out.
     pub(super) fn holds(self, compare: &Compare, allowance: &mut Allowance) -> Result<bool, Error> {
         if compare.range.end == RangeEnd::Single {

@@ -1,7 +1,7 @@
 //! A digest of everything that can be read from a store, to compare replicas.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::{AnyView, Engine, EngineError, View};
 
 use super::Store;
 use super::layout::{all_keys, history_bounds, history_prefix, split_history};
@@ -11,7 +11,7 @@ use super::version::Version;
 use crate::error::Error;
 use crate::request::{Event, Revision};
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// A hash of everything that can still be read, at every revision. Stores that were given the same commands have
     /// the same digest on every machine, however much garbage each has collected. It is no defence against someone who
     /// looks for two stores with one digest. It takes time in proportion to the store.
@@ -27,10 +27,7 @@ impl<E: Engine> Store<E> {
     ///
     /// # Errors
     /// `Compacted` and `FutureRevision`, as etcd.
-    pub fn prepare_digest(
-        &mut self,
-        upto: Option<Revision>,
-    ) -> Result<PreparedDigest<E::View>, Error> {
+    pub fn prepare_digest(&mut self, upto: Option<Revision>) -> Result<PreparedDigest, Error> {
         let (now, compacted) = (self.meta.revision, self.meta.compacted);
         let upto = upto.unwrap_or(now);
         if upto < compacted {
@@ -47,8 +44,8 @@ impl<E: Engine> Store<E> {
 
 /// A digest that is ready to be computed.
 #[derive(Clone, Debug)]
-pub struct PreparedDigest<V> {
-    view: V,
+pub struct PreparedDigest {
+    view: AnyView,
     range_tombstones: Vec<RangeTombstone>,
     /// The oldest revision that is looked at.
     pub compacted: Revision,
@@ -56,7 +53,7 @@ pub struct PreparedDigest<V> {
     pub upto: Revision,
 }
 
-impl<V: View> PreparedDigest<V> {
+impl PreparedDigest {
     /// Computes it, as [`Store::digest`].
     ///
     /// # Errors
@@ -86,11 +83,7 @@ pub fn hash_of_event(event: &Event) -> u64 {
     digest.finish()
 }
 
-fn digest<V: View>(
-    map: Map<'_, V>,
-    compacted: Revision,
-    upto: Revision,
-) -> Result<u64, EngineError> {
+fn digest(map: Map<'_>, compacted: Revision, upto: Revision) -> Result<u64, EngineError> {
     let mut digest = Digest::new();
     digest.add(upto.0);
     digest.add(compacted.0);

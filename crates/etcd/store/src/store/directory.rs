@@ -46,7 +46,7 @@ pub(super) fn holds(raw: &[u8]) -> bool {
     raw == KEY || raw.starts_with(RECORDS)
 }
 
-pub(super) fn read(map: Map<'_, impl View>) -> Result<Directory, EngineError> {
+pub(super) fn read(map: Map<'_>) -> Result<Directory, EngineError> {
     let Some(mut record) = map.get(KEY)? else { return Ok(Directory::default()) };
     let version =
         record.try_get_u64().map_err(|_| damaged("the directory of shards", "it is cut short"))?;
@@ -60,7 +60,7 @@ pub(super) fn read(map: Map<'_, impl View>) -> Result<Directory, EngineError> {
     Ok(Directory::new(version, &record, records))
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The directory of shards; empty if there is none.
     pub fn directory(&self) -> &Bytes {
         &self.directory.bytes

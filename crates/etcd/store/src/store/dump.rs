@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::vec::IntoIter;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::{AnyView, Engine, EngineError, View};
 
 use super::arena::Arena;
 use super::layout::{
@@ -40,8 +40,8 @@ const OVERHEAD_BYTES: usize = size_of::<Found>() + 32;
 
 /// Reads all versions from one view of a store.
 #[derive(Clone, Debug)]
-pub struct Dump<V> {
-    view: V,
+pub struct Dump {
+    view: AnyView,
     /// The revision of the store.
     pub revision: Revision,
     /// The oldest revision that can be read; -1 before the first compaction.
@@ -165,9 +165,9 @@ fn bytes_taken(raw: &[u8], record: Option<&[u8]>) -> usize {
     raw.len() + record.map_or(0, <[u8]>::len) + OVERHEAD_BYTES
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Dumps the store as it is now. This first commits all applied changes to the engine.
-    pub fn dump(&mut self) -> Dump<E::View> {
+    pub fn dump(&mut self) -> Dump {
         self.commit();
         Dump {
             view: self.engine.view(),
@@ -186,7 +186,7 @@ impl<E: Engine> Store<E> {
     }
 }
 
-impl<V: View> Dump<V> {
+impl Dump {
     /// Sets the memory budget of the first pass, in bytes.
     #[must_use]
     pub fn within(self, memory_bytes: usize) -> Self {
@@ -292,7 +292,7 @@ impl<V: View> Dump<V> {
 
 /// Whether a version can still be read. Others are garbage that a compaction has not removed yet.
 fn is_readable(
-    map: Map<'_, impl View>,
+    map: Map<'_>,
     compacted: Revision,
     pass: &mut Pass,
     raw: &Bytes,

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_engine::{Batch, BatchNumber, Engine, EngineError};
+use quorate_engine::{AnyEngine, Batch, BatchNumber, Engine, EngineError};
 
 use super::Store;
 use super::layout::{
@@ -32,9 +32,9 @@ pub(super) struct Touched {
 }
 
 /// The copy of a range, in an engine of its own.
-pub struct FollowingPart<E> {
+pub struct FollowingPart {
     /// The engine. Its owner flushes and polls it.
-    pub engine: E,
+    pub engine: AnyEngine,
     /// The last batch that was written to it.
     pub written: BatchNumber,
     range: KeyRange,
@@ -61,12 +61,12 @@ impl Touched {
     }
 }
 
-impl<E: Engine> FollowingPart<E> {
+impl FollowingPart {
     /// Takes an engine that a part of this range was copied into, without a marker.
     ///
     /// # Errors
     /// What the engine could not read.
-    pub fn open(engine: E, range: KeyRange) -> Result<Self, EngineError> {
+    pub fn open(engine: AnyEngine, range: KeyRange) -> Result<Self, EngineError> {
         let record =
             engine.get(META_KEY)?.ok_or_else(|| damaged("the copy of a shard", "it is empty"))?;
         let (Meta { live_keys, bytes, .. }, _) = Meta::decode(&record)?;
@@ -112,7 +112,7 @@ impl<E: Engine> FollowingPart<E> {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Begins to note what parts that are prepared now will lack, or ends that.
     pub fn set_followed(&mut self, is_followed: bool) {
         self.commit();
@@ -130,7 +130,7 @@ impl<E: Engine> Store<E> {
     /// What an engine could not read. Then the parts are of no use.
     pub fn update_parts(
         &mut self,
-        parts: &mut [&mut FollowingPart<E>],
+        parts: &mut [&mut FollowingPart],
         mut allowance: Allowance,
     ) -> Result<bool, EngineError> {
         self.commit();
@@ -153,7 +153,7 @@ impl<E: Engine> Store<E> {
 
     /// Makes a part that has all records the state that [`PreparedPart::copy_into`](super::PreparedPart::copy_into) would make
     /// now, and begins to flush it. The store must have no unwritten deletions.
-    pub fn complete_part(&self, part: &mut FollowingPart<E>, applied: &[u8]) {
+    pub fn complete_part(&self, part: &mut FollowingPart, applied: &[u8]) {
         let meta = Meta { live_keys: part.live_keys, bytes: part.bytes, ..self.meta_of_part() };
         let mut batch = Batch::default();
         batch.put(META_KEY, meta.encode(applied, false));

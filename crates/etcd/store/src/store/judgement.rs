@@ -72,25 +72,25 @@ impl Findings {
 
 /// What is to become of a transaction that writes.
 #[derive(Debug)]
-pub enum Judgement<V> {
+pub enum Judgement {
     /// Its conditions are short. It goes through the log as it is.
     Short,
     /// Its conditions are long, and are yet to be judged.
-    Long(PreparedFindings<V>),
+    Long(PreparedFindings),
     /// This one goes through the log in its place. [`answer_of_guarded`] reads the answer.
     Guarded(TxnRequest),
 }
 
 /// Conditions that are ready to be judged, on any thread, by the store as it was when they were prepared.
 #[derive(Debug)]
-pub struct PreparedFindings<V> {
-    frozen: FrozenState<V>,
+pub struct PreparedFindings {
+    frozen: FrozenState,
     txn: TxnRequest,
     earlier: Findings,
     in_log: Allowance,
 }
 
-impl<V: View> PreparedFindings<V> {
+impl PreparedFindings {
     /// Judges the conditions. It reads from the disk, so this is not for an event loop.
     ///
     /// # Errors
@@ -105,12 +105,12 @@ impl<V: View> PreparedFindings<V> {
 
 /// A deletion whose range begins with many keys that were deleted lately.
 #[derive(Debug)]
-pub struct PreparedDeletion<V> {
-    frozen: FrozenState<V>,
+pub struct PreparedDeletion {
+    frozen: FrozenState,
     request: DeleteRangeRequest,
 }
 
-impl<V: View> PreparedDeletion<V> {
+impl PreparedDeletion {
     /// A transaction that does the same in either block, and leaves out those keys if none of them is written meanwhile.
     /// [`answer_of_narrowed`] reads its answer. It reads from the disk, so this is not for an event loop.
     ///
@@ -133,7 +133,7 @@ impl<V: View> PreparedDeletion<V> {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Says how a transaction that writes is to go through the log, where its conditions may pass over so many keys. If they are
     /// long, what was applied and not committed is committed.
     ///
@@ -144,7 +144,7 @@ impl<E: Engine> Store<E> {
         txn: &TxnRequest,
         earlier: &Findings,
         in_log: Allowance,
-    ) -> Result<Judgement<E::View>, Error> {
+    ) -> Result<Judgement, Error> {
         let state = self.state();
         let judged = if earlier.is_unguarded {
             guarded(txn, Findings::default()).map(Judgement::Guarded)
@@ -173,7 +173,7 @@ impl<E: Engine> Store<E> {
         &mut self,
         request: &DeleteRangeRequest,
         in_log: Allowance,
-    ) -> Option<PreparedDeletion<E::View>> {
+    ) -> Option<PreparedDeletion> {
         let is_long = request.range.end != RangeEnd::Single && {
             let passed = self.map().pass_now(&request.range);
             passed.take_while(|passed| matches!(passed, Ok(None))).nth(in_log.keys).is_some()
@@ -182,7 +182,7 @@ impl<E: Engine> Store<E> {
     }
 }
 
-impl<V: View> State<'_, V> {
+impl State<'_> {
     /// Judges the conditions over ranges, except small ones. It is `AnswerTooLarge` if that takes more than is allowed.
     fn find(
         self,

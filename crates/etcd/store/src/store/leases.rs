@@ -91,7 +91,7 @@ impl Leases {
     }
 
     /// Those in a map.
-    pub(super) fn read(map: Map<'_, impl View>) -> Result<Self, EngineError> {
+    pub(super) fn read(map: Map<'_>) -> Result<Self, EngineError> {
         let mut leases = Leases::default();
         if let Some(mut clock) = map.get(CLOCK_KEY)? {
             leases.clock_ms =
@@ -144,7 +144,7 @@ pub struct Ending {
     doomed: Option<Vec<(Bytes, Version, Bytes)>>,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The number of leases.
     pub fn leases(&self) -> usize {
         self.leases.by_id.len()
@@ -378,13 +378,13 @@ impl<E: Engine> Store<E> {
     }
 }
 
-impl<'a, V: View> Map<'a, V> {
+impl<'a> Map<'a> {
     /// The keys that are bound to a lease, from one on.
     pub(super) fn bound_keys(
         self,
         id: LeaseId,
         from: &[u8],
-    ) -> impl Iterator<Item = Result<Bytes, EngineError>> + use<'a, V> {
+    ) -> impl Iterator<Item = Result<Bytes, EngineError>> + use<'a> {
         self.bindings(id, from).filter_map(move |key| {
             let bound = key.and_then(|key| {
                 let is_there = !self.is_hiding() || self.newest(&key)?.is_some();
@@ -399,7 +399,7 @@ impl<'a, V: View> Map<'a, V> {
         self,
         id: LeaseId,
         from: &[u8],
-    ) -> impl Iterator<Item = Result<Bytes, EngineError>> + use<'a, V> {
+    ) -> impl Iterator<Item = Result<Bytes, EngineError>> + use<'a> {
         let prefix_bytes = binding_key(id, &[]).len();
         self.scan(bindings_from(id, from)).map(move |found| Ok(found?.0.slice(prefix_bytes..)))
     }
@@ -409,7 +409,7 @@ impl<'a, V: View> Map<'a, V> {
         self,
         id: LeaseId,
         from: &[u8],
-    ) -> impl Iterator<Item = Result<(Bytes, bool), EngineError>> + use<'a, V> {
+    ) -> impl Iterator<Item = Result<(Bytes, bool), EngineError>> + use<'a> {
         let prefix_bytes = binding_key(id, &[]).len();
         self.pass(bindings_from(id, from)).map(move |passed| {
             let (raw, binding) = passed?;

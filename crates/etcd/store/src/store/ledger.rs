@@ -158,7 +158,7 @@ impl Ledger {
     }
 
     /// That in a map; none if the keyspace is not sharded.
-    pub(super) fn read(map: Map<'_, impl View>) -> Result<Option<Self>, EngineError> {
+    pub(super) fn read(map: Map<'_>) -> Result<Option<Self>, EngineError> {
         let Some(head) = map.get(HEAD_KEY)? else { return Ok(None) };
         let head = Head::decode(head).map_err(malformed)?;
         let mut ledger = Ledger {
@@ -227,7 +227,7 @@ fn table_key(table: u8, id: [u8; 8]) -> Bytes {
 
 /// The records of such a table, each with its id.
 fn table_records<M: Message + Default>(
-    map: Map<'_, impl View>,
+    map: Map<'_>,
     table: u8,
 ) -> Result<Vec<([u8; 8], M)>, EngineError> {
     let (first, last) = (table_key(table, [0; 8]), table_key(table, [u8::MAX; 8]));
@@ -246,7 +246,7 @@ fn commit_key(arena: &mut Arena, revision: Revision) -> Bytes {
     })
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The ledger, if the keys are in shards. Then this store's own keys must not be read or written.
     pub fn ledger(&self) -> Option<&Ledger> {
         self.ledger.as_ref()

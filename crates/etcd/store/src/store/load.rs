@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::Engine;
+use quorate_engine::{AnyEngine, Engine};
 
 use super::layout::{Place, live_key};
 use super::version::Version;
@@ -23,10 +23,10 @@ const BATCH_BYTES: usize = 1 << 20;
 
 /// A store that is being filled.
 #[derive(Debug)]
-pub struct Load<E: Engine> {
-    store: Store<E>,
+pub struct Load {
+    store: Store,
     /// The stores that get the keys instead, in the order of their ranges.
-    shards: Option<Vec<(KeyRange, Store<E>)>>,
+    shards: Option<Vec<(KeyRange, Store)>>,
     /// The place of the next change, if it is of the same revision.
     next: Place,
     /// The size of the batch that is not committed yet.
@@ -34,13 +34,13 @@ pub struct Load<E: Engine> {
     bytes: usize,
 }
 
-impl<E: Engine> Load<E> {
+impl Load {
     /// Begins to fill an engine that holds nothing. No revision before `compacted` will be readable; it is -1 if nothing was
     /// ever compacted.
     ///
     /// # Errors
     /// If the engine can't be read.
-    pub fn begin(engine: E, compacted: Revision) -> Result<Self, Error> {
+    pub fn begin(engine: AnyEngine, compacted: Revision) -> Result<Self, Error> {
         let store = Store::compacted_at(engine, compacted)?;
         Ok(Load { store, shards: None, next: Place::first(Revision(0)), changes: 0, bytes: 0 })
     }
@@ -50,7 +50,7 @@ impl<E: Engine> Load<E> {
     ///
     /// # Errors
     /// If an engine can't be read.
-    pub fn divide(&mut self, shards: Vec<(KeyRange, E)>) -> Result<(), Error> {
+    pub fn divide(&mut self, shards: Vec<(KeyRange, AnyEngine)>) -> Result<(), Error> {
         let compacted = self.store.meta.compacted;
         let open = |(keys, engine)| Ok((keys, Store::compacted_at(engine, compacted)?));
         self.shards = Some(shards.into_iter().map(open).collect::<Result<_, Error>>()?);
@@ -113,12 +113,12 @@ impl<E: Engine> Load<E> {
     }
 
     /// The filled store. Its last changes are not committed yet.
-    pub fn into_store(self) -> Store<E> {
+    pub fn into_store(self) -> Store {
         self.into_stores().0
     }
 
     /// The same, and the stores of the [shards](Load::divide) in their order. All have the revision of the last change.
-    pub fn into_stores(mut self) -> (Store<E>, Vec<Store<E>>) {
+    pub fn into_stores(mut self) -> (Store, Vec<Store>) {
         let revision = self.store.meta.revision;
         for store in self.stores() {
             (store.meta.revision, store.is_meta_stale) = (revision, true);
@@ -126,21 +126,21 @@ impl<E: Engine> Load<E> {
         (self.store, self.shards.into_iter().flatten().map(|(_, store)| store).collect())
     }
 
-    fn store_of(&mut self, key: &[u8]) -> Option<&mut Store<E>> {
+    fn store_of(&mut self, key: &[u8]) -> Option<&mut Store> {
         let Some(shards) = &mut self.shards else { return Some(&mut self.store) };
         let place = shards.partition_point(|(keys, _)| keys.start <= key).checked_sub(1)?;
         let (keys, store) = &mut shards[place];
         keys.holds(key).then_some(store)
     }
 
-    fn stores(&mut self) -> impl Iterator<Item = &mut Store<E>> {
+    fn stores(&mut self) -> impl Iterator<Item = &mut Store> {
         let shards = self.shards.iter_mut().flatten().map(|(_, store)| store);
         shards.chain([&mut self.store])
     }
 }
 
-impl<E: Engine> Store<E> {
-    fn compacted_at(engine: E, compacted: Revision) -> Result<Self, Error> {
+impl Store {
+    fn compacted_at(engine: AnyEngine, compacted: Revision) -> Result<Self, Error> {
         let mut store = Store::open(engine, Mutants::NONE)?;
         let meta = &mut store.meta;
         (meta.compacted, meta.collected, meta.collecting) = (compacted, compacted, compacted);

@@ -6,7 +6,7 @@ use std::iter::Peekable;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{EngineError, View};
+use quorate_engine::{AnyView, EngineError, ViewRef};
 
 use super::emptied::{Emptied, Leap};
 use super::layout::{Bounds, Place, at_or_before, history_prefix, live_key, past};
@@ -21,24 +21,17 @@ pub(super) type Pair = Result<(Bytes, Bytes), EngineError>;
 pub(super) type PassedPair = Result<(Bytes, Option<Bytes>), EngineError>;
 
 /// The map as the store sees it.
-pub(super) struct Map<'a, V> {
-    view: &'a V,
+#[derive(Clone, Copy)]
+pub(super) struct Map<'a> {
+    view: ViewRef<'a>,
     pending: Option<&'a Pending>,
     tombstones: &'a [RangeTombstone],
     emptied: Option<&'a Emptied>,
 }
 
-impl<V> Clone for Map<'_, V> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<V> Copy for Map<'_, V> {}
-
-impl<'a, V: View> Map<'a, V> {
-    pub(super) fn new(view: &'a V) -> Self {
-        Map { view, pending: None, tombstones: &[], emptied: None }
+impl<'a> Map<'a> {
+    pub(super) fn new(view: impl Into<ViewRef<'a>>) -> Self {
+        Map { view: view.into(), pending: None, tombstones: &[], emptied: None }
     }
 
     pub(super) fn under(self, pending: &'a Pending) -> Self {
@@ -89,7 +82,7 @@ impl<'a, V: View> Map<'a, V> {
         }
     }
 
-    /// The same, with keys that were deleted lately (see [`View::pass`]).
+    /// The same, with keys that were deleted lately (see [`ViewRef::pass`]).
     pub(super) fn pass(self, bounds: Bounds) -> impl Iterator<Item = PassedPair> + 'a {
         let pending = self.pending.map(|pending| pending.range(&bounds).peekable());
         let held = self.view.pass(bounds);

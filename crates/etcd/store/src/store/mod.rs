@@ -119,7 +119,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::Mutants;
 use quorate_engine::{
-    Batch, BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Scrub, Size,
+    AnyEngine, Batch, BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Scrub, Size,
 };
 
 use crate::request::{Level, Revision};
@@ -180,8 +180,8 @@ pub const REVISION_RAISED_MAX: Revision = Revision(i64::MAX / 2);
 
 /// The multi-version store. See the module for what it promises.
 #[derive(Debug)]
-pub struct Store<E: Engine = MemoryEngine> {
-    engine: E,
+pub struct Store {
+    engine: AnyEngine,
     /// What was applied since the last batch.
     pending: Pending,
     /// Where what is applied lies until the engine forgets it.
@@ -216,9 +216,9 @@ pub struct Store<E: Engine = MemoryEngine> {
     mutants: Mutants,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The engine it lies in.
-    pub fn into_engine(self) -> E {
+    pub fn into_engine(self) -> AnyEngine {
         self.engine
     }
 
@@ -335,7 +335,7 @@ impl<E: Engine> Store<E> {
         true
     }
 
-    fn map(&self) -> Map<'_, E> {
+    fn map(&self) -> Map<'_> {
         let map = Map::new(&self.engine).under(&self.pending);
         map.hidden_by(&self.range_tombstones).knowing(&self.emptied)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, View};
+use quorate_engine::{AnyEngine, Batch, BatchNumber, Engine, EngineError, MemoryEngine, View};
 
 use super::arena::Arena;
 use super::auth::{self, AuthTable};
@@ -42,7 +42,7 @@ impl Tables {
             || range_tombstones::holds(raw)
     }
 
-    pub(super) fn read(map: Map<'_, impl View>) -> Result<Self, EngineError> {
+    pub(super) fn read(map: Map<'_>) -> Result<Self, EngineError> {
         Ok(Tables {
             leases: Leases::read(map)?,
             auth: auth::read(map)?,
@@ -56,16 +56,16 @@ impl Tables {
 impl Store {
     /// The empty store, at revision 1, in memory.
     pub fn in_memory() -> Self {
-        Store::of(MemoryEngine::default(), Meta::EMPTY, Tables::default(), &[], Mutants::NONE)
+        Store::of(AnyEngine::in_memory(), Meta::EMPTY, Tables::default(), &[], Mutants::NONE)
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The store in an engine; the empty one, at revision 1, in an engine that holds nothing.
     ///
     /// # Errors
     /// What the engine could not read, or what is no store that this version knows.
-    pub fn open(engine: E, mutants: Mutants) -> Result<Self, Error> {
+    pub fn open(engine: AnyEngine, mutants: Mutants) -> Result<Self, Error> {
         match Store::open_anyway(engine, mutants) {
             (store, None) => Ok(store),
             (_, Some(error)) => Err(error.into()),
@@ -74,7 +74,7 @@ impl<E: Engine> Store<E> {
 
     /// As [`Store::open`]; but if the engine could not be read, says why, and gives a store that must not be used until
     /// another one was taken in.
-    pub fn open_anyway(engine: E, mutants: Mutants) -> (Self, Option<EngineError>) {
+    pub fn open_anyway(engine: AnyEngine, mutants: Mutants) -> (Self, Option<EngineError>) {
         let read = read_meta(&engine).and_then(|meta| Ok((meta, Tables::read(Map::new(&engine))?)));
         match read {
             Ok(((meta, applied), tables)) => {
@@ -98,7 +98,7 @@ impl<E: Engine> Store<E> {
         Ok(())
     }
 
-    fn of(engine: E, meta: Meta, tables: Tables, applied: &[u8], mutants: Mutants) -> Self {
+    fn of(engine: AnyEngine, meta: Meta, tables: Tables, applied: &[u8], mutants: Mutants) -> Self {
         let Tables { leases, auth, directory, ledger, range_tombstones } = tables;
         Store {
             engine,
@@ -140,7 +140,7 @@ impl<E: Engine> Store<E> {
 ///
 /// # Errors
 /// If the engine could not be read, which says nothing against the state.
-pub fn applied_in<E: Engine>(engine: &E) -> Result<Option<Bytes>, EngineError> {
+pub fn applied_in(engine: &AnyEngine) -> Result<Option<Bytes>, EngineError> {
     match read_meta(engine) {
         Ok((_, applied)) => Ok(Some(applied).filter(|applied| !applied.is_empty())),
         Err(error) if error.is_damage() => Ok(None),
@@ -149,7 +149,7 @@ pub fn applied_in<E: Engine>(engine: &E) -> Result<Option<Bytes>, EngineError> {
 }
 
 /// The store's record about itself, and what its caller gave it to keep.
-fn read_meta<E: Engine>(engine: &E) -> Result<(Meta, Bytes), EngineError> {
+fn read_meta(engine: &AnyEngine) -> Result<(Meta, Bytes), EngineError> {
     match engine.get(META_KEY)? {
         Some(record) => Meta::decode(&record),
         None if engine.scan(..).next().transpose()?.is_none() => Ok((Meta::EMPTY, Bytes::new())),

@@ -40,7 +40,7 @@ pub struct Page {
 /// A key, and the lease that it is bound to.
 pub type Binding = (LeaseId, Bytes);
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Reads as much of a range as is allowed, and at least one key.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError, Import, View};
+use quorate_engine::{AnyEngine, AnyImport, AnyView, Engine, EngineError, Import, View};
 
 use super::Store;
 use super::changes::Gaps;
@@ -18,16 +18,16 @@ use crate::request::{KeyRange, Level, Revision};
 
 /// A part of a store as it was when this was prepared. It may go to another thread.
 #[derive(Clone)]
-pub struct PreparedPart<V> {
-    view: V,
+pub struct PreparedPart {
+    view: AnyView,
     meta: Meta,
     range: KeyRange,
     is_of_root: bool,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Prepares a copy of a range; none while deletions are yet to be written. What was applied is committed.
-    pub fn prepare_part(&mut self, range: KeyRange) -> Option<PreparedPart<E::View>> {
+    pub fn prepare_part(&mut self, range: KeyRange) -> Option<PreparedPart> {
         if self.has_unwritten_deletions() {
             return None;
         }
@@ -54,12 +54,12 @@ impl<E: Engine> Store<E> {
     }
 }
 
-impl<V: View> PreparedPart<V> {
+impl PreparedPart {
     /// Makes it the state of an engine, durably. `applied` is what [`Store::applied`] will say.
     ///
     /// # Errors
     /// What could not be read or written. Then the engine is as it was.
-    pub fn copy_into<E: Engine>(self, engine: &mut E, applied: &[u8]) -> Result<(), EngineError> {
+    pub fn copy_into(self, engine: &mut AnyEngine, applied: &[u8]) -> Result<(), EngineError> {
         let PreparedPart { view, mut meta, range, is_of_root } = self;
         // The families are copied in the order of their first bytes.
         let mut import = engine.import()?;
@@ -116,7 +116,7 @@ struct Noted {
 fn copy_changes(
     changes: &mut Vec<Noted>,
     range: &KeyRange,
-    import: &mut impl Import,
+    import: &mut AnyImport,
 ) -> Result<(), EngineError> {
     if let Some(first) = changes.iter().position(|change| change.gaps > 0) {
         let mut order: Vec<usize> = (first..changes.len()).collect();

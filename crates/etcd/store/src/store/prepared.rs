@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use quorate_engine::{EngineError, View};
+use quorate_engine::{AnyView, EngineError, View};
 
 use super::map::Map;
 use super::range_tombstones::RangeTombstone;
@@ -12,19 +12,19 @@ use crate::request::{KeyRange, KeyValue, RangeEnd, RangeRequest, RangeResponse, 
 
 /// The result of a read.
 #[derive(Debug)]
-pub enum Read<V> {
+pub enum Read {
     /// It took little, and is answered.
     Answer(RangeResponse),
     /// It takes more, and is best carried out elsewhere.
-    Prepared(PreparedRange<V>),
+    Prepared(PreparedRange),
 }
 
 /// A read that is ready to be carried out, in two passes: one that says how much there is ([`PreparedRange::measure`]),
 /// and one that gives it out piece by piece ([`PreparedRange::read`]). Both see the store as it was when the read was
 /// prepared. It may go to another thread; the store waits for nothing.
 #[derive(Clone, Debug)]
-pub struct PreparedRange<V> {
-    pub(super) view: V,
+pub struct PreparedRange {
+    pub(super) view: AnyView,
     pub(super) request: RangeRequest,
     pub(super) now: Revision,
     pub(super) range_tombstones: Vec<RangeTombstone>,
@@ -49,7 +49,7 @@ pub struct Measure {
     pub bytes: usize,
 }
 
-impl<V: View> PreparedRange<V> {
+impl PreparedRange {
     /// Passes over the range once. `size` says how much one key of the answer takes in the caller's encoding.
     ///
     /// # Errors
@@ -128,7 +128,7 @@ impl<V: View> PreparedRange<V> {
         Ok(true)
     }
 
-    fn reading(&self) -> Reading<'_, V> {
+    fn reading(&self) -> Reading<'_> {
         let PreparedRange { view, range_tombstones, request, now, live_keys, .. } = self;
         let map = Map::new(view).hidden_by(range_tombstones);
         Reading { map, request, now: *now, upto: None, live_keys: *live_keys }

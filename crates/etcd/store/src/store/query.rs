@@ -7,7 +7,7 @@ use super::{Allowance, PreparedRange, Read, Store};
 use crate::error::Error;
 use crate::request::{Query, RangeRequest, Response};
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Answers a query from the store as it is, what is not committed included.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ impl<E: Engine> Store<E> {
         &mut self,
         request: &RangeRequest,
         mut allowance: Allowance,
-    ) -> Result<Read<E::View>, Error> {
+    ) -> Result<Read, Error> {
         check_read_point(request, self.meta.revision, self.meta.compacted)?;
         match self.state().reading(request).answer(&mut allowance)? {
             Some(answer) => Ok(Read::Answer(answer)),
@@ -53,7 +53,7 @@ impl<E: Engine> Store<E> {
     ///
     /// # Errors
     /// `Compacted` and `FutureRevision`, as etcd.
-    pub fn prepare(&mut self, request: &RangeRequest) -> Result<PreparedRange<E::View>, Error> {
+    pub fn prepare(&mut self, request: &RangeRequest) -> Result<PreparedRange, Error> {
         check_read_point(request, self.meta.revision, self.meta.compacted)?;
         self.commit();
         Ok(PreparedRange {

@@ -131,17 +131,14 @@ impl RangeTombstone {
     }
 
     /// The keys that are yet to be looked at. None of them is hidden by an older range tombstone once this one is the oldest.
-    fn candidates<'a, V: View>(
-        &self,
-        map: Map<'a, V>,
-    ) -> Box<dyn Iterator<Item = PassedPair> + 'a> {
+    fn candidates<'a>(&self, map: Map<'a>) -> Box<dyn Iterator<Item = PassedPair> + 'a> {
         map.candidates(&self.scope, &self.from)
     }
 
     /// The keys that it still hides, each with its version and that one's record.
-    pub(super) fn hidden<'a, V: View>(
+    pub(super) fn hidden<'a>(
         &'a self,
-        map: Map<'a, V>,
+        map: Map<'a>,
     ) -> impl Iterator<Item = Result<(Bytes, Version), EngineError>> + 'a {
         self.candidates(map).filter_map(move |candidate| {
             let hidden = candidate.and_then(|(key, record)| {
@@ -157,7 +154,7 @@ impl RangeTombstone {
     }
 }
 
-impl<'a, V: View> Map<'a, V> {
+impl<'a> Map<'a> {
     /// The keys of a scope from one on, in order, each with the record of its newest version, hidden or not. Some of those that
     /// were deleted are among them, without a record.
     pub(super) fn candidates(
@@ -192,7 +189,7 @@ pub(super) fn holds(raw: &[u8]) -> bool {
 }
 
 /// All range tombstones of a map, oldest first.
-pub(super) fn read(map: Map<'_, impl View>) -> Result<Vec<RangeTombstone>, EngineError> {
+pub(super) fn read(map: Map<'_>) -> Result<Vec<RangeTombstone>, EngineError> {
     let bound = |family| Bytes::copy_from_slice(&[family]);
     let bounds = (Bound::Included(bound(FAMILY)), Bound::Excluded(bound(FAMILY + 1)));
     let decode =
@@ -200,7 +197,7 @@ pub(super) fn read(map: Map<'_, impl View>) -> Result<Vec<RangeTombstone>, Engin
     map.scan(bounds).map(decode).collect()
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Makes deletions of many keys take effect immediately and be written later, except for up to [`DELETED_AT_ONCE`] keys
     /// of each batch. Without this, everything is written immediately.
     pub fn write_deletions_later(&mut self, at_once: usize) {

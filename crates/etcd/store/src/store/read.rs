@@ -51,8 +51,9 @@ impl Allowance {
 }
 
 /// One read, of one state of the map.
-pub(super) struct Reading<'a, V> {
-    pub(super) map: Map<'a, V>,
+#[derive(Clone, Copy)]
+pub(super) struct Reading<'a> {
+    pub(super) map: Map<'a>,
     pub(super) request: &'a RangeRequest,
     /// The revision of the store.
     pub(super) now: Revision,
@@ -62,14 +63,6 @@ pub(super) struct Reading<'a, V> {
     pub(super) live_keys: Option<usize>,
 }
 
-impl<V> Clone for Reading<'_, V> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<V> Copy for Reading<'_, V> {}
-
 /// What a pass over the range has found.
 pub(super) struct Pass {
     pub(super) count: usize,
@@ -78,7 +71,7 @@ pub(super) struct Pass {
     pub(super) chosen: Option<Vec<Bytes>>,
 }
 
-impl<'a, V: View> Reading<'a, V> {
+impl<'a> Reading<'a> {
     /// The answer, unless it takes more than is allowed.
     ///
     /// The order is etcd's: the count is of all keys in the range at that revision, whatever the bounds and the

@@ -153,15 +153,12 @@ pub fn chunk_bytes(chunk: u64, head: &[u8; CHUNK_HEAD_BYTES]) -> Result<u64, Sna
     Ok((CHUNK_HEAD_BYTES + CHECKSUM_BYTES) as u64 + u64::from(u32::from_le_bytes(length)))
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The store as a stream of chunks of at most so many bytes. What was applied and not committed is committed.
     ///
     /// # Errors
     /// `Storage` if the engine could not be read.
-    pub fn snapshot(
-        &mut self,
-        chunk_bytes_max: usize,
-    ) -> Result<SnapshotReader<E::View>, StoreError> {
+    pub fn snapshot(&mut self, chunk_bytes_max: usize) -> Result<SnapshotReader, StoreError> {
         // The empty store has no record about itself yet.
         self.is_meta_stale = true;
         self.commit();
@@ -172,7 +169,7 @@ impl<E: Engine> Store<E> {
     ///
     /// # Errors
     /// As [`Engine::import`].
-    pub fn import(&mut self) -> Result<SnapshotWriter<E>, SnapshotError> {
+    pub fn import(&mut self) -> Result<SnapshotWriter, SnapshotError> {
         SnapshotWriter::begin(&mut self.engine)
     }
 
@@ -180,7 +177,7 @@ impl<E: Engine> Store<E> {
     ///
     /// # Errors
     /// As [`SnapshotWriter::adopt`]; then this store is as it was.
-    pub fn adopt(&mut self, writer: SnapshotWriter<E>) -> Result<SnapshotInfo, SnapshotError> {
+    pub fn adopt(&mut self, writer: SnapshotWriter) -> Result<SnapshotInfo, SnapshotError> {
         let (mut meta, info, tables) = writer.adopt_into(&mut self.engine)?;
         if self.mutants.has("snapshots_leave_the_level_behind") {
             meta.level = self.meta.level;

@@ -37,7 +37,7 @@ fn staged_between(from: i64, below: i64) -> Bounds {
     (Bound::Included(key(from)), Bound::Excluded(key(below)))
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Keeps writes aside.
     ///
     /// # Errors

@@ -30,7 +30,7 @@ struct Plan<'a> {
     nested: Vec<Plan<'a>>,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Carries out a transaction that may write.
     pub(super) fn carry_out_txn(
         &mut self,
@@ -73,7 +73,7 @@ impl<E: Engine> Store<E> {
     }
 }
 
-impl<V: View> State<'_, V> {
+impl State<'_> {
     /// Carries out a transaction that must not write. It is `AnswerTooLarge` if it takes more than is allowed.
     pub(super) fn read_txn(
         self,

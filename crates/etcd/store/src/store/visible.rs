@@ -23,24 +23,21 @@ pub(super) type Passed = Result<Option<(Bytes, Bytes)>, EngineError>;
 /// So many versions of a key are passed over one by one. Where there are more, a new scan begins behind them.
 const STEPS_MAX: usize = 8;
 
-impl<'a, V: View> Map<'a, V> {
+impl<'a> Map<'a> {
     /// The keys of a range that have a newest version, hidden or not, in order, each with that one's record. Some of those that
     /// were deleted are among them, without a record.
-    pub(super) fn newest_in(
-        self,
-        range: &KeyRange,
-    ) -> impl Iterator<Item = PassedPair> + use<'a, V> {
+    pub(super) fn newest_in(self, range: &KeyRange) -> impl Iterator<Item = PassedPair> + use<'a> {
         let pairs = live_bounds(range).map(|bounds| self.pass(bounds));
         pairs.into_iter().flatten().map(|pair| pair.map(|(raw, record)| (key_of_live(raw), record)))
     }
 
     /// The keys of a range, in order, as they are now.
-    pub(super) fn pass_now(self, range: &KeyRange) -> PassedNow<'a, V> {
+    pub(super) fn pass_now(self, range: &KeyRange) -> PassedNow<'a> {
         PassedNow::new(self, Scope::Range(range.clone()))
     }
 
     /// The keys that are bound to a lease, in order, as they are now.
-    pub(super) fn pass_bound(self, lease: LeaseId) -> PassedNow<'a, V> {
+    pub(super) fn pass_bound(self, lease: LeaseId) -> PassedNow<'a> {
         PassedNow::new(self, Scope::Lease(lease))
     }
 
@@ -49,7 +46,7 @@ impl<'a, V: View> Map<'a, V> {
         self,
         range: &KeyRange,
         upto: Place,
-    ) -> Result<PassedAt<'a, V>, EngineError> {
+    ) -> Result<PassedAt<'a>, EngineError> {
         Ok(PassedAt {
             map: self,
             upto,
@@ -64,8 +61,8 @@ impl<'a, V: View> Map<'a, V> {
 }
 
 /// What is there now. From a deleted key, a pass leaps to the end of the range that was deleted with it, if that is known.
-pub(super) struct PassedNow<'a, V> {
-    map: Map<'a, V>,
+pub(super) struct PassedNow<'a> {
+    map: Map<'a>,
     scope: Scope,
     candidates: Box<dyn Iterator<Item = PassedPair> + 'a>,
     leap: Option<Leap<'a>>,
@@ -73,8 +70,8 @@ pub(super) struct PassedNow<'a, V> {
     patience: usize,
 }
 
-impl<'a, V: View> PassedNow<'a, V> {
-    fn new(map: Map<'a, V>, scope: Scope) -> Self {
+impl<'a> PassedNow<'a> {
+    fn new(map: Map<'a>, scope: Scope) -> Self {
         let candidates = map.candidates(&scope, &Bytes::new());
         // A leap looks at all keys that were written to the range since, and few of those are bound to one lease.
         let patience = if matches!(scope, Scope::Lease(_)) { LONG_PASS } else { 0 };
@@ -114,7 +111,7 @@ impl<'a, V: View> PassedNow<'a, V> {
     }
 }
 
-impl<V: View> Iterator for PassedNow<'_, V> {
+impl Iterator for PassedNow<'_> {
     type Item = Passed;
 
     fn next(&mut self) -> Option<Passed> {
@@ -123,16 +120,16 @@ impl<V: View> Iterator for PassedNow<'_, V> {
 }
 
 /// What is visible at an old place: for each key its newest version, or else one that was superseded.
-pub(super) struct PassedAt<'a, V> {
-    map: Map<'a, V>,
+pub(super) struct PassedAt<'a> {
+    map: Map<'a>,
     upto: Place,
     live: Ahead<'a, Option<Bytes>>,
-    older: Option<Older<'a, V>>,
+    older: Option<Older<'a>>,
     /// The prefix of the key that is being looked at.
     prefix: Vec<u8>,
 }
 
-impl<V: View> PassedAt<'_, V> {
+impl PassedAt<'_> {
     /// Passes the next key, if there is one.
     fn pass_next(&mut self) -> Result<Option<Passed>, EngineError> {
         let older = self.older.as_ref().and_then(|older| older.ahead.pair.as_ref());
@@ -171,7 +168,7 @@ impl<V: View> PassedAt<'_, V> {
     }
 }
 
-impl<V: View> Iterator for PassedAt<'_, V> {
+impl Iterator for PassedAt<'_> {
     type Item = Passed;
 
     fn next(&mut self) -> Option<Passed> {
@@ -180,14 +177,14 @@ impl<V: View> Iterator for PassedAt<'_, V> {
 }
 
 /// A scan of older versions that can leap.
-struct Older<'a, V> {
-    map: Map<'a, V>,
+struct Older<'a> {
+    map: Map<'a>,
     end: Bound<Bytes>,
     ahead: Ahead<'a, Bytes>,
 }
 
-impl<'a, V: View> Older<'a, V> {
-    fn new(map: Map<'a, V>, bounds: Bounds) -> Result<Self, EngineError> {
+impl<'a> Older<'a> {
+    fn new(map: Map<'a>, bounds: Bounds) -> Result<Self, EngineError> {
         let end = bounds.1.clone();
         let ahead = Ahead::new(Box::new(map.scan(bounds)))?;
         Ok(Older { map, end, ahead })

@@ -126,7 +126,7 @@ impl Step {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Refuses a put that would keep what is not there.
     pub(super) fn check_kept(&self, request: &PutRequest) -> Result<(), Error> {
         let keeps = request.ignore_value || request.ignore_lease;

@@ -20,7 +20,7 @@ pub struct Known {
 
 impl Known {
     /// What a reader of this store can know now.
-    pub fn of(store: &Store<impl Engine>) -> Self {
+    pub fn of(store: &Store) -> Self {
         Known { revision: watchable(store.revision()), auth: store.auth().version() }
     }
 }
@@ -81,10 +81,7 @@ type Past = dyn Fn(Revision, Revision, Portion, bool, Wanted<'_>) -> Result<Chan
 
 impl History {
     /// The history in a store that is being prepared.
-    pub fn new<V>(term: u64, changes: PreparedChanges<V>) -> Self
-    where
-        V: View + Send + Sync + 'static,
-    {
+    pub fn new(term: u64, changes: PreparedChanges) -> Self {
         let PreparedChanges { compacted, whole_after, is_sharded, .. } = changes;
         let auth = changes.auth.clone();
         let now = watchable(changes.now);

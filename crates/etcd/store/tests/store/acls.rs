@@ -188,7 +188,7 @@ fn acls_and_verifiers_are_stored_and_restored_with_their_level() {
     let mut store = with(&[allow(Operation::Read), allow(Operation::All)]);
     apply(&mut store, &change_verifiers("alice", &[], &Mechanism::ALL)).unwrap();
     assert!(store.auth_is_as_kept().unwrap());
-    let mut load = Load::begin(quorate_engine::MemoryEngine::default(), Revision(-1)).unwrap();
+    let mut load = Load::begin(quorate_engine::AnyEngine::in_memory(), Revision(-1)).unwrap();
     load.set_auth(store.dump().auth()).unwrap();
     let mut copy = load.into_store();
     assert_eq!(copy.auth().acls(), store.auth().acls());

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::MemoryEngine;
 use quorate_engine::memory::MemoryDisk;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_kv::auth::*;
 use quorate_kv::error::Error;
 use quorate_kv::request::*;
@@ -47,7 +47,7 @@ fn revision(store: &Store) -> u64 {
 
 /// A store in which authentication is enabled, and in which alice may read `[r, s)` and `[s, t)`, and write `[w, x)`.
 pub(crate) fn guarded(mutants: Mutants) -> Store {
-    let mut store = Store::open(MemoryEngine::default(), mutants).unwrap();
+    let mut store = Store::open(AnyEngine::in_memory(), mutants).unwrap();
     let steps = |store: &mut Store| -> Result<(), Error> {
         add_user(store, "root")?;
         grant_role(store, "root", "root")?;
@@ -365,14 +365,14 @@ fn users_and_roles_outlive_a_crash_and_travel_with_a_snapshot() {
     assert_eq!(*behind.auth(), table);
 
     let disk = MemoryDisk::new();
-    let mut kept = Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).unwrap();
+    let mut kept = Store::open(MemoryEngine::open(disk.clone()).into(), Mutants::NONE).unwrap();
     let mut writer = kept.import().unwrap();
     for chunk in &chunks {
         writer.add(chunk).unwrap();
     }
     kept.adopt(writer).unwrap();
     drop(kept);
-    let opened = Store::open(MemoryEngine::open(disk), Mutants::NONE).unwrap();
+    let opened = Store::open(MemoryEngine::open(disk).into(), Mutants::NONE).unwrap();
     assert_eq!(*opened.auth(), table);
     assert!(may(&opened, "alice", &Command::Put(put("q", false, 0))));
 }

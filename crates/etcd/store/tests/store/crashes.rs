@@ -1,13 +1,14 @@
 //! The store across crashes, and over an engine that fails.
 
-use std::cell::Cell;
-use std::ops::RangeBounds;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use quorate_core::Mutants;
 use quorate_engine::memory::{MemoryDisk, MemoryImport, MemoryView};
-use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size, View};
+use quorate_engine::{
+    AnyEngine, Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size, View,
+};
 use quorate_kv::error::Error;
 use quorate_kv::request::*;
 use quorate_kv::store::{Allowance, Store};
@@ -15,7 +16,7 @@ use quorate_kv::store::{Allowance, Store};
 use crate::ask::*;
 
 fn open_with(disk: &MemoryDisk, mutants: Mutants) -> Store {
-    Store::open(MemoryEngine::open(disk.clone()), mutants).expect("nothing is damaged")
+    Store::open(MemoryEngine::open(disk.clone()).into(), mutants).expect("nothing is damaged")
 }
 
 fn open(disk: &MemoryDisk) -> Store {
@@ -158,66 +159,8 @@ fn damage_is_told_and_not_taken_for_an_empty_store() {
     let told = store.range(get(key("a"))).expect_err("the disk is rotten");
     assert!(matches!(told, Error::Storage(EngineError::Corrupt { .. })), "{told}");
     assert!(matches!(store.digest(), Err(EngineError::Corrupt { .. })));
-    let opened = Store::open(MemoryEngine::open(disk), Mutants::NONE);
+    let opened = Store::open(MemoryEngine::open(disk).into(), Mutants::NONE);
     assert!(matches!(opened, Err(Error::Storage(_))));
-}
-
-/// An engine that fails once it has been read so many times.
-#[derive(Debug)]
-struct Flaky {
-    inner: MemoryEngine,
-    reads_left: Rc<Cell<usize>>,
-}
-
-impl Flaky {
-    fn check(&self) -> Result<(), EngineError> {
-        let left = self.reads_left.get().checked_sub(1).ok_or(EngineError::Io {
-            action: "read",
-            what: "a test".into(),
-            why: "it was told to fail".into(),
-        })?;
-        self.reads_left.set(left);
-        Ok(())
-    }
-}
-
-impl View for Flaky {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.check()?;
-        self.inner.get(key)
-    }
-    fn scan(
-        &self,
-        range: impl RangeBounds<Bytes>,
-    ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), EngineError>> {
-        self.inner.scan(range).map(|pair| self.check().and(pair))
-    }
-}
-
-impl Engine for Flaky {
-    type View = MemoryView;
-    type Import = MemoryImport;
-    fn write(&mut self, batch: &mut Batch) -> BatchNumber {
-        self.inner.write(batch)
-    }
-    fn view(&self) -> MemoryView {
-        self.inner.view()
-    }
-    fn flush(&mut self) {
-        self.inner.flush();
-    }
-    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
-        self.inner.poll()
-    }
-    fn size(&self) -> Size {
-        self.inner.size()
-    }
-    fn import(&mut self) -> Result<MemoryImport, EngineError> {
-        self.inner.import()
-    }
-    fn adopt(&mut self, import: MemoryImport) -> Result<(), EngineError> {
-        self.inner.adopt(import)
-    }
 }
 
 #[test]
@@ -248,8 +191,8 @@ fn check_failures(deleted_at_once: usize) {
     });
     let mut failures = 0;
     for reads in 0.. {
-        let reads_left = Rc::new(Cell::new(usize::MAX));
-        let engine = Flaky { inner: MemoryEngine::default(), reads_left: reads_left.clone() };
+        let reads_left = Arc::new(AtomicUsize::new(usize::MAX));
+        let engine = MemoryEngine::default().with_reads_left(reads_left.clone()).into();
         let mut store = Store::open(engine, Mutants::NONE).expect("nothing is damaged");
         store.write_deletions_later(deleted_at_once);
         let mut healthy = Store::in_memory();
@@ -262,9 +205,9 @@ fn check_failures(deleted_at_once: usize) {
             }
         }
         let (digest, bytes) = (store.digest(), store.bytes());
-        reads_left.set(reads);
+        reads_left.store(reads, Ordering::Relaxed);
         let outcome = store.apply_within(&txn, Revision(7), Some(Allowance::UNBOUNDED));
-        reads_left.set(usize::MAX);
+        reads_left.store(usize::MAX, Ordering::Relaxed);
         let expected = healthy.apply(&txn);
         if let Ok(applied) = outcome {
             assert_eq!(store.prepare_rest(applied).answer(), expected);
@@ -283,7 +226,7 @@ fn check_failures(deleted_at_once: usize) {
 }
 
 /// Writes deletions that are not all written.
-fn collect_rest<E: Engine>(store: &mut Store<E>) {
+fn collect_rest(store: &mut Store) {
     store.commit();
     while store.has_unwritten_deletions() {
         store.collect_garbage(1).expect("nothing is damaged");
@@ -363,8 +306,8 @@ fn earlier_versions_refuse_a_store_as_long_as_a_deletion_is_not_all_written() {
 
 #[test]
 fn a_step_of_collecting_that_fails_removes_nothing() {
-    let reads_left = Rc::new(Cell::new(usize::MAX));
-    let engine = Flaky { inner: MemoryEngine::default(), reads_left: reads_left.clone() };
+    let reads_left = Arc::new(AtomicUsize::new(usize::MAX));
+    let engine = MemoryEngine::default().with_reads_left(reads_left.clone()).into();
     let mut store = Store::open(engine, Mutants::NONE).expect("nothing is damaged");
     for number in 0..5 {
         store.apply(&Command::Put(put("a", &number.to_string()))).unwrap();
@@ -372,10 +315,10 @@ fn a_step_of_collecting_that_fails_removes_nothing() {
     let compact = CompactRequest { revision: Revision(6), physical: false };
     store.apply(&Command::Compact(compact)).unwrap();
     let bytes = store.bytes();
-    reads_left.set(3);
+    reads_left.store(3, Ordering::Relaxed);
     assert!(store.collect_garbage(100).is_err());
     assert_eq!((store.bytes(), store.collected()), (bytes, Revision(-1)));
-    reads_left.set(usize::MAX);
+    reads_left.store(usize::MAX, Ordering::Relaxed);
     assert_eq!(store.collect_garbage(100), Ok(false));
     assert_eq!(store.bytes(), 2);
 }

@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use quorate_core::Mutants;
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_kv::auth::{Access, AuthCommand, PasswordHash, Permission, TokenKey};
 use quorate_kv::request::*;
 use quorate_kv::store::dump::Dumped;
@@ -31,7 +31,7 @@ fn dump(store: &mut Store, memory_bytes: usize) -> (Vec<Event>, usize) {
 
 /// The store that a dump makes, closed and opened again.
 fn load(of: &mut Store, events: &[Event], compacted: Revision) -> Store {
-    let mut load = Load::begin(MemoryEngine::default(), compacted).expect("it is empty");
+    let mut load = Load::begin(AnyEngine::in_memory(), compacted).expect("it is empty");
     for event in events {
         load.add(event).expect("it fits");
     }
@@ -119,8 +119,8 @@ proptest! {
         let (mut found, mut keys) = (Vec::new(), 0);
         // Two nodes have one shard each.
         for range in [lower, KeyRange { start: at, end: RangeEnd::Unbounded }] {
-            let mut load = Load::begin(MemoryEngine::default(), compacted).expect("it is empty");
-            load.divide(vec![(range.clone(), MemoryEngine::default())]).expect("it is empty");
+            let mut load = Load::begin(AnyEngine::in_memory(), compacted).expect("it is empty");
+            load.divide(vec![(range.clone(), AnyEngine::in_memory())]).expect("it is empty");
             for event in &events {
                 load.add(event).expect("it fits");
             }

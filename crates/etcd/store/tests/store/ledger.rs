@@ -6,7 +6,7 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use quorate_core::Mutants;
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_kv::ledger::*;
 use quorate_kv::request::*;
 use quorate_kv::store::Store;
@@ -15,13 +15,13 @@ use quorate_kv::wire;
 const LEASE: LeaseId = LeaseId(1);
 
 fn root(level: Level, mutants: Mutants) -> Store {
-    let mut store = open(MemoryEngine::default(), mutants);
+    let mut store = open(AnyEngine::in_memory(), mutants);
     store.apply(&Command::RaiseLevel(RaiseLevelRequest { level, term: 1 })).unwrap();
     route(&mut store, false);
     store
 }
 
-fn open(engine: MemoryEngine, mutants: Mutants) -> Store {
+fn open(engine: AnyEngine, mutants: Mutants) -> Store {
     Store::open(engine, mutants).unwrap()
 }
 

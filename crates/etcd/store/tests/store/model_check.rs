@@ -140,7 +140,7 @@ fn the_store_answers_as_the_model_does() {
 #[test]
 fn the_model_notices_every_mutant() {
     use quorate_core::Mutants;
-    use quorate_engine::MemoryEngine;
+    use quorate_engine::{AnyEngine, MemoryEngine};
     for mutant in [
         "key_life_survives_deletion",
         "compaction_reaches_too_far",
@@ -150,7 +150,7 @@ fn the_model_notices_every_mutant() {
         "ticks_count_more_than_once",
     ] {
         let open = || {
-            Store::open(MemoryEngine::default(), Mutants::only(mutant)).expect("nothing is damaged")
+            Store::open(AnyEngine::in_memory(), Mutants::only(mutant)).expect("nothing is damaged")
         };
         assert!(run(open).is_err(), "nothing noticed {mutant}");
     }

@@ -2,7 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use quorate_engine::{MemoryEngine, View};
+use quorate_engine::{AnyEngine, MemoryEngine, View};
 use quorate_kv::error::Error;
 use quorate_kv::request::*;
 use quorate_kv::store::{Allowance, FollowingPart, PageRequest, Store};
@@ -20,11 +20,11 @@ fn apply(store: &mut Store, command: &Command) {
     store.collect_garbage(1).expect("nothing is damaged");
 }
 
-fn copy(store: &mut Store, range: &KeyRange, marker: &[u8]) -> MemoryEngine {
+fn copy(store: &mut Store, range: &KeyRange, marker: &[u8]) -> AnyEngine {
     while store.has_unwritten_deletions() {
         store.collect_garbage(1).expect("nothing is damaged");
     }
-    let (mut engine, part) = (MemoryEngine::default(), store.prepare_part(range.clone()));
+    let (mut engine, part) = (AnyEngine::in_memory(), store.prepare_part(range.clone()));
     part.expect("all is written").copy_into(&mut engine, marker).expect("memory can be written");
     engine
 }

@@ -46,7 +46,7 @@ fn roles_are_ignored_if_authentication_came_after_the_guard_also_in_a_restored_s
     auth(&mut store, AuthCommand::Enable(TokenKey("other".into()))).unwrap();
     assert!(store.auth().redis().ignores_roles && store.auth_is_as_kept().unwrap());
 
-    let mut load = Load::begin(quorate_engine::MemoryEngine::default(), Revision(-1)).unwrap();
+    let mut load = Load::begin(quorate_engine::AnyEngine::in_memory(), Revision(-1)).unwrap();
     load.set_auth(store.dump().auth()).unwrap();
     let mut copy = load.into_store();
     let redis = copy.auth().redis();

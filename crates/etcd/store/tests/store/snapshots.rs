@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use quorate_core::Mutants;
 use quorate_engine::memory::{MemoryDisk, MemoryImport, MemoryView};
-use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size, View};
+use quorate_engine::{
+    AnyEngine, Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size, View,
+};
 use quorate_kv::error::Error;
 use quorate_kv::request::*;
 use quorate_kv::store::Store;
@@ -69,60 +71,17 @@ fn an_empty_store_has_a_snapshot() {
     assert_eq!(copy.content(), "a=1");
 }
 
-/// An engine, or a view of it, that counts its scans.
-#[derive(Clone, Debug)]
-struct Counted<T>(T, Arc<AtomicUsize>);
-
-impl<T: View> View for Counted<T> {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.0.get(key)
-    }
-    fn scan(
-        &self,
-        range: impl RangeBounds<Bytes>,
-    ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), EngineError>> {
-        self.1.fetch_add(1, Ordering::Relaxed);
-        self.0.scan(range)
-    }
-}
-
-impl Engine for Counted<MemoryEngine> {
-    type View = Counted<MemoryView>;
-    type Import = MemoryImport;
-    fn write(&mut self, batch: &mut Batch) -> BatchNumber {
-        self.0.write(batch)
-    }
-    fn view(&self) -> Self::View {
-        Counted(self.0.view(), self.1.clone())
-    }
-    fn flush(&mut self) {
-        self.0.flush();
-    }
-    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
-        self.0.poll()
-    }
-    fn size(&self) -> Size {
-        self.0.size()
-    }
-    fn import(&mut self) -> Result<MemoryImport, EngineError> {
-        self.0.import()
-    }
-    fn adopt(&mut self, import: MemoryImport) -> Result<(), EngineError> {
-        self.0.adopt(import)
-    }
-}
-
 #[test]
 fn a_value_of_many_chunks_is_read_once() {
-    let scans = Arc::new(AtomicUsize::new(0));
-    let engine = Counted(MemoryEngine::default(), scans.clone());
+    let disk = MemoryDisk::new();
+    let engine = MemoryEngine::open(disk.clone()).into();
     let mut store = Store::open(engine, Mutants::NONE).unwrap();
     store.apply_at(&Command::Put(put("long", &"v".repeat(100_000))), Revision(2)).unwrap();
     store.commit_with(b"entry 1");
     let mut reader = store.snapshot(1000).unwrap();
-    scans.store(0, Ordering::Relaxed);
+    let before = disk.scans_of_views();
     assert!(std::iter::from_fn(|| reader.read().unwrap()).count() > 100);
-    assert_eq!(scans.load(Ordering::Relaxed), 2, "one up to the value, and one behind it");
+    assert_eq!(disk.scans_of_views() - before, 2, "one up to the value, and one behind it");
 }
 
 #[test]
@@ -170,7 +129,7 @@ fn a_reader_goes_back_to_any_chunk_and_gives_the_same_again() {
 #[test]
 fn every_flipped_byte_is_detected_and_the_chunk_can_be_given_again() {
     let chunks = chunks(&mut rich_store(), 100);
-    let mut engine = MemoryEngine::default();
+    let mut engine = AnyEngine::in_memory();
     let mut writer = SnapshotWriter::begin(&mut engine).unwrap();
     for (number, chunk) in chunks.iter().enumerate() {
         for at in 0..chunk.len() {
@@ -245,14 +204,14 @@ fn chunks_of_two_snapshots_do_not_pass_for_one() {
 #[test]
 fn a_damaged_store_is_replaced_by_a_snapshot_durably() {
     let disk = MemoryDisk::new();
-    let mut engine = MemoryEngine::open(disk.clone());
+    let mut engine = AnyEngine::from(MemoryEngine::open(disk.clone()));
     disk.rot();
     let mut writer = SnapshotWriter::begin(&mut engine).unwrap();
     for chunk in chunks(&mut rich_store(), 100) {
         writer.add(&chunk).unwrap();
     }
     writer.adopt(&mut engine).unwrap();
-    let opened = Store::open(MemoryEngine::open(disk), Mutants::NONE).unwrap();
+    let opened = Store::open(MemoryEngine::open(disk).into(), Mutants::NONE).unwrap();
     assert_eq!(opened.digest(), rich_store().digest());
 }
 
@@ -262,7 +221,8 @@ fn a_store_is_the_old_or_the_new_one_whenever_its_engine_fails_while_another_tak
     let mut is_adopted = [false; 2];
     for uses in 0..5 {
         let disk = MemoryDisk::new();
-        let mut store = Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).unwrap();
+        let mut store =
+            Store::open(MemoryEngine::open(disk.clone()).into(), Mutants::NONE).unwrap();
         store.put(put("old", "1")).unwrap();
         store.commit();
         let mut writer = store.import().unwrap();

@@ -65,9 +65,9 @@ impl Duties {
     }
 
     /// The timeouts that are to be proposed, with their transactional ids.
-    pub(crate) fn due<E: Engine>(
+    pub(crate) fn due(
         &mut self,
-        store: &Store<E>,
+        store: &Store,
         now_ms: u64,
         options: &Options,
     ) -> Vec<(String, Timeout)> {
@@ -92,7 +92,7 @@ impl Duties {
     }
 
     /// The transactions whose verdicts are to be spread. Each is given again after a while, until it is complete.
-    pub(crate) fn endings<E: Engine>(&mut self, store: &Store<E>, now_ms: u64) -> Vec<Ending> {
+    pub(crate) fn endings(&mut self, store: &Store, now_ms: u64) -> Vec<Ending> {
         let (began_ms, forgets) =
             (self.began_ms, store.mutants.has("new_coordinator_forgets_markers"));
         let late_at = |it: &Transactor| {
@@ -107,9 +107,9 @@ impl Duties {
     ///
     /// The longest wait goes first. First attempts and repeated ones are each sure of half the turns, so transactions that are
     /// stuck do not hold up the others.
-    fn take_turns<'a, E: Engine>(
+    fn take_turns<'a>(
         &mut self,
-        store: &'a Store<E>,
+        store: &'a Store,
         now_ms: u64,
         due_at: impl Fn(&Transactor) -> Option<u64>,
     ) -> Vec<(&'a String, &'a Transactor)> {
@@ -138,7 +138,7 @@ impl Duties {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Without the counts of ended transactions.
     pub(crate) fn census(&self, now_ms: u64) -> Census {
         let mut census = Census { ids: self.ids.all.len() as u64, ..Census::default() };

@@ -52,7 +52,7 @@ pub(crate) struct Counters {
 }
 
 impl Ids {
-    pub(crate) fn load<E: Engine>(table: &Table<E>) -> Result<Self, EngineError> {
+    pub(crate) fn load(table: &Table) -> Result<Self, EngineError> {
         let counters = table.get(COUNTERS_KEY)?.map(|it| decode(&it)).transpose()?;
         let mut ids = Ids { counters: counters.unwrap_or_default(), ..Ids::default() };
         for (key, record) in table.scan(&[TRANSACTOR])? {
@@ -147,7 +147,7 @@ impl Ids {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(crate) fn init_producer(&mut self, id: &str, mut init: Init) -> Result<Reply, Refusal> {
         if !self.ids.has(id) {
             ensure(self.ids.bytes < TRANSACTORS_BYTES_MAX, Refusal::POLICY_VIOLATION)?;

@@ -56,7 +56,7 @@ struct Plan {
 }
 
 impl Stakes {
-    pub(crate) fn load<E: Engine>(table: &Table<E>) -> Result<Self, EngineError> {
+    pub(crate) fn load(table: &Table) -> Result<Self, EngineError> {
         let mut stakes = Stakes::default();
         for record in table.scan(&[STAKE])?.values() {
             stakes.insert(decode(record)?);
@@ -106,7 +106,7 @@ impl Stakes {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(crate) fn stage(
         &mut self,
         id: &str,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_core::Mutants;
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_multiraft::Model;
 use quorate_multiraft::directory::ShardEntry;
 use quorate_multiraft::model::Storage;
@@ -21,7 +21,7 @@ const TIMEOUT_MS: u32 = 1_000;
 
 /// It is opened again after each entry, so all that counts must be in its records.
 struct Shard {
-    state: GroupState<MemoryEngine>,
+    state: GroupState,
     now_ms: u64,
     last_id: i64,
 }
@@ -29,7 +29,7 @@ struct Shard {
 impl Shard {
     fn new() -> Self {
         Shard {
-            state: GroupState::open(MemoryEngine::default(), &Mutants::NONE).state,
+            state: GroupState::open(AnyEngine::in_memory(), &Mutants::NONE).state,
             now_ms: 0,
             last_id: 0,
         }
@@ -174,7 +174,7 @@ fn each_of_many_stuck_transactions_gets_its_turn_and_a_new_one_does_not_wait() {
     const STUCK: i64 = 3_000;
     let (mut shard, options) = (Shard::new(), Options::default());
     let (store, mut duties) = (&mut shard.state.store, Duties::start(0, &options));
-    let begin = |store: &mut Store<MemoryEngine>, number: i64| {
+    let begin = |store: &mut Store, number: i64| {
         let id = format!("{number:04}");
         let init = Init { timeout_ms: TIMEOUT_MS, expected: None, spare_id: number };
         let Ok(Reply::Producer(producer)) = store.init_producer(&id, init) else {

@@ -73,7 +73,7 @@ impl Drop for Workspace {
     }
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     /// The reply to a run, which is evaluated only once. None if the transaction must start again.
     pub(super) fn evaluate_run(
         &mut self,
@@ -192,8 +192,8 @@ impl<E: Engine> Slots<E> {
 }
 
 /// The replies to a pipeline that only reads named keys, if the store itself can give them.
-fn read_pipeline<E: Engine>(
-    state: &mut SlotState<E>,
+fn read_pipeline(
+    state: &mut SlotState,
     id: TransactionId,
     commands: &[Command],
     fork: &Fork,
@@ -207,8 +207,8 @@ fn read_pipeline<E: Engine>(
 }
 
 /// The reply to a run whose keys cannot be added to its lock, or whose watched keys have changed.
-fn refuse<E: Engine>(
-    state: &mut SlotState<E>,
+fn refuse(
+    state: &mut SlotState,
     id: TransactionId,
     run: &Run,
     fork: &Fork,

@@ -28,7 +28,7 @@ pub(super) enum Next {
     Confirm(Reply),
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     pub(crate) fn serve_cross_shard(
         &mut self,
         group: GroupId,
@@ -288,13 +288,13 @@ impl<E: Engine> Slots<E> {
 }
 
 /// None unless the lock has been held since this grant.
-fn check_grant<E: Engine>(replica: &SlotShard<E>, id: TransactionId, grant: Grant) -> Option<()> {
+fn check_grant(replica: &SlotShard, id: TransactionId, grant: Grant) -> Option<()> {
     (grant == Grant { term: replica.raft.term().0, number: replica.state.locks.get(id)?.number })
         .then_some(())
 }
 
-fn after_run<E: Engine>(
-    replica: &mut SlotShard<E>,
+fn after_run(
+    replica: &mut SlotShard,
     id: TransactionId,
     then: AfterRun,
     evaluated: Next,
@@ -313,8 +313,8 @@ fn after_run<E: Engine>(
 }
 
 /// Logs the next writes of a transaction, one entry at a time. `with_last` makes the entry for the last of them.
-fn log_writes<E: Engine>(
-    replica: &SlotShard<E>,
+fn log_writes(
+    replica: &SlotShard,
     id: TransactionId,
     decider: Slot,
     with_last: impl FnOnce(WriteSet) -> Next,

@@ -62,7 +62,7 @@ impl Uses {
     }
 }
 
-impl<E: Engine> Slots<E> {
+impl Slots {
     pub(super) fn park_locked_calls(&mut self, group: GroupId, cx: &mut Context<'_>) {
         let Some(replica) = self.shards.get_mut(group) else { return };
         for (Held { id, command, .. }, keys) in

@@ -23,7 +23,7 @@ use crate::slot::{Position, SLOTS, Slot, SlotRange};
 /// How many keys are visited between two checks of the limits.
 const STEP_KEYS: u32 = 10_000;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_all_keys(&self, now: UnixMillis, command: &AllKeys) -> Outcome {
         self.require_all_slots()?;
         match command {

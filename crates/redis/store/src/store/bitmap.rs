@@ -20,7 +20,7 @@ const STEP_BYTES: usize = 64 << 10;
 /// Pieces of a string in order, each with its offset. The bytes between them are zeros.
 type Pieces<'a> = Box<dyn Iterator<Item = Outcome<(usize, Bytes)>> + 'a>;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_bitmap(&self, now: UnixMillis, command: &Bitmap) -> Outcome {
         match command {
             Bitmap::Fields { key, accesses } => {

@@ -11,7 +11,7 @@ use crate::cardinality::sketch::{REGISTERS, Sketch, add_to_string};
 use crate::command::UnixMillis;
 use crate::reply::{Refusal, Reply};
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_cardinality(&self, now: UnixMillis, command: &Cardinality) -> Outcome {
         let Cardinality::Count { keys } = command else { return Err(Refusal::Unsupported.into()) };
         Ok(Reply::Integer(self.merged_sketch(now, keys)?.estimate()))

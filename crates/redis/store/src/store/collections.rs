@@ -9,7 +9,7 @@ use crate::collection::{Collection, End, Named, SortedAction};
 use crate::command::{Kind, UnixMillis};
 use crate::reply::{Refusal, Reply};
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_collection(&self, now: UnixMillis, command: &Collection) -> Outcome {
         match command {
             Collection::Named { kind, key, action } => self.read_named(now, *kind, key, action),

@@ -55,7 +55,7 @@ fn check_work(members: u64, sets: usize) -> Result<(), Refusal> {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn combine(&self, now: UnixMillis, combine: &Combine) -> Outcome {
         let limit = match combine.then {
             Then::Count { limit } if limit > 0 => limit,

@@ -74,7 +74,7 @@ impl Databases {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The id under which keys are read and written now.
     pub(super) fn selected_id(&self) -> DatabaseId {
         self.selected.get().unwrap_or(self.id_of(Database::FIRST))

@@ -5,7 +5,7 @@
 //! because earlier versions compute only the first.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::{AnyView, Engine, EngineError, View};
 use sha2::{Digest, Sha256};
 
 use super::Store;
@@ -19,9 +19,9 @@ use crate::database::Database;
 use crate::slot::Slot;
 use crate::wire::Stored;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Prepares the digest of all that is [committed](Store::commit). Computing it reads the whole store, on any thread.
-    pub fn prepare_digest(&self) -> impl FnOnce() -> Result<u64, EngineError> + Send + use<E> {
+    pub fn prepare_digest(&self) -> impl FnOnce() -> Result<u64, EngineError> + Send + use {
         let (view, slots, now) = (self.engine.view(), self.meta.slots.clone(), self.meta.now);
         let databases = self.meta.databases;
         move || {
@@ -47,7 +47,7 @@ impl<E: Engine> Store<E> {
     /// The same for the feeds: their states, their undelivered changes, and the large values that they are owed.
     pub fn prepare_outbox_digest(
         &self,
-    ) -> impl FnOnce() -> Result<u64, EngineError> + Send + use<E> {
+    ) -> impl FnOnce() -> Result<u64, EngineError> + Send + use {
         let (view, now, captures) = (self.engine.view(), self.meta.now, &self.meta.captures);
         let (states, mut ranges) = (captures.encode(), Vec::new());
         for outbox in &captures.outboxes {
@@ -68,15 +68,15 @@ impl<E: Engine> Store<E> {
     }
 }
 
-struct Walk<'a, V> {
-    view: &'a V,
+struct Walk<'a> {
+    view: &'a AnyView,
     now: UnixMillis,
     hash: Sha256,
     /// The ranges of records that are garbage (`garbage.rs`). In each slot their notes come before the values.
     dropped: Vec<(Slot, Bytes)>,
 }
 
-impl<V: View> Walk<'_, V> {
+impl Walk<'_> {
     fn add(&mut self, parts: [&[u8]; 3]) {
         for part in parts {
             self.hash.update((part.len() as u64).to_le_bytes());

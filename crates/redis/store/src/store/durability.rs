@@ -10,7 +10,7 @@ use super::snapshot::{SnapshotError, SnapshotInfo, SnapshotReader, SnapshotWrite
 use super::{Store, removal};
 use crate::slot::SlotRange;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// As [`Store::commit`], and keeps `applied` in the same batch: the caller's note of how far it has come.
     pub fn commit_with(&mut self, applied: &[u8]) -> BatchNumber {
         self.applied.clear();
@@ -73,7 +73,7 @@ impl<E: Engine> Store<E> {
     pub fn snapshot(
         &mut self,
         chunk_bytes_max: usize,
-    ) -> Result<SnapshotReader<E::View>, EngineError> {
+    ) -> Result<SnapshotReader, EngineError> {
         self.copy(&self.meta.slots.clone(), &self.applied.clone(), chunk_bytes_max)
     }
 
@@ -87,7 +87,7 @@ impl<E: Engine> Store<E> {
         slots: &[SlotRange],
         applied: &[u8],
         chunk_bytes_max: usize,
-    ) -> Result<SnapshotReader<E::View>, EngineError> {
+    ) -> Result<SnapshotReader, EngineError> {
         self.commit();
         let slots = removal::in_order(slots);
         let applied = Bytes::copy_from_slice(applied);
@@ -104,7 +104,7 @@ impl<E: Engine> Store<E> {
     ///
     /// # Errors
     /// As [`Engine::import`].
-    pub fn import(&mut self) -> Result<SnapshotWriter<E>, SnapshotError> {
+    pub fn import(&mut self) -> Result<SnapshotWriter, SnapshotError> {
         SnapshotWriter::begin(&mut self.engine)
     }
 
@@ -118,7 +118,7 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// If the snapshot is not whole, or the engine could not adopt it; then this store is as it was. If the engine fails right
     /// after that, the store [is unread](Store::is_unread).
-    pub fn adopt(&mut self, writer: SnapshotWriter<E>) -> Result<SnapshotInfo, SnapshotError> {
+    pub fn adopt(&mut self, writer: SnapshotWriter) -> Result<SnapshotInfo, SnapshotError> {
         let info = writer.adopt(&mut self.engine)?;
         self.pending = Pending::default();
         self.is_unread = true;

@@ -262,7 +262,7 @@ pub(super) struct Open {
     pub(super) elements: Elements,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The elements under a key at a time; none if there is no value.
     pub(super) fn look(
         &self,
@@ -368,7 +368,7 @@ impl<E: Engine> Store<E> {
     pub(super) fn records(
         &self,
         bounds: Bounds,
-    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'_, E> {
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'_> {
         map::scan(&self.engine, &self.pending, bounds).inspect(|record| self.count_scanned(record))
     }
 
@@ -376,7 +376,7 @@ impl<E: Engine> Store<E> {
     pub(super) fn records_back(
         &self,
         bounds: Bounds,
-    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'_, E> {
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'_> {
         map::scan_back(&self.engine, &self.pending, bounds)
             .inspect(|record| self.count_scanned(record))
     }

@@ -41,7 +41,7 @@ pub(super) struct Savepoint {
     expired_keys: u64,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Executes the request of a log entry.
     pub(super) fn execute(&mut self, request: &Command) -> Result<Reply, EngineError> {
         if let Some(reply) = self.guard(self.meta.now, request)? {

@@ -61,7 +61,7 @@ impl Value {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Whether it has yet to count keys from before level 11.
     pub(super) fn is_counting_expiring(&self) -> bool {
         self.meta.expirations.uncounted.is_some() && self.rules() >= StoreLevel::Counted

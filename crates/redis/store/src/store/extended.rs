@@ -8,7 +8,7 @@ use crate::command::UnixMillis;
 use crate::extended::Extended;
 use crate::reply::Refusal;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_extended(&self, now: UnixMillis, command: &Extended) -> Outcome {
         match command {
             Extended::AllKeys(command) => self.read_all_keys(now, command),

@@ -74,7 +74,7 @@ impl Elements {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The elements as a read at a time sees them: their length counts no field that has expired. They must not be written back.
     pub(super) fn seen_at(
         &self,
@@ -165,7 +165,7 @@ impl<E: Engine> Store<E> {
         &'a self,
         elements: &'a Elements,
         bounds: Bounds,
-    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'a, E> {
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'a> {
         let may_have_expired = elements.has_expired_fields();
         let live = move |record: Result<(Bytes, Bytes), EngineError>| {
             let (key, value) = record?;

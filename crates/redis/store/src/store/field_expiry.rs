@@ -16,7 +16,7 @@ impl SetCondition {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_field_expiry(&self, now: UnixMillis, command: &FieldExpiry) -> Outcome {
         let FieldExpiry::Times { key, names, is_relative } = command else {
             return Err(Refusal::Unsupported.into());

@@ -49,7 +49,7 @@ impl Pack {
 }
 
 /// Hashes, sets and sorted sets.
-impl<E: Engine> Store<E> {
+impl Store {
     /// The value of the element with a name, even if it is a field that has expired.
     pub(super) fn named_value(
         &self,
@@ -155,7 +155,7 @@ impl<E: Engine> Store<E> {
         pack: &'a Pack,
         row: Row,
         from: End,
-    ) -> impl Iterator<Item = Result<Entry<'a>, EngineError>> + use<'a, E> {
+    ) -> impl Iterator<Item = Result<Entry<'a>, EngineError>> + use<'a> {
         let entries = pack.entries().skip(row.first as usize).take(row.count as usize);
         let mut entries: Vec<Entry> = entries.collect();
         if from == End::Last {
@@ -166,7 +166,7 @@ impl<E: Engine> Store<E> {
 }
 
 /// Sorted sets.
-impl<E: Engine> Store<E> {
+impl Store {
     /// Gives a member a score. `old` is the one that it has.
     pub(super) fn set_score(
         &mut self,
@@ -250,7 +250,7 @@ impl<E: Engine> Store<E> {
 }
 
 /// Lists.
-impl<E: Engine> Store<E> {
+impl Store {
     /// The element with an index.
     pub(super) fn item(&self, list: &Elements, index: u64) -> Result<Bytes, EngineError> {
         let item = match list.pack {

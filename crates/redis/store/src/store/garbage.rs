@@ -79,7 +79,7 @@ impl Garbage {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Has the elements of a value removed that is gone. What had expired does not count as [passed](Store::passed): another
     /// replica may have removed it already, and both must end a batch at the same command.
     /// A bounded store counts nothing here, so each replica may choose how much it leaves to the background.

@@ -29,7 +29,7 @@ struct Hit {
 /// What a search has found, or the name of its centre if that is no member.
 type Hits = Result<Vec<Hit>, Bytes>;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_geo(&self, now: UnixMillis, command: &Geo) -> Outcome {
         match command {
             Geo::Distance { key, members, unit } => {

@@ -20,7 +20,7 @@ pub(super) fn check_fields(fields: &[(Bytes, Bytes)]) -> Result<(), Refusal> {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn change_hash(&mut self, key: &Bytes, action: &HashAction) -> Outcome {
         match action {
             HashAction::Set { fields, only_if_missing } => {

@@ -11,7 +11,7 @@ use crate::command::{Command, ExpireCondition, Expiry, UnixMillis};
 use crate::reply::{Refusal, Reply};
 use crate::slot::Slot;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_key(
         &self,
         now: UnixMillis,

@@ -30,7 +30,7 @@ impl Value {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// See [`Lock::Peek`](crate::lock::Lock::Peek).
     pub(super) fn peek(&self, now: UnixMillis, key: &[u8]) -> Outcome {
         let stored = self.load_value(key)?;

@@ -25,7 +25,7 @@ impl Elements {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_list(&self, list: Option<&Elements>, action: &ListAction) -> Outcome {
         let Some(list) = list else {
             return Ok(match action {

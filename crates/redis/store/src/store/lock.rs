@@ -44,7 +44,7 @@ impl Held {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// No fencing token that it has given out is above this one.
     pub fn last_token(&self) -> u64 {
         self.meta.numbers

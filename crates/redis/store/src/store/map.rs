@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
-use quorate_engine::{EngineError, View};
+use quorate_engine::{AnyEngine, AnyView, EngineError, View};
 
 use super::budget::{Budget, cost};
 use super::layout::Bounds;
@@ -20,7 +20,7 @@ enum Met<'a> {
 
 /// The value of a record.
 pub(super) fn get(
-    view: &impl View,
+    view: &AnyEngine,
     pending: &Pending,
     key: &[u8],
 ) -> Result<Option<Bytes>, EngineError> {
@@ -35,7 +35,7 @@ pub(super) fn get(
 
 /// The keys of the first records of a range, up to a number of records or bytes, and whether the range has no others.
 pub(super) fn first_keys(
-    view: &impl View,
+    view: &AnyEngine,
     pending: &Pending,
     bounds: Bounds,
     records_max: usize,
@@ -55,22 +55,22 @@ pub(super) fn first_keys(
 }
 
 /// The records of a range in order. The range must not be empty by its bounds alone.
-pub(super) fn scan<'a, V: View>(
-    view: &'a V,
+pub(super) fn scan<'a>(
+    view: &'a AnyEngine,
     pending: &'a Pending,
     bounds: Bounds,
-) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'a, V> {
+) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'a> {
     live_records(pending, bounds, Ordering::Less, |bounds| {
         merge(pending.range(bounds.clone()), view.scan(bounds), Ordering::Less)
     })
 }
 
 /// The same from the last record to the first.
-pub(super) fn scan_back<'a, V: View>(
-    view: &'a V,
+pub(super) fn scan_back<'a>(
+    view: &'a AnyEngine,
     pending: &'a Pending,
     bounds: Bounds,
-) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'a, V> {
+) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'a> {
     live_records(pending, bounds, Ordering::Greater, |bounds| {
         merge(pending.range(bounds.clone()).rev(), view.scan(bounds).rev(), Ordering::Greater)
     })
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn scans_agree_with_a_model_through_removals_insertions_commits_and_rollbacks() {
-        let (mut engine, mut pending) = (MemoryEngine::default(), Pending::default());
+        let (mut engine, mut pending) = (AnyEngine::in_memory(), Pending::default());
         let (mut live, mut committed) = (BTreeSet::new(), BTreeSet::new());
         let random = &mut Random::new(1);
         for _ in 0..5_000 {

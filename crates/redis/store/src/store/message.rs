@@ -28,7 +28,7 @@ pub(super) struct Changes {
     pub(super) author: u64,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The listeners and their events.
     pub fn feed(&self) -> &Feed {
         &self.feed

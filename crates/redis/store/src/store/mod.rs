@@ -104,7 +104,7 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{BatchNumber, Engine, EngineError, MemoryEngine};
+use quorate_engine::{AnyEngine, BatchNumber, Engine, EngineError, MemoryEngine};
 
 use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
 use crate::feed::Feed;
@@ -131,8 +131,8 @@ use watches::Watches;
 
 /// The store of a shard. See the module for what it promises.
 #[derive(Debug)]
-pub struct Store<E: Engine = MemoryEngine> {
-    engine: E,
+pub struct Store {
+    engine: AnyEngine,
     /// What was applied since the last batch.
     pending: Pending,
     counts: Counts,
@@ -187,7 +187,7 @@ struct Found {
 impl Store {
     /// A store in memory that owns all slots, at the latest level.
     pub fn in_memory() -> Self {
-        let mut store = Store::open(MemoryEngine::default()).expect("memory can be read");
+        let mut store = Store::open(AnyEngine::in_memory()).expect("memory can be read");
         store.own(&[SlotRange::ALL]).expect("memory can be read");
         store.meta.level = StoreLevel::LATEST;
         store.meta.expirations.uncounted = None;
@@ -195,12 +195,12 @@ impl Store {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The store in an engine. In an engine that holds nothing it has no keys and owns no slot: see [`Store::own`].
     ///
     /// # Errors
     /// What the engine could not read, or what is no store that this version knows.
-    pub fn open(engine: E) -> Result<Self, EngineError> {
+    pub fn open(engine: AnyEngine) -> Result<Self, EngineError> {
         match Store::open_anyway(engine) {
             (store, None) => Ok(store),
             (_, Some(error)) => Err(error),
@@ -209,14 +209,14 @@ impl<E: Engine> Store<E> {
 
     /// As [`Store::open`]; but if the engine could not be read, says why, and gives a store that must not be used until
     /// another one was taken in.
-    pub fn open_anyway(engine: E) -> (Self, Option<EngineError>) {
+    pub fn open_anyway(engine: AnyEngine) -> (Self, Option<EngineError>) {
         let mut store = Store::unloaded(engine);
         let failed = store.load().err();
         store.is_unread = failed.is_some();
         (store, failed)
     }
 
-    fn unloaded(engine: E) -> Self {
+    fn unloaded(engine: AnyEngine) -> Self {
         Store {
             engine,
             pending: Pending::default(),
@@ -289,7 +289,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// The engine it lies in.
-    pub fn into_engine(self) -> E {
+    pub fn into_engine(self) -> AnyEngine {
         self.engine
     }
 
@@ -645,7 +645,7 @@ const UNFLUSHED_BYTES_MAX: u64 = 192 << 20;
 ///
 /// # Errors
 /// If the engine could not be read, which says nothing against the state.
-pub fn applied_in<E: Engine>(engine: &E) -> Result<Option<Bytes>, EngineError> {
+pub fn applied_in(engine: &AnyEngine) -> Result<Option<Bytes>, EngineError> {
     match read_meta(engine) {
         Ok((_, applied)) => Ok(Some(applied).filter(|applied| !applied.is_empty())),
         Err(error) if error.is_damage() => Ok(None),
@@ -654,7 +654,7 @@ pub fn applied_in<E: Engine>(engine: &E) -> Result<Option<Bytes>, EngineError> {
 }
 
 /// The store's record about itself, and what its caller gave it to keep.
-fn read_meta<E: Engine>(engine: &E) -> Result<(Meta, Bytes), EngineError> {
+fn read_meta(engine: &AnyEngine) -> Result<(Meta, Bytes), EngineError> {
     match engine.get(META_KEY)? {
         Some(record) => Meta::decode(&record),
         None if engine.scan(..).next().transpose()?.is_none() => {

@@ -79,7 +79,7 @@ fn tell(kind: Kind, elements: Vec<Element>, part: Part) -> Outcome {
     Ok(Reply::List(told))
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_named(
         &self,
         now: UnixMillis,

@@ -103,7 +103,7 @@ impl Elements {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The string under a key at a time; none if there is no value.
     pub(super) fn look_string(&self, now: UnixMillis, key: &[u8]) -> Outcome<Option<StoredString>> {
         self.live(now, key)?.map(|value| StoredString::of(key, &value)).transpose()
@@ -173,7 +173,7 @@ impl<E: Engine> Store<E> {
         &self,
         pages: &Elements,
         range: &Range<usize>,
-    ) -> impl Iterator<Item = Result<(usize, Bytes), EngineError>> + use<'_, E> {
+    ) -> impl Iterator<Item = Result<(usize, Bytes), EngineError>> + use<'_> {
         let bound = |offset| Bound::Included(pages.page_key(offset / PAGE_BYTES));
         let records =
             (!range.is_empty()).then(|| self.records((bound(range.start), bound(range.end - 1))));

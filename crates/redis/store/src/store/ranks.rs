@@ -65,7 +65,7 @@ fn no_first_mark() -> EngineError {
     damaged("a sorted set", "a level of its ranks has no beginning")
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The last mark of a level that is not behind a place.
     fn mark_upto(&self, set: &Elements, level: u8, place: &[u8]) -> Result<Mark, EngineError> {
         let upto = Bound::Included(set.key(level, &[place]));

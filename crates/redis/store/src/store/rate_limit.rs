@@ -47,7 +47,7 @@ struct Entry {
     after: u64,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_rate_limit(&self, now: UnixMillis, request: &RateLimit) -> Outcome {
         let decision = match request.algorithm {
             Algorithm::Bucket { refill, period_ms } => {

@@ -78,7 +78,7 @@ impl Deadlines {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// When a [`Command::Tick`] could next remove or count something, if ever. It may be too early. A shard that
     /// has no other commands needs ticks to get rid of expired keys.
     pub fn next_removal(&self) -> Option<UnixMillis> {

@@ -10,7 +10,7 @@ use super::random::Random;
 use crate::command::Kind;
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn add_members(&mut self, key: &Bytes, members: &[Bytes]) -> Outcome {
         check_names(members)?;
         let mut open = self.open_value(Kind::Set, key)?;

@@ -25,7 +25,7 @@ enum Weight {
     Text(Option<Bytes>),
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_sort(&self, now: UnixMillis, command: &Sort) -> Outcome {
         match command {
             Sort::Subsequence { keys, told } => self.common_subsequence(now, keys, *told),

@@ -58,7 +58,7 @@ impl AddCondition {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_sorted(&self, set: &Elements, action: &SortedAction) -> Outcome {
         match action {
             SortedAction::Rank { member, reversed } => {

@@ -21,7 +21,7 @@ use crate::statistics::{Figures, KeyCounts, SAMPLES_MAX, Statistics};
 /// After how many bytes a sample ends, however few records it has.
 const SAMPLE_BYTES_MAX: u64 = 1 << 20;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_statistics(&self, now: UnixMillis, command: &Statistics) -> Outcome {
         match command {
             Statistics::Slots { from, upto } => Ok(self.figures(now, *from, *upto)),

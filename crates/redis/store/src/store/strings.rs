@@ -29,7 +29,7 @@ impl Expiry {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_string(&self, now: UnixMillis, command: &Command) -> Outcome {
         Ok(match command {
             Command::Get { key } => match self.live(now, key)? {

@@ -6,7 +6,7 @@ use super::Store;
 use super::removal::AT_A_TICK;
 use crate::command::UnixMillis;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Whether expired keys or fields may still be stored. Ticks remove them in steps.
     pub fn may_have_expired_records(&self) -> bool {
         self.deadlines.due(self.meta.now).is_some()

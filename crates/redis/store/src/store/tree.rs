@@ -167,7 +167,7 @@ impl Node {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// How many members are before a place.
     pub(super) fn tree_rank(&self, set: &Elements, place: &[u8]) -> Result<u64, EngineError> {
         let Path { leaf, before, .. } = self.descend(set, Target::At(place))?;
@@ -181,7 +181,7 @@ impl<E: Engine> Store<E> {
         set: &'a Elements,
         mut row: Row,
         from: End,
-    ) -> impl Iterator<Item = Result<Scored, EngineError>> + use<'a, E> {
+    ) -> impl Iterator<Item = Result<Scored, EngineError>> + use<'a> {
         let leaves = std::iter::from_fn(move || {
             let members = (row.count > 0).then(|| self.leaf_members(set, row, from))?;
             let taken = members.as_ref().map_or(row.count, |members| members.len() as u64);

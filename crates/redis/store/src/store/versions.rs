@@ -12,7 +12,7 @@ use crate::level::StoreLevel;
 use crate::number::parse_integer;
 use crate::reply::Reply;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Some bytes that are others once the value has changed: a hash of its record. That of a value with elements has a number
     /// that is another after each change. A string that was changed and changed back counts as unchanged.
     pub(super) fn version(

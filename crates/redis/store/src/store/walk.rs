@@ -15,7 +15,7 @@ use crate::slot::{Position, Slot, SlotRange};
 /// Once a step of a flush has found so many keys, it leaves further expired ones to the background.
 const FOUND_MAX: usize = 1 << 14;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn scan(&self, now: UnixMillis, scan: &Scan) -> Result<Reply, EngineError> {
         let mut keys = Vec::new();
         let next = self.walk(scan.from, scan.upto, scan.limit, |key, value| {

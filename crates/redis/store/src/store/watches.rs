@@ -82,7 +82,7 @@ impl Watches {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Registers a key, and answers its version.
     pub(super) fn watch(&mut self, key: &Bytes) -> Result<Reply, EngineError> {
         let watched = (self.selected_database().unwrap_or_default(), Position::before_key(key));

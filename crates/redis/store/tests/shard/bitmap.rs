@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_engine::{Engine, MemoryEngine, View};
+use quorate_engine::{AnyEngine, Engine, MemoryEngine, View};
 use quorate_redis::bitmap::{Access, Action, BitRange, Bitmap, IntegerType, Operator, Overflow};
 use quorate_redis::command::{Expiry, UnixMillis, VALUE_BYTES_MAX};
 use quorate_redis::dump::{Dump, Existing};
@@ -164,7 +164,7 @@ fn parts(store: &mut Store) -> Vec<Bytes> {
 
 #[test]
 fn the_old_limits_and_records_hold_until_the_level_is_raised() {
-    let mut store = Store::open(MemoryEngine::default()).unwrap();
+    let mut store = Store::open(AnyEngine::in_memory()).unwrap();
     store.own(&[SlotRange::ALL]).unwrap();
     apply(&mut store, Command::RaiseLevel(StoreLevel::ShardWide));
     apply(&mut store, set_bit(8 * VALUE_BYTES_MAX - 1, true));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_engine::{Engine, MemoryDisk, MemoryEngine, View};
+use quorate_engine::{AnyEngine, Engine, MemoryDisk, MemoryEngine, View};
 use quorate_redis::collection::{Collection, End, HashAction, ListAction, Named, Part};
 use quorate_redis::command::{ExpireCondition, Expiry, Kind, UnixMillis};
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, Store};
@@ -157,7 +157,7 @@ fn a_large_value_goes_immediately_and_its_elements_in_steps() {
         condition: ExpireCondition::default(),
     };
     let disk = MemoryDisk::new();
-    let mut store = Store::open(MemoryEngine::open(disk.clone())).unwrap();
+    let mut store = Store::open(MemoryEngine::open(disk.clone()).into()).unwrap();
     store.own(&[SlotRange::ALL]).unwrap();
     for key in ["deleted", "expired", "replaced", "moved"] {
         apply(&mut store, set_fields(key, 0..3000));
@@ -177,7 +177,7 @@ fn a_large_value_goes_immediately_and_its_elements_in_steps() {
     store.poll().unwrap();
 
     // What is left is found again after a restart, also in slots without keys.
-    let mut store = Store::open(MemoryEngine::open(disk)).unwrap();
+    let mut store = Store::open(MemoryEngine::open(disk).into()).unwrap();
     assert!(store.next_removal().is_some());
     apply(&mut store, set_fields("deleted", 0..1));
     for _ in 0..3 {
@@ -199,7 +199,7 @@ fn elements_go_with_their_slot_and_into_snapshots() {
     let upper = SlotRange { first: slot, last: Slot::LAST };
     let lower = SlotRange { first: Slot::FIRST, last: Slot::new(slot.number() - 1).unwrap() };
     let mut copy = store.copy(&[upper], b"child", 1000).unwrap();
-    let mut child = Store::open(MemoryEngine::default()).unwrap();
+    let mut child = Store::open(AnyEngine::in_memory()).unwrap();
     let mut import = child.import().unwrap();
     while let Some(chunk) = copy.read().unwrap() {
         import.add(&chunk).unwrap();

@@ -1,7 +1,7 @@
 //! Payloads that are refused, and imports whose requests come twice, late or out of order.
 
 use bytes::Bytes;
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_rdb::{Element, Kind, write};
 use quorate_redis::command::{Expiry, UnixMillis};
 use quorate_redis::dump::{Dump, Existing};
@@ -61,7 +61,7 @@ fn the_count_of_an_import_outlasts_the_keys_and_moves_with_its_slot() {
     store.commit();
     let mut store = Store::open(store.into_engine()).expect("it is whole");
     apply(&mut store, Command::Delete { keys: vec!["key".into()] });
-    let mut copy = Store::open(MemoryEngine::default()).expect("it is empty");
+    let mut copy = Store::open(AnyEngine::in_memory()).expect("it is empty");
     let mut writer = copy.import().expect("memory can be written");
     let mut reader = store.copy(&[SlotRange::ALL], b"", 1 << 16).expect("memory can be read");
     while let Some(chunk) = reader.read().expect("memory can be read") {

@@ -1,7 +1,7 @@
 //! Event logs: versions, repeats, and what keeps a log whole.
 
 use bytes::Bytes;
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_redis::command::{Expiry, UnixMillis};
 use quorate_redis::database::Database;
 use quorate_redis::dump::{Dump, Existing, PART_BYTES};
@@ -257,7 +257,7 @@ fn below_its_level_a_log_is_restored_as_older_versions_do() {
         Command::from(restore("log", payload.clone(), Existing::Refuse)).restores_too_early(level)
     };
     assert!(is_early(&payload, StoreLevel::CrossShard) && !is_early(&payload, StoreLevel::Packed));
-    let mut old = Store::open(MemoryEngine::default()).expect("it is empty");
+    let mut old = Store::open(AnyEngine::in_memory()).expect("it is empty");
     old.own(&[SlotRange::ALL]).expect("memory can be read");
     apply(&mut old, Command::RaiseLevel(StoreLevel::CrossShard));
     apply(&mut old, on("other", add(&[("EVNT", "EVNT")])));

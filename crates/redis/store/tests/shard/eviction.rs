@@ -1,7 +1,7 @@
 //! The memory limit: what is counted, what is evicted, and what is refused.
 
 use bytes::Bytes;
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_redis::collection::{Collection, HashAction, Named};
 use quorate_redis::command::{Expiry, Kind, Set, SetCondition, UnixMillis};
 use quorate_redis::eviction::{Eviction, Policy};
@@ -69,7 +69,7 @@ pub(crate) fn set_fields(key: Bytes, fields: u64, bytes: u64) -> Command {
 
 pub(crate) fn copy_of(store: &mut Store, slots: SlotRange) -> Store {
     let mut reader = store.copy(&[slots], b"note", 1 << 16).unwrap();
-    let mut copy = Store::open(MemoryEngine::default()).unwrap();
+    let mut copy = Store::open(AnyEngine::in_memory()).unwrap();
     let mut writer = copy.import().unwrap();
     while let Some(chunk) = reader.read().unwrap() {
         writer.add(&chunk).unwrap();

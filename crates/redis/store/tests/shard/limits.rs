@@ -1,7 +1,7 @@
 //! The limits of an entry, at the latest level and in a store whose level was never raised.
 
 use bytes::Bytes;
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_redis::collection::{Collection, Edge, End, ListAction, SortedAction, Span};
 use quorate_redis::command::{Expiry, ONLY_LIVE, Set, UnixMillis, VALUE_BYTES_MAX};
 use quorate_redis::score::Score;
@@ -13,7 +13,7 @@ const OVER_BUDGET: Reply = Reply::Refused(Refusal::OverBudget);
 
 /// A store that follows the rules of the levels below 7.
 pub(crate) fn old_store() -> Store {
-    let mut store = Store::open(MemoryEngine::default()).unwrap();
+    let mut store = Store::open(AnyEngine::in_memory()).unwrap();
     store.own(&[SlotRange::ALL]).unwrap();
     store
 }

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use proptest::prelude::*;
-use quorate_engine::MemoryEngine;
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_redis::command::{Expiry, ONLY_LIVE, UnixMillis};
 use quorate_redis::extended::Extended;
 use quorate_redis::lock::Lock;
@@ -56,7 +56,7 @@ fn flush() -> Command {
 fn split_off(store: &mut Store) -> Store {
     let slot = Slot::of(KEY.as_bytes());
     let mut copy = store.copy(&[SlotRange { first: slot, last: slot }], b"", 1 << 10).unwrap();
-    let mut child = Store::open(MemoryEngine::default()).unwrap();
+    let mut child = Store::open(AnyEngine::in_memory()).unwrap();
     let mut writer = child.import().unwrap();
     while let Some(chunk) = copy.read().unwrap() {
         writer.add(&chunk).unwrap();

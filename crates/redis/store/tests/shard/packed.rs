@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
-use quorate_engine::{Engine, MemoryEngine, View};
+use quorate_engine::{AnyEngine, Engine, MemoryEngine, View};
 use quorate_redis::collection::{
     AddCondition, Aggregate, Collection, Combine, Edge, End, HashAction, How, ListAction, Named,
     PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX, PACKED_FIELDS_MAX, Part, Range, SortedAction, Span,
@@ -25,7 +25,7 @@ const KEY: Bytes = Bytes::from_static(b"one");
 
 /// A store that counts its bytes.
 fn store_at(level: StoreLevel) -> Store {
-    let mut store = Store::open(MemoryEngine::default()).expect("memory can be read");
+    let mut store = Store::open(AnyEngine::in_memory()).expect("memory can be read");
     store.own(&[SlotRange::ALL]).expect("memory can be read");
     apply(&mut store, Command::RaiseLevel(level));
     apply(&mut store, Eviction::Configure { bytes_max: Some(1 << 40), policy: None }.into());

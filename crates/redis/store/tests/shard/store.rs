@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_engine::{MemoryDisk, MemoryEngine};
+use quorate_engine::{AnyEngine, MemoryDisk, MemoryEngine};
 use quorate_redis::command::{Expiry, ONLY_LIVE, Scan, Set, SetCondition, UnixMillis};
 use quorate_redis::slot::Position;
 use quorate_redis::store::snapshot::SnapshotError;
@@ -113,7 +113,7 @@ fn a_command_for_another_slot_does_not_happen() {
 fn a_split_gives_each_half_what_the_whole_had() {
     let mut whole = Store::in_memory();
     let mut old = Store::in_memory();
-    let mut new = Store::open(MemoryEngine::default()).unwrap();
+    let mut new = Store::open(AnyEngine::in_memory()).unwrap();
     let before = |number| set(key(number), "before", Expiry::In(50 + number % 100));
     let after = |number| set(key(number), "after", Expiry::Keep);
     for number in 0..300 {
@@ -143,7 +143,7 @@ fn a_split_gives_each_half_what_the_whole_had() {
 #[test]
 fn slots_that_were_given_up_come_back_empty() {
     let disk = MemoryDisk::new();
-    let mut store = Store::open(MemoryEngine::open(disk.clone())).unwrap();
+    let mut store = Store::open(MemoryEngine::open(disk.clone()).into()).unwrap();
     store.own(&[SlotRange::ALL]).unwrap();
     for number in 0..1000 {
         apply(&mut store, 0, set(key(number), "1", Expiry::Never));
@@ -155,7 +155,7 @@ fn slots_that_were_given_up_come_back_empty() {
     store.flush();
     store.poll().unwrap();
 
-    let mut store = Store::open(MemoryEngine::open(disk)).unwrap();
+    let mut store = Store::open(MemoryEngine::open(disk).into()).unwrap();
     assert_eq!((store.applied(), store.keys()), (&b"here"[..], left));
     assert!(store.keys_in(UPPER) > 0, "they are removed in steps");
     apply(&mut store, 0, Command::Tick);
@@ -170,7 +170,7 @@ fn slots_that_were_given_up_come_back_empty() {
 #[test]
 fn a_command_that_the_engine_has_interrupted_leaves_no_trace() {
     let disk = MemoryDisk::new();
-    let mut store = Store::open(MemoryEngine::open(disk.clone())).unwrap();
+    let mut store = Store::open(MemoryEngine::open(disk.clone()).into()).unwrap();
     store.own(&[SlotRange::ALL]).unwrap();
     apply(&mut store, 0, set(key(0), "old", Expiry::Never));
     store.commit();

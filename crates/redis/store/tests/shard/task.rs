@@ -4,7 +4,7 @@ mod random;
 mod transfer;
 
 use bytes::Bytes;
-use quorate_engine::{MemoryEngine, View};
+use quorate_engine::{AnyEngine, MemoryEngine, View};
 use quorate_redis::command::{Expiry, UnixMillis};
 use quorate_redis::cross_shard::{Record, TransactionId, WriteSet};
 use quorate_redis::database::Database;
@@ -115,7 +115,7 @@ impl Shard {
 
     /// Goes on with a copy, as after a split, a snapshot or a restore.
     fn move_to_a_copy(&mut self) {
-        let mut copy = Store::open(MemoryEngine::default()).unwrap();
+        let mut copy = Store::open(AnyEngine::in_memory()).unwrap();
         let mut writer = copy.import().unwrap();
         let mut reader = self.store.copy(&[SlotRange::ALL], b"", 1 << 16).unwrap();
         while let Some(chunk) = reader.read().unwrap() {

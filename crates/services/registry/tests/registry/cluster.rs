@@ -24,7 +24,7 @@ const BUSY_TICKS: u64 = 200;
 const QUIET_TICKS: u64 = 120;
 const STALL_MS_MAX: usize = 4000;
 
-pub(crate) type Etcd = Store<MemoryEngine>;
+pub(crate) type Etcd = Store;
 
 struct Node {
     view: View,

@@ -88,7 +88,7 @@ fn request(command: Command) -> Request {
     Request { shard: 0, group: "group".into(), command }
 }
 
-fn replica(node: &Node) -> Option<&GroupShard<MemoryEngine>> {
+fn replica(node: &Node) -> Option<&GroupShard> {
     node.coordinator(node.directory().coordinators().first()?.group())
 }
 
@@ -102,7 +102,7 @@ fn pause(token: usize, clients: &mut Clients<'_, Node>) {
 }
 
 impl Seen {
-    fn of(replica: &GroupShard<MemoryEngine>) -> Self {
+    fn of(replica: &GroupShard) -> Self {
         let read = |command| replica.state.read(&request(command));
         match (read(Command::Describe(())), read(Command::Fetch(Fetch::default()))) {
             (Ok(Reply::Description(group)), Ok(Reply::Offsets(it))) => {

@@ -242,12 +242,7 @@ impl Cache {
         Ok(())
     }
 
-    fn check_limit<E: Engine>(
-        &self,
-        group: GroupId,
-        store: &Store<E>,
-        total_bytes: u64,
-    ) -> Result<(), String> {
+    fn check_limit(&self, group: GroupId, store: &Store, total_bytes: u64) -> Result<(), String> {
         let (usage, contents) = (store.usage(), contents(store)?);
         let policy = self.settings.policy;
         let can_evict = policy != Policy::NoEviction
@@ -294,7 +289,7 @@ fn value_in(reply: &Reply) -> Option<Bytes> {
 }
 
 /// Each value that a replica has, and whether it expires.
-fn contents<E: Engine>(store: &Store<E>) -> Result<Vec<(Bytes, bool)>, String> {
+fn contents(store: &Store) -> Result<Vec<(Bytes, bool)>, String> {
     let ask = |command| store.read(UnixMillis(0), &command).map_err(|error| error.to_string());
     let mut contents = Vec::new();
     for number in 0..KEYS {

@@ -12,7 +12,7 @@ use crate::ledger::LedgerCommand;
 use crate::request::{Command, LeaseId, Query};
 use crate::store::Store;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Refuses a command that the user may not make; every command without a user, while authentication is enabled.
     ///
     /// # Errors

@@ -65,7 +65,7 @@ impl AuthTable {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Sets the users and roles of a store that has none.
     pub(in crate::store) fn load_auth(&mut self, dump: AuthDump) -> Result<(), Error> {
         let AuthDump { revision, enabled, users, roles, acls, mut redis } = dump;

@@ -36,7 +36,7 @@ impl AuthTable {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn change_for_kafka(&mut self, command: &KafkaCommand) -> Result<(), Error> {
         match command.change.as_ref().ok_or(Error::InvalidAuthMgmt)? {
             KafkaChange::CreateAcls(list) => self.create_acls(&list.acls),

@@ -53,11 +53,11 @@ pub use table::AuthTable;
 use table::Role;
 
 /// The users and roles in a map.
-pub(super) fn read(map: Map<'_, impl View>) -> Result<Arc<AuthTable>, EngineError> {
+pub(super) fn read(map: Map<'_>) -> Result<Arc<AuthTable>, EngineError> {
     records::read(map).map(Arc::new)
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// All users and roles, as they are now.
     pub fn auth(&self) -> &Arc<AuthTable> {
         &self.auth

@@ -149,7 +149,7 @@ pub(super) fn role_record(permissions: &[Permission]) -> Bytes {
 }
 
 /// All users and roles in a map.
-pub(super) fn read(map: Map<'_, impl View>) -> Result<AuthTable, EngineError> {
+pub(super) fn read(map: Map<'_>) -> Result<AuthTable, EngineError> {
     let mut table = AuthTable::default();
     if let Some(record) = map.get(SETTINGS_KEY)? {
         let record: SettingsRecord = decode("the record about authentication", record)?;
@@ -190,7 +190,7 @@ fn permission(record: PermissionRecord) -> Permission {
 
 /// The records of a family by name.
 fn family<R: Message + Default, T>(
-    map: Map<'_, impl View>,
+    map: Map<'_>,
     family: u8,
     make: impl Fn(R) -> T,
 ) -> Result<BTreeMap<String, T>, EngineError> {

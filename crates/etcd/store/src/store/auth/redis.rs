@@ -9,7 +9,7 @@ use crate::auth::redis::{BYTES_MAX, RedisChange, RedisUser, USERS_MAX};
 use crate::error::Error;
 use crate::store::Store;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn change_redis_users(&mut self, change: &RedisChange) -> Result<(), Error> {
         if change.version != self.auth.version() {
             return Err(Error::AuthOldRevision);

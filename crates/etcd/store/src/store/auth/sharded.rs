@@ -81,7 +81,7 @@ impl Store {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Judges what may have changed since a write was evaluated: the user's permissions, and the keys of its leases.
     pub(in crate::store) fn authorize_commit(
         &self,

@@ -7,7 +7,7 @@ use crate::ledger::{Attempt, Batch, Verdict};
 use crate::request::{Response, Revision};
 use crate::store::Store;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Reads nothing from the engine, so it never stops half way.
     pub(in crate::store) fn apply_batch(&mut self, batch: &Batch) -> Result<Response, Error> {
         let ledger = self.ledger.as_mut().ok_or(Error::Conflict)?;

@@ -40,10 +40,7 @@ pub(super) struct Footprints {
 }
 
 impl Footprints {
-    pub(super) fn read(
-        map: Map<'_, impl View>,
-        recovered_at: Revision,
-    ) -> Result<Self, EngineError> {
+    pub(super) fn read(map: Map<'_>, recovered_at: Revision) -> Result<Self, EngineError> {
         let records = table_records(map, TABLE)?.into_iter();
         let by_lease = records.map(|(id, it)| (LeaseId(i64::from_be_bytes(id)), it)).collect();
         Ok(Footprints { by_lease, recovered_at })
@@ -84,7 +81,7 @@ impl Footprints {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The keys that may be bound to a lease in the shards; none if that is not known.
     pub fn footprint(&self, lease: LeaseId) -> Option<Cover> {
         let ledger = self.ledger.as_ref().filter(|_| self.level() >= BATCHES)?;

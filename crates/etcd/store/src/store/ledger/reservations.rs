@@ -30,7 +30,7 @@ pub(super) struct Reservations {
 }
 
 impl Reservations {
-    pub(super) fn read(map: Map<'_, impl View>) -> Result<Self, EngineError> {
+    pub(super) fn read(map: Map<'_>) -> Result<Self, EngineError> {
         let records = table_records::<Reservation>(map, TABLE)?.into_iter();
         let queue: BTreeMap<u64, Reservation> =
             records.map(|(place, it)| (u64::from_be_bytes(place), it)).collect();

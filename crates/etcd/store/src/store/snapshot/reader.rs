@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use bytes::{BufMut, Bytes};
 use prost::encoding::encode_varint;
-use quorate_engine::{EngineError, View};
+use quorate_engine::{AnyView, EngineError, View};
 
 use super::{
     CHECKSUM_BYTES, CHUNK_HEAD_BYTES, FIRST, LAST, MAGIC, PAIRS, SNAPSHOT_FORMAT, SnapshotInfo,
@@ -14,8 +14,8 @@ use crate::store::meta::Meta;
 
 /// Cuts one view of a store into chunks.
 #[derive(Clone, Debug)]
-pub struct SnapshotReader<V> {
-    view: V,
+pub struct SnapshotReader {
+    view: AnyView,
     info: SnapshotInfo,
     meta_record: Bytes,
     body_bytes_max: usize,
@@ -52,9 +52,12 @@ impl SnapshotMark {
     }
 }
 
-impl<V: View> SnapshotReader<V> {
+impl SnapshotReader {
     /// Reads a view of a store, in chunks of at most so many bytes. The first chunk is short.
-    pub(in crate::store) fn new(view: V, chunk_bytes_max: usize) -> Result<Self, EngineError> {
+    pub(in crate::store) fn new(
+        view: AnyView,
+        chunk_bytes_max: usize,
+    ) -> Result<Self, EngineError> {
         let meta_record = view
             .get(META_KEY)?
             .ok_or_else(|| damaged("the store's record about itself", "it is not there"))?;

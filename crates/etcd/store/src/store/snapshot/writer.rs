@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::encoding::decode_varint;
-use quorate_engine::{Batch, Engine, Import, KEY_BYTES_MAX, MemoryEngine};
+use quorate_engine::{AnyEngine, AnyImport, Batch, Engine, Import, KEY_BYTES_MAX, MemoryEngine};
 
 use super::{
     CHECKSUM_BYTES, CHUNK_HEAD_BYTES, FIRST, LAST, PAIRS, SnapshotError, SnapshotInfo, chunk_bytes,
@@ -13,8 +13,8 @@ use crate::store::meta::Meta;
 use crate::store::open::Tables;
 
 /// Fills a map from the chunks of a snapshot.
-pub struct SnapshotWriter<E: Engine> {
-    import: E::Import,
+pub struct SnapshotWriter {
+    import: AnyImport,
     /// The number of chunks taken.
     taken: u64,
     checksum: u32,
@@ -42,12 +42,12 @@ struct Chunk<'a> {
     checked: &'a [u8],
 }
 
-impl<E: Engine> SnapshotWriter<E> {
+impl SnapshotWriter {
     /// Begins to fill a map beside the engine's own. One that was begun before and not adopted is dropped.
     ///
     /// # Errors
     /// As [`Engine::import`].
-    pub fn begin(engine: &mut E) -> Result<Self, SnapshotError> {
+    pub fn begin(engine: &mut AnyEngine) -> Result<Self, SnapshotError> {
         Ok(SnapshotWriter {
             import: engine.import()?,
             taken: 0,
@@ -109,18 +109,18 @@ impl<E: Engine> SnapshotWriter<E> {
     ///
     /// # Errors
     /// `Truncated` if the last chunk was not taken; else as [`Engine::adopt`].
-    pub fn adopt(self, engine: &mut E) -> Result<SnapshotInfo, SnapshotError> {
+    pub fn adopt(self, engine: &mut AnyEngine) -> Result<SnapshotInfo, SnapshotError> {
         self.adopt_into(engine).map(|(_, info, _)| info)
     }
 
     pub(in crate::store) fn adopt_into(
         mut self,
-        engine: &mut E,
+        engine: &mut AnyEngine,
     ) -> Result<(Meta, SnapshotInfo, Tables), SnapshotError> {
         let truncated = SnapshotError::Truncated { expected: self.taken };
         let info = self.info.filter(|_| self.is_whole).ok_or(truncated)?;
         let (meta, _) = Meta::decode(&self.meta_record)?;
-        let mut tables = MemoryEngine::default();
+        let mut tables = AnyEngine::in_memory();
         tables.write(&mut self.tables);
         let tables = Tables::read(Map::new(&tables))?;
         engine.adopt(self.import)?;

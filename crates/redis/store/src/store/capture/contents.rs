@@ -25,7 +25,7 @@ const FILLED_BYTES: u64 = 1 << 20;
 const WALKED_KEYS: u32 = 512;
 const STEPS_MAX: usize = 16;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Adds some of the contents that an outbox owes, if it has room.
     pub(super) fn add_contents(&mut self, place: usize) -> Result<(), EngineError> {
         for _ in 0..STEPS_MAX {
@@ -195,7 +195,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// All jobs of an outbox, in the order of their slots.
-    fn jobs(&self, outbox: &Outbox) -> impl Iterator<Item = Result<Job, EngineError>> + use<'_, E> {
+    fn jobs(&self, outbox: &Outbox) -> impl Iterator<Item = Result<Job, EngineError>> + use<'_> {
         let records = self.job_bounds(outbox).flat_map(move |bounds| self.records(bounds));
         records.map(|record| decode(record?.1))
     }
@@ -204,7 +204,7 @@ impl<E: Engine> Store<E> {
     pub(in crate::store) fn job_bounds(
         &self,
         outbox: &Outbox,
-    ) -> impl Iterator<Item = Bounds> + use<'_, E> {
+    ) -> impl Iterator<Item = Bounds> + use<'_> {
         let feed = outbox.id;
         let slots = outbox.jobs.into_iter().flat_map(move |slots| {
             self.counts.slots_from(slots.first).take_while(move |slot| *slot <= slots.last)

@@ -18,7 +18,7 @@ const BYTES_OF_A_STEP: u64 = 8 << 10;
 /// The most keys that are read in one scan, and the most fields in one change.
 const TOGETHER_MAX: u64 = 1_024;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Removes expired keys at the end of a request, if the store has feeds.
     pub(in crate::store) fn expire_for_feeds(
         &mut self,

@@ -98,7 +98,7 @@ impl Elements {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn has_feeds(&self) -> bool {
         !self.meta.captures.outboxes.is_empty() && !self.capturing.is_off
     }

@@ -23,7 +23,7 @@ const CHUNK_BYTES: usize = 4 << 20;
 const PAGE_BYTES_MAX: u64 = 4 << 20;
 const PAGE_CHANGES_MAX: usize = 8_192;
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Whether the store owns a slot, and has an [idle](Outbox::is_idle) outbox for a feed.
     pub fn has_idle_outbox(&self, shard: Slot, feed: u64) -> bool {
         self.meta.owns(shard)

@@ -28,7 +28,7 @@ pub(super) const PAGE_BYTES: usize = 256 << 10;
 /// Some parts, and the cursor of the next ones.
 type Page = (Vec<Part>, Option<Bytes>);
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// A change without parts, for a value in the selected database.
     pub(super) fn describe_write(&self, key: &Bytes, value: &Value) -> Result<Write, EngineError> {
         let elements = Elements::of(key, value)?;

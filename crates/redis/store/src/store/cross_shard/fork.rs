@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_engine::{Engine, EngineError, MemoryEngine};
+use quorate_engine::{AnyEngine, Engine, EngineError, MemoryEngine};
 
-use super::frozen::Frozen;
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Command, UnixMillis, WRITTEN_BYTES_MAX};
 use crate::cross_shard::WriteSet;
@@ -22,7 +21,7 @@ const ENTRY_BYTES: usize = 1 << 20;
 
 /// The state of a store at one moment, with tentative writes on top. It may be sent to another thread.
 pub struct Fork {
-    store: Box<Store<Frozen>>,
+    store: Box<Store>,
     numbers: u64,
     /// The commands that have written, each with the encoded bytes of all up to it.
     writes: Vec<(Command, usize)>,
@@ -52,11 +51,11 @@ struct Running<'a> {
     failure: Option<EngineError>,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// A fork of all that is applied, at `at` or at the store's time. Only a whole one can walk and count keys.
     pub fn fork(&mut self, at: UnixMillis, is_whole: bool) -> Fork {
         self.commit();
-        let mut store = Box::new(Store::unloaded(Frozen::of(&self.engine)));
+        let mut store = Box::new(Store::unloaded(AnyEngine::ReadOnly(self.engine.view())));
         store.meta = self.meta.clone();
         store.capturing.is_off = true;
         store.mutants = self.mutants;
@@ -190,7 +189,7 @@ impl Fork {
 
     /// Keeps only the writes; no command may follow. While a fork sees the engine, each write there has to copy a part of it.
     pub fn close(&mut self) {
-        self.store.engine = Frozen::of(&MemoryEngine::default());
+        self.store.engine = AnyEngine::ReadOnly(AnyEngine::in_memory().view());
     }
 
     /// How many commands have written.

@@ -94,7 +94,7 @@ impl Journal {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The prepared writes and the decisions.
     pub fn journal(&self) -> &Journal {
         &self.journal

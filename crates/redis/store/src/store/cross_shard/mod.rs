@@ -2,11 +2,10 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `fork.rs`, `frozen.rs` | evaluate commands beside the store, without changing it |
+//! | `fork.rs` | evaluates commands beside the store, without changing it |
 //! | `journal.rs` | keeps prepared writes and decisions, and applies the writes |
 
 mod fork;
-mod frozen;
 mod journal;
 
 use quorate_engine::Engine;
@@ -20,7 +19,7 @@ use crate::reply::Refusal;
 pub use fork::{Fork, Scripting};
 pub use journal::Journal;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn change_cross_shard(&mut self, command: &CrossShard) -> Outcome {
         let CrossShard::Install(Install { key, payload, extends, expiry, .. }) = command.clone()
         else {

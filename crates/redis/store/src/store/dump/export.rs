@@ -47,7 +47,7 @@ impl Page {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn export_whole(&self, now: UnixMillis, key: &Bytes) -> Outcome {
         let Some(value) = self.live(now, key)? else { return Ok(Reply::Missing) };
         let elements = Elements::of(key, &value)?.map(|it| self.seen_at(now, it)).transpose()?;

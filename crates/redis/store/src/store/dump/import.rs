@@ -15,7 +15,7 @@ use crate::store::Store;
 use crate::store::elements::Outcome;
 use crate::store::layout::{damaged, import_key};
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn import_once(&mut self, run: u64, before: u64, commands: &[Command]) -> Outcome {
         let slot = commands.first().and_then(Command::slot).ok_or(Refusal::Unsupported)?;
         let mut is_fine = commands.iter().all(may_be_imported);

@@ -14,7 +14,7 @@ use crate::dump::Dump;
 use crate::reply::{Refusal, Reply};
 pub(super) use export::{Page, PageLimit};
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_dump(&self, now: UnixMillis, command: &Dump) -> Outcome {
         match command {
             Dump::Whole { key } => self.export_whole(now, key),

@@ -62,7 +62,7 @@ impl Command {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn restore(
         &mut self,
         key: &Bytes,

@@ -12,7 +12,7 @@ use crate::store::elements::{Elements, Outcome};
 use crate::store::page_record::{self, PAGE_BYTES};
 use crate::store::pages::{copy_overlap, pages_of, with_length};
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The spans from an offset on, which is empty or has 4 bytes.
     pub(super) fn export_spans(
         &self,

@@ -89,7 +89,7 @@ impl Evictor {
     }
 
     /// Has the shard share the limit with others. To be called before each use, since the settings may have changed.
-    pub fn share_limit<E: Engine>(&mut self, store: &Store<E>) {
+    pub fn share_limit(&mut self, store: &Store) {
         let version = store.meta.limit.settings.version;
         self.account.take_if(|account| account.version != version);
         self.account.get_or_insert_with(|| Account::new(version)).note_used(store.used_bytes());
@@ -97,9 +97,9 @@ impl Evictor {
 
     /// Whether a command must wait for the next census before it is [admitted](Evictor::admit). `has_waited` says that the last
     /// census began after the command arrived.
-    pub fn defers<E: Engine>(
+    pub fn defers(
         &mut self,
-        store: &Store<E>,
+        store: &Store,
         command: &Command,
         has_waited: bool,
     ) -> bool {
@@ -110,7 +110,7 @@ impl Evictor {
     }
 
     /// Whether commands that cannot be cut here should come in smaller parts, because they may take the keyspace far beyond.
-    pub fn is_too_much<E: Engine>(&self, store: &Store<E>, commands: &[Command]) -> bool {
+    pub fn is_too_much(&self, store: &Store, commands: &[Command]) -> bool {
         let Some(grant) = self.account.as_ref().and_then(|account| account.grant) else {
             return false;
         };
@@ -119,7 +119,7 @@ impl Evictor {
     }
 
     /// How soon the shard needs a census.
-    pub fn urgency<E: Engine>(&self, store: &Store<E>) -> Urgency {
+    pub fn urgency(&self, store: &Store) -> Urgency {
         let bytes_max = store.meta.limit.settings.bytes_max;
         self.account
             .as_ref()
@@ -132,7 +132,7 @@ impl Evictor {
     }
 
     /// What the shard tells a census.
-    pub fn report<E: Engine>(&mut self, store: &mut Store<E>, now: UnixMillis) -> Report {
+    pub fn report(&mut self, store: &mut Store, now: UnixMillis) -> Report {
         let coldness = match store.meta.limit.settings.policy {
             Policy::NoEviction => 0,
             _ => Search::new(store, &mut self.sampler, &self.accesses, &mut self.chosen, now)
@@ -148,7 +148,7 @@ impl Evictor {
     }
 
     /// Takes the shard's grant from a census that has its present report.
-    pub fn end_census<E: Engine>(&mut self, store: &mut Store<E>, census: &Census) {
+    pub fn end_census(&mut self, store: &mut Store, census: &Census) {
         let Some(account) = &mut self.account else { return };
         let total_before = account.grant.map_or(0, |grant| grant.total_bytes);
         let grant =
@@ -158,9 +158,9 @@ impl Evictor {
     }
 
     /// Judges a command for a store with a limit.
-    pub fn admit<E: Engine>(
+    pub fn admit(
         &mut self,
-        store: &mut Store<E>,
+        store: &mut Store,
         now: UnixMillis,
         mut command: Command,
     ) -> Admission {
@@ -196,9 +196,9 @@ impl Evictor {
 
     /// What the leader is to propose now, if anything: a tick that counts or removes records, or an eviction.
     /// A tick removes no key that has expired after `locked_since`.
-    pub fn next_step<E: Engine>(
+    pub fn next_step(
         &mut self,
-        store: &mut Store<E>,
+        store: &mut Store,
         now: UnixMillis,
         locked_since: Option<UnixMillis>,
     ) -> Option<Step> {
@@ -241,9 +241,9 @@ impl Evictor {
     ///
     /// # Errors
     /// As [`Store::apply`].
-    pub fn carry_out<E: Engine>(
+    pub fn carry_out(
         &mut self,
-        store: &mut Store<E>,
+        store: &mut Store,
         now: UnixMillis,
         command: Command,
     ) -> Result<Reply, EngineError> {
@@ -262,9 +262,9 @@ impl Evictor {
         Ok(reply.unwrap_or(Reply::Refused(Refusal::OutOfMemory)))
     }
 
-    fn run<E: Engine>(
+    fn run(
         &mut self,
-        store: &mut Store<E>,
+        store: &mut Store,
         now: UnixMillis,
         step: Step,
     ) -> Result<Reply, EngineError> {
@@ -274,21 +274,21 @@ impl Evictor {
     }
 
     /// The used bytes that no eviction under way frees.
-    fn kept_bytes<E: Engine>(&self, store: &Store<E>) -> u64 {
+    fn kept_bytes(&self, store: &Store) -> u64 {
         store.used_bytes().saturating_sub(self.freed_bytes)
     }
 
     /// By how much those are beyond the share, or the shard's debt.
-    fn excess<E: Engine>(&self, store: &Store<E>) -> u64 {
+    fn excess(&self, store: &Store) -> u64 {
         match &self.account {
             Some(account) => account.grant.map_or(0, |grant| grant.debt_bytes),
             None => self.kept_bytes(store).saturating_sub(store.usage().share_bytes),
         }
     }
 
-    fn choose<E: Engine>(
+    fn choose(
         &mut self,
-        store: &mut Store<E>,
+        store: &mut Store,
         now: UnixMillis,
         keys_max: usize,
     ) -> Victims {
@@ -308,7 +308,7 @@ impl Evictor {
     }
 
     /// Notes the keys that a command uses, and answers the questions about them.
-    fn observe<E: Engine>(&mut self, store: &Store<E>, now: UnixMillis, command: &mut Command) {
+    fn observe(&mut self, store: &Store, now: UnixMillis, command: &mut Command) {
         let id = store.id_of(command.unwrapped().0);
         match command.unwrapped_mut() {
             Command::Batch(commands)
@@ -390,6 +390,6 @@ fn fit_to_grant(command: &mut Command, account: &Account, room: u64, bytes_max: 
 }
 
 /// A shard has one range of slots.
-fn slots_of<E: Engine>(store: &Store<E>) -> SlotRange {
+fn slots_of(store: &Store) -> SlotRange {
     store.slots().first().copied().unwrap_or(SlotRange::ALL)
 }

@@ -58,7 +58,7 @@ impl Growth {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Counts what the present command has written. It must be the command's last step, since it can't be taken back.
     pub(in crate::store) fn meter(&mut self) -> Result<(), EngineError> {
         if !self.is_limited() {

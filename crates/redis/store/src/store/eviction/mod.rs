@@ -87,7 +87,7 @@ impl Limit {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Whether there is a limit. Without one, nothing is counted and nothing is evicted.
     pub fn is_limited(&self) -> bool {
         self.meta.limit.settings.bytes_max > 0

@@ -77,8 +77,8 @@ pub(super) struct Victims {
 }
 
 /// One search for victims.
-pub(super) struct Search<'a, E: Engine> {
-    store: &'a mut Store<E>,
+pub(super) struct Search<'a> {
+    store: &'a mut Store,
     sampler: &'a mut Sampler,
     accesses: &'a Accesses,
     /// Keys that are being evicted. The search adds its own.
@@ -132,9 +132,9 @@ impl Sampler {
     }
 }
 
-impl<'a, E: Engine> Search<'a, E> {
+impl<'a> Search<'a> {
     pub(super) fn new(
-        store: &'a mut Store<E>,
+        store: &'a mut Store,
         sampler: &'a mut Sampler,
         accesses: &'a Accesses,
         chosen: &'a mut BTreeSet<Key>,

@@ -39,7 +39,7 @@ fn key(family: u8, name: &[u8]) -> Bytes {
     layout::element_key(Slot::FIRST, ID, family, &[name])
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_script(&self, _: UnixMillis, command: &Script) -> Outcome {
         match command {
             Script::Fetch { digest } if digest.len() <= KEY_BYTES_MAX => {

@@ -28,8 +28,8 @@ const SLICE_SHARE: u32 = 8;
 type IsFree<'a> = &'a mut dyn FnMut(&Command) -> bool;
 
 /// A round that is being evaluated.
-struct Evaluating<'a, E: Engine> {
-    store: &'a mut Store<E>,
+struct Evaluating<'a> {
+    store: &'a mut Store,
     evaluator: &'a dyn Evaluator,
     time_max: Duration,
     /// None where no transaction can take a script over.
@@ -50,7 +50,7 @@ struct Evaluating<'a, E: Engine> {
     failure: Option<EngineError>,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Evaluates the first request, and as many more as fit into a round. The store is left as it was. All scripts together
     /// run for at most `time_max`.
     ///
@@ -118,7 +118,7 @@ impl<E: Engine> Store<E> {
     }
 }
 
-impl<E: Engine> Evaluating<'_, E> {
+impl Evaluating<'_> {
     fn run<'a>(
         mut self,
         requests: impl IntoIterator<Item = &'a Command>,
@@ -283,7 +283,7 @@ impl<E: Engine> Evaluating<'_, E> {
     }
 }
 
-impl<E: Engine> Data for Evaluating<'_, E> {
+impl Data for Evaluating<'_> {
     fn now(&self) -> UnixMillis {
         self.round.at
     }

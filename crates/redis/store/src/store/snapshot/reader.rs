@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_engine::{EngineError, View};
+use quorate_engine::{AnyView, EngineError, View};
 
 use super::{CHECKSUM_BYTES, HEAD_BYTES, SNAPSHOT_FORMAT, SnapshotInfo};
 use crate::store::layout;
@@ -11,8 +11,8 @@ use crate::store::meta::Meta;
 
 /// Cuts some slots of a view into chunks.
 #[derive(Clone, Debug)]
-pub struct SnapshotReader<V> {
-    view: V,
+pub struct SnapshotReader {
+    view: AnyView,
     info: SnapshotInfo,
     body_bytes_max: usize,
     at: SnapshotMark,
@@ -38,9 +38,9 @@ impl SnapshotMark {
     }
 }
 
-impl<V: View> SnapshotReader<V> {
+impl SnapshotReader {
     pub(in crate::store) fn new(
-        view: V,
+        view: AnyView,
         meta: Meta,
         applied: Bytes,
         chunk_bytes_max: usize,

@@ -1,7 +1,7 @@
 //! From chunks to a map.
 
 use bytes::{Buf, Bytes, BytesMut};
-use quorate_engine::{Engine, Import, KEY_BYTES_MAX};
+use quorate_engine::{AnyEngine, AnyImport, Engine, Import, KEY_BYTES_MAX};
 
 use super::{CHECKSUM_BYTES, HEAD_BYTES, SNAPSHOT_FORMAT, SnapshotError, SnapshotInfo};
 use crate::command::VALUE_BYTES_MAX;
@@ -14,8 +14,8 @@ use crate::store::value::Value;
 const META_BYTES_MAX: usize = 1 << 20;
 
 /// Fills a map from the chunks of a snapshot.
-pub struct SnapshotWriter<E: Engine> {
-    import: E::Import,
+pub struct SnapshotWriter {
+    import: AnyImport,
     /// The number of chunks taken, and their checksum.
     taken: u64,
     checksum: u32,
@@ -28,12 +28,12 @@ pub struct SnapshotWriter<E: Engine> {
     failed: Option<SnapshotError>,
 }
 
-impl<E: Engine> SnapshotWriter<E> {
+impl SnapshotWriter {
     /// Begins to fill a map beside the engine's own. One that was begun before and not adopted is dropped.
     ///
     /// # Errors
     /// As [`Engine::import`].
-    pub fn begin(engine: &mut E) -> Result<Self, SnapshotError> {
+    pub fn begin(engine: &mut AnyEngine) -> Result<Self, SnapshotError> {
         Ok(SnapshotWriter {
             import: engine.import()?,
             taken: 0,
@@ -188,7 +188,7 @@ impl<E: Engine> SnapshotWriter<E> {
     ///
     /// # Errors
     /// `Truncated` if the last chunk was not taken; else as [`Engine::adopt`].
-    pub fn adopt(self, engine: &mut E) -> Result<SnapshotInfo, SnapshotError> {
+    pub fn adopt(self, engine: &mut AnyEngine) -> Result<SnapshotInfo, SnapshotError> {
         let truncated = SnapshotError::Truncated { expected: self.taken };
         let info = self.info.filter(|_| self.is_whole).ok_or(truncated)?;
         engine.adopt(self.import)?;

@@ -32,7 +32,7 @@ pub(super) struct Reader<'a> {
     pub(super) needs_ack: bool,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_streams(
         &self,
         now: UnixMillis,

@@ -28,7 +28,7 @@ struct Block {
     entries: u64,
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn change_entries(&mut self, key: &Bytes, action: &Action) -> Outcome {
         let creates = matches!(
             action,

@@ -85,7 +85,7 @@ impl Head {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn append_events(
         &mut self,
         key: &Bytes,

@@ -52,7 +52,7 @@ impl OpenGroup {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn change_group(
         &mut self,
         key: &Bytes,
@@ -200,7 +200,7 @@ impl<E: Engine> Store<E> {
     pub(super) fn groups_of(
         &self,
         stream: &State,
-    ) -> impl Iterator<Item = Result<(Bytes, GroupRecord), EngineError>> + use<'_, E> {
+    ) -> impl Iterator<Item = Result<(Bytes, GroupRecord), EngineError>> + use<'_> {
         self.records(stream.groups()).map(|record| {
             let (key, record) = record?;
             Ok((key.slice(ELEMENT_PREFIX_BYTES..), GroupRecord::decode(record)?))
@@ -212,7 +212,7 @@ impl<E: Engine> Store<E> {
         &self,
         stream: &State,
         group: &GroupRecord,
-    ) -> impl Iterator<Item = Result<(Bytes, ConsumerRecord), EngineError>> + use<'_, E> {
+    ) -> impl Iterator<Item = Result<(Bytes, ConsumerRecord), EngineError>> + use<'_> {
         let name_at = stream.consumer_key(group, &[]).len();
         self.records(stream.consumers(group)).map(move |record| {
             let (key, record) = record?;
@@ -244,7 +244,7 @@ impl<E: Engine> Store<E> {
         &self,
         stream: &State,
         group: &GroupRecord,
-    ) -> impl Iterator<Item = Result<(Bytes, ConsumerRecord), EngineError>> + use<'_, E> {
+    ) -> impl Iterator<Item = Result<(Bytes, ConsumerRecord), EngineError>> + use<'_> {
         let consumers = self.consumers_of(stream, group);
         consumers.filter(move |it| !it.as_ref().is_ok_and(|(name, it)| self.is_hidden(name, it)))
     }

@@ -15,7 +15,7 @@ use crate::stream::{Action, GroupAction, Id};
 /// Stands for a time that a consumer or an entry does not have.
 const NEVER: Reply = Reply::Integer(-1);
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn stream_info(&self, stream: &State, action: &Action) -> Outcome {
         let head = &stream.head;
         let mut budget = Budget::of_reply();

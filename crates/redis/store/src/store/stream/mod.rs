@@ -86,7 +86,7 @@ impl From<StreamRefusal> for Failure {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn read_stream(&self, now: UnixMillis, command: &Stream) -> Outcome {
         self.counted(self.answer_on_stream(now, command))
     }

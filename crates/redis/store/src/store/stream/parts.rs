@@ -14,7 +14,7 @@ use crate::store::dump::{Page, PageLimit};
 use crate::store::elements::{Elements, Outcome};
 use crate::stream::{GroupPosition, Id, StreamRefusal};
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The entries from an id on. The page with the last of them has the counters and all groups.
     pub(in crate::store) fn stream_page(
         &self,

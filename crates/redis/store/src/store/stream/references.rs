@@ -36,7 +36,7 @@ impl Referrers {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Loads the groups that a removal must consider, and the one that acknowledges.
     pub(super) fn referrers(
         &self,

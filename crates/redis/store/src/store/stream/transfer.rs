@@ -18,7 +18,7 @@ use crate::store::elements::{COPIED_BYTES_MAX, Elements, Outcome};
 use crate::store::named::check_names;
 use crate::stream::{Consumer, Contents, Delivery, Entry, Group, GroupPosition, Id, StreamRefusal};
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// All that a stream holds. It is refused if it is more than one command copies.
     pub(in crate::store) fn export_stream(&self, elements: &Elements) -> Outcome<Contents> {
         if elements.length > ELEMENTS_MAX {

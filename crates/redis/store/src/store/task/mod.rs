@@ -43,7 +43,7 @@ impl From<TaskRefusal> for Failure {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(super) fn change_task(&mut self, command: &Task) -> Outcome {
         if !is_within_limits(command) {
             return Err(TaskRefusal::BeyondLimit.into());

@@ -89,7 +89,7 @@ impl Queue {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The queue under a key at a time; none if there is no value.
     pub(super) fn look_queue(&self, now: UnixMillis, key: &[u8]) -> Outcome<Option<Queue>> {
         let elements = self.look(now, Kind::Tasks, key)?;
@@ -178,7 +178,7 @@ impl<E: Engine> Store<E> {
         &self,
         queue: &Queue,
         id: &[u8],
-    ) -> impl Iterator<Item = Result<(Bytes, Record), EngineError>> + use<'_, E> {
+    ) -> impl Iterator<Item = Result<(Bytes, Record), EngineError>> + use<'_> {
         let start = Bound::Included(queue.elements.key(TASKS, &[id]));
         self.records((start, queue.elements.family(TASKS).1)).map(|record| {
             let (key, record) = record?;
@@ -193,7 +193,7 @@ impl<E: Engine> Store<E> {
         state: State,
         from: Rank,
         upto: UnixMillis,
-    ) -> impl Iterator<Item = Result<Entry, EngineError>> + use<'_, E> {
+    ) -> impl Iterator<Item = Result<Entry, EngineError>> + use<'_> {
         let (from, end) = (from.max(queue.index(state).floor), Rank::after(upto));
         let key = |rank| queue.index_key((state, rank), &[]);
         let bounds = (from < end).then(|| (Bound::Included(key(from)), Bound::Excluded(key(end))));
@@ -209,7 +209,7 @@ impl<E: Engine> Store<E> {
         now: UnixMillis,
         queue: &Queue,
         state: State,
-    ) -> impl Iterator<Item = Result<Entry, EngineError>> + use<'_, E> {
+    ) -> impl Iterator<Item = Result<Entry, EngineError>> + use<'_> {
         self.task_entries(queue, state, Rank::default(), now)
     }
 

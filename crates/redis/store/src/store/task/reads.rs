@@ -17,7 +17,7 @@ use crate::task::{Contents, Info, LISTED_MAX, OVERDUE_MAX, Rank, State, Task, Ta
 /// How many blocked workers are woken together. The others follow when these have made their claims.
 const WOKEN_MAX: usize = 256;
 
-impl<E: Engine> Store<E> {
+impl Store {
     pub(in crate::store) fn read_task(&self, now: UnixMillis, command: &Task) -> Outcome {
         if !is_within_limits(command) {
             return Err(TaskRefusal::BeyondLimit.into());

@@ -76,7 +76,7 @@ impl Value {
     }
 }
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// Whether [`Store::due_sweeps`] may find some.
     pub fn may_need_sweeps(&self, now: UnixMillis) -> bool {
         self.sweeps.is_due(now)

@@ -28,7 +28,7 @@ const ADOPTED_TOKEN_MAX: u64 = 1 << 46;
 /// The tasks in a part of a queue, each with its id.
 pub(in crate::store) struct QueuePart(Vec<(Bytes, Exported)>);
 
-impl<E: Engine> Store<E> {
+impl Store {
     /// The tasks from an id on.
     pub(in crate::store) fn queue_page(
         &self,

@@ -1,0 +1,239 @@
+//! The one engine type that the stores name.
+//!
+//! A store that was generic over [`Engine`] would be compiled again in every crate that chose an engine. With [`AnyEngine`], each
+//! store is compiled once, in its own crate, and the simulator runs the same machine code as the server. The generic methods here
+//! only convert their arguments, so that the engines' own code stays in this crate too.
+
+use std::ops::{Bound, RangeBounds};
+
+use bytes::Bytes;
+
+use crate::lsm::{LsmEngine, LsmImport, LsmView};
+use crate::memory::{MemoryEngine, MemoryImport, MemoryView};
+use crate::{Batch, BatchNumber, Effort, Engine, Import, Reclaim, Result, Scrub, Size, View};
+
+type Bounds = (Bound<Bytes>, Bound<Bytes>);
+type Pairs<'a> = Box<dyn DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> + 'a>;
+type Changes<'a> = Box<dyn Iterator<Item = Result<(Bytes, Option<Bytes>)>> + 'a>;
+
+/// An engine of any kind.
+#[derive(Debug)]
+pub enum AnyEngine {
+    /// In files.
+    Lsm(Box<LsmEngine>),
+    /// In memory, for simulation and tests.
+    Memory(MemoryEngine),
+    /// A view, under a store that keeps its writes to itself. Every method that would change it panics.
+    ReadOnly(AnyView),
+}
+
+/// A view of an [`AnyEngine`].
+#[derive(Clone, Debug)]
+pub enum AnyView {
+    /// Of an engine in files.
+    Lsm(LsmView),
+    /// Of an engine in memory.
+    Memory(MemoryView),
+}
+
+/// A map that is to replace the map of an [`AnyEngine`].
+#[derive(Debug)]
+pub enum AnyImport {
+    /// For an engine in files.
+    Lsm(Box<LsmImport>),
+    /// For an engine in memory.
+    Memory(MemoryImport),
+}
+
+/// A borrowed engine or view, for code that reads both.
+#[derive(Clone, Copy, Debug)]
+pub enum ViewRef<'a> {
+    /// The map as it is now.
+    Engine(&'a AnyEngine),
+    /// The map as it was.
+    View(&'a AnyView),
+}
+
+/// Evaluates an expression with the engine inside an [`AnyEngine`].
+macro_rules! with_writable {
+    ($any:expr, |$engine:ident| $call:expr) => {
+        match $any {
+            AnyEngine::Lsm($engine) => $call,
+            AnyEngine::Memory($engine) => $call,
+            AnyEngine::ReadOnly(_) => panic!("a read-only engine is only read"),
+        }
+    };
+}
+
+/// Evaluates an expression with the engine or view behind a [`ViewRef`].
+macro_rules! with_readable {
+    ($any:expr, |$view:ident| $call:expr) => {
+        match $any {
+            ViewRef::Engine(AnyEngine::Lsm($view)) => $call,
+            ViewRef::Engine(AnyEngine::Memory($view)) => $call,
+            ViewRef::Engine(AnyEngine::ReadOnly(view)) | ViewRef::View(view) => match view {
+                AnyView::Lsm($view) => $call,
+                AnyView::Memory($view) => $call,
+            },
+        }
+    };
+}
+
+impl AnyEngine {
+    /// An empty engine in memory.
+    pub fn in_memory() -> Self {
+        MemoryEngine::default().into()
+    }
+
+    fn prefetch_all(&self, keys: &mut dyn Iterator<Item = Bytes>, will_write: bool) {
+        if let AnyEngine::Lsm(engine) = self {
+            engine.prefetch(keys, will_write);
+        }
+    }
+}
+
+impl<'a> ViewRef<'a> {
+    /// As [`View::get`].
+    pub fn get(self, key: &[u8]) -> Result<Option<Bytes>> {
+        with_readable!(self, |view| view.get(key))
+    }
+
+    /// As [`View::scan`].
+    pub fn scan(self, bounds: Bounds) -> Pairs<'a> {
+        with_readable!(self, |view| Box::new(view.scan(bounds)))
+    }
+
+    /// As [`View::pass`].
+    pub fn pass(self, bounds: Bounds) -> Changes<'a> {
+        with_readable!(self, |view| Box::new(view.pass(bounds)))
+    }
+}
+
+impl<T> View for T
+where
+    for<'a> &'a T: Into<ViewRef<'a>>,
+{
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.into().get(key)
+    }
+
+    fn scan(
+        &self,
+        range: impl RangeBounds<Bytes>,
+    ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
+        self.into().scan((range.start_bound().cloned(), range.end_bound().cloned()))
+    }
+
+    fn pass(
+        &self,
+        range: impl RangeBounds<Bytes>,
+    ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> {
+        self.into().pass((range.start_bound().cloned(), range.end_bound().cloned()))
+    }
+}
+
+impl Engine for AnyEngine {
+    type View = AnyView;
+    type Import = AnyImport;
+
+    fn prefetch(&self, mut keys: impl Iterator<Item = Bytes>, will_write: bool) {
+        self.prefetch_all(&mut keys, will_write);
+    }
+
+    fn write(&mut self, batch: &mut Batch) -> BatchNumber {
+        with_writable!(self, |engine| engine.write(batch))
+    }
+
+    fn view(&self) -> AnyView {
+        match self {
+            AnyEngine::Lsm(engine) => AnyView::Lsm(engine.view()),
+            AnyEngine::Memory(engine) => AnyView::Memory(engine.view()),
+            AnyEngine::ReadOnly(view) => view.clone(),
+        }
+    }
+
+    fn flush(&mut self) {
+        with_writable!(self, |engine| engine.flush());
+    }
+
+    fn poll(&mut self) -> Result<BatchNumber> {
+        with_writable!(self, |engine| engine.poll())
+    }
+
+    fn size(&self) -> Size {
+        match self {
+            AnyEngine::Lsm(engine) => engine.size(),
+            AnyEngine::Memory(engine) => engine.size(),
+            AnyEngine::ReadOnly(_) => Size::default(),
+        }
+    }
+
+    fn reclaim(&mut self, effort: Effort) -> Reclaim {
+        with_writable!(self, |engine| engine.reclaim(effort))
+    }
+
+    fn scrub(&self, below: u64) -> Option<Scrub> {
+        with_writable!(self, |engine| engine.scrub(below))
+    }
+
+    fn salvage(&self, from: Bytes) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> {
+        with_writable!(self, |engine| Box::new(engine.salvage(from)) as Changes<'_>)
+    }
+
+    fn import(&mut self) -> Result<AnyImport> {
+        with_writable!(self, |engine| engine.import().map(AnyImport::from))
+    }
+
+    fn adopt(&mut self, import: AnyImport) -> Result<()> {
+        match (self, import) {
+            (AnyEngine::Lsm(engine), AnyImport::Lsm(import)) => engine.adopt(*import),
+            (AnyEngine::Memory(engine), AnyImport::Memory(import)) => engine.adopt(import),
+            _ => panic!("an engine adopts only an import that it has begun"),
+        }
+    }
+}
+
+impl Import for AnyImport {
+    fn add(&mut self, key: Bytes, value: Bytes) -> Result<()> {
+        match self {
+            AnyImport::Lsm(import) => import.add(key, value),
+            AnyImport::Memory(import) => import.add(key, value),
+        }
+    }
+}
+
+impl From<LsmEngine> for AnyEngine {
+    fn from(engine: LsmEngine) -> Self {
+        AnyEngine::Lsm(Box::new(engine))
+    }
+}
+
+impl From<MemoryEngine> for AnyEngine {
+    fn from(engine: MemoryEngine) -> Self {
+        AnyEngine::Memory(engine)
+    }
+}
+
+impl From<LsmImport> for AnyImport {
+    fn from(import: LsmImport) -> Self {
+        AnyImport::Lsm(Box::new(import))
+    }
+}
+
+impl From<MemoryImport> for AnyImport {
+    fn from(import: MemoryImport) -> Self {
+        AnyImport::Memory(import)
+    }
+}
+
+impl<'a> From<&'a AnyEngine> for ViewRef<'a> {
+    fn from(engine: &'a AnyEngine) -> Self {
+        ViewRef::Engine(engine)
+    }
+}
+
+impl<'a> From<&'a AnyView> for ViewRef<'a> {
+    fn from(view: &'a AnyView) -> Self {
+        ViewRef::View(view)
+    }
+}
