@@ -1,4 +1,4 @@
-//! Checks of the project's style that the compiler does not make. `tests/style.rs` runs them over the whole workspace.
+//! Checks of the project's style that the compiler does not make. `tests/style/main.rs` runs them over the whole workspace.
 //!
 //! | check | why |
 //! |---|---|
@@ -10,7 +10,7 @@
 //!
 //! Each check takes the names and texts of files, and returns one line for each violation.
 //!
-//! `tests/dependencies.rs` checks which crates the server and the client compile.
+//! `tests/style/dependencies.rs` checks which crates the server and the client compile.
 
 mod passages;
 

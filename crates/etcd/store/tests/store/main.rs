@@ -1,5 +1,6 @@
 //! The store as its callers see it: etcd's rules one by one, and random requests compared with a very simple model.
 
+mod watch;
 mod acls;
 mod arbitrary;
 mod ask;

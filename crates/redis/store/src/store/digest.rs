@@ -21,7 +21,7 @@ use crate::wire::Stored;
 
 impl Store {
     /// Prepares the digest of all that is [committed](Store::commit). Computing it reads the whole store, on any thread.
-    pub fn prepare_digest(&self) -> impl FnOnce() -> Result<u64, EngineError> + Send + use {
+    pub fn prepare_digest(&self) -> impl FnOnce() -> Result<u64, EngineError> + Send + use<> {
         let (view, slots, now) = (self.engine.view(), self.meta.slots.clone(), self.meta.now);
         let databases = self.meta.databases;
         move || {
@@ -47,7 +47,7 @@ impl Store {
     /// The same for the feeds: their states, their undelivered changes, and the large values that they are owed.
     pub fn prepare_outbox_digest(
         &self,
-    ) -> impl FnOnce() -> Result<u64, EngineError> + Send + use {
+    ) -> impl FnOnce() -> Result<u64, EngineError> + Send + use<> {
         let (view, now, captures) = (self.engine.view(), self.meta.now, &self.meta.captures);
         let (states, mut ranges) = (captures.encode(), Vec::new());
         for outbox in &captures.outboxes {

@@ -2,8 +2,8 @@
 
 use quorate_sim::{Counters, Failure, Plan, Rule, Until, run_seeds, shrink};
 
-use crate::clients::{bounds, run, run_replay, run_seed};
-use crate::protocol::Bug;
+use super::clients::{bounds, run, run_replay, run_seed};
+use super::protocol::Bug;
 
 /// The seeds that a correct protocol must survive and in which each mutant must be caught.
 const SEEDS: u64 = 200;

@@ -32,9 +32,7 @@ use quorate_trial::ranges::detours::{self, Detour};
 use quorate_trial::slots::transactions::{self, scenarios};
 use quorate_trial::{Tallies, database, ranges, scale, slots};
 
-/// As in the binary: simulations are slower with the C library's allocator.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use crate::{sample_of, threads};
 
 /// A bug that this many seeds don't show is not caught.
 const SEEDS_MAX: u64 = 1_000;
@@ -80,35 +78,35 @@ struct Trial {
 
 const KEYSPACE: Trial = Trial {
     prefix: "SLOTS",
-    arguments: "--test slots",
+    arguments: "--test trial seeds_of_the_hash",
     seeds: 400,
     bounds: slots::bounds,
     judge: slots::judge,
 };
 const CACHE: Trial = Trial {
     prefix: "CACHE",
-    arguments: "--test slots cache",
+    arguments: "--test trial cache",
     seeds: 32,
     bounds: slots::bounds,
     judge: slots::judge_cache,
 };
 const TIMED: Trial = Trial {
     prefix: "TIMED",
-    arguments: "--test slots locks",
+    arguments: "--test trial locks",
     seeds: 40,
     bounds: slots::bounds,
     judge: slots::judge_timed,
 };
 const QUEUES: Trial = Trial {
     prefix: "QUEUES",
-    arguments: "--test slots queues",
+    arguments: "--test trial queues",
     seeds: 40,
     bounds: slots::bounds,
     judge: slots::judge_queues,
 };
 const TRANSACTIONS: Trial = Trial {
     prefix: "TRANSACTIONS",
-    arguments: "--test slots strictly_serializable",
+    arguments: "--test trial strictly_serializable",
     seeds: 80,
     bounds: transactions::bounds,
     judge: transactions::judge,
@@ -116,7 +114,7 @@ const TRANSACTIONS: Trial = Trial {
 
 const HOT_KEY: Trial = Trial {
     prefix: "HOT_KEY",
-    arguments: "--test slots hot_key",
+    arguments: "--test trial hot_key",
     seeds: 8,
     bounds: transactions::bounds,
     judge: transactions::judge_hot_key,
@@ -124,42 +122,42 @@ const HOT_KEY: Trial = Trial {
 
 const CLOCKS: Trial = Trial {
     prefix: "CLOCKS",
-    arguments: "--test slots wrong_clocks",
+    arguments: "--test trial wrong_clocks",
     seeds: 40,
     bounds: slots::bounds,
     judge: slots::judge_clocks,
 };
 const STOPS: Trial = Trial {
     prefix: "STOPS",
-    arguments: "--test slots planned_stops",
+    arguments: "--test trial planned_stops",
     seeds: 40,
     bounds: slots::bounds,
     judge: slots::judge_stops,
 };
 const GROWTH: Trial = Trial {
     prefix: "GROWTH",
-    arguments: "--test slots members",
+    arguments: "--test trial members",
     seeds: 100,
     bounds: slots::growth_bounds,
     judge: slots::judge_growth,
 };
 const RANGES: Trial = Trial {
     prefix: "RANGES",
-    arguments: "--test slots etcd",
+    arguments: "--test trial etcd",
     seeds: 200,
     bounds: ranges::bounds,
     judge: ranges::judge,
 };
 const LARGE_RANGES: Trial = Trial {
     prefix: "LARGE_RANGES",
-    arguments: "--test slots copied_before",
+    arguments: "--test trial copied_before",
     seeds: 24,
     bounds: ranges::large_bounds,
     judge: ranges::judge_large,
 };
 const DATABASE: Trial = Trial {
     prefix: "DATABASE",
-    arguments: "--test slots whole_database",
+    arguments: "--test trial whole_database",
     seeds: 80,
     bounds: database::bounds,
     judge: database::judge,
@@ -167,7 +165,7 @@ const DATABASE: Trial = Trial {
 
 impl Trial {
     /// Runs the seeds, of which none may break a rule, and adds up their tallies. If the environment names
-    /// a replay, only that is run, and there are no tallies.
+    /// a replay, only that is run, and there are no tallies. A sample returns none either: it is too small to meet every rare event.
     fn stand(&self) -> Option<Tallies> {
         if let Some(replay) = self.variable("REPLAY") {
             let replay: Replay = replay.parse().expect("it is a replay");
@@ -191,7 +189,8 @@ impl Trial {
         let undecided = tallies.remove(slots::UNDECIDED).unwrap_or_default();
         let allowed = self.seeds_wanted().div_ceil(10);
         assert!(undecided <= allowed, "too many histories were not searched");
-        Some(tallies)
+        assert!(tallies.values().any(|count| *count > 0), "the runs have done nothing");
+        (self.seeds_wanted() >= self.seeds).then_some(tallies)
     }
 
     /// Asserts that each of these mutants breaks a rule within so many seeds.
@@ -248,16 +247,12 @@ impl Trial {
     }
 
     fn seeds_wanted(&self) -> u64 {
-        self.variable("SEEDS").map_or(self.seeds, |seeds| seeds.parse().expect("it is a number"))
+        self.variable("SEEDS").map_or(sample_of(self.seeds), |seeds| seeds.parse().expect("it is a number"))
     }
 
     fn variable(&self, suffix: &str) -> Option<String> {
         std::env::var(format!("{}_{suffix}", self.prefix)).ok()
     }
-}
-
-fn threads() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 #[track_caller]

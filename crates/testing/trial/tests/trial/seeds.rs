@@ -8,23 +8,17 @@ use quorate_sim::{Until, run_seeds};
 use quorate_trace::text;
 use quorate_trial::{Suspect, THRIFTY_SEEDS_FROM, bounds, judge, plan, run, run_traced};
 
-/// As in the binary: simulations are slower with the C library's allocator.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use crate::{runs_all_seeds, sample_of, threads};
 
 /// How a failure is seen again.
 const COMMAND: &str = "cargo run --release -- simulate --suite root --replay {replay}";
 
-fn threads() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
-
 /// `.ci/run full` goes on from the next seed.
 #[test]
-fn a_thousand_seeds_break_no_rule() {
+fn the_first_seeds_break_no_rule() {
     let undecided = AtomicU32::new(0);
     let tallies: Mutex<BTreeMap<&str, u64>> = Mutex::default();
-    let campaign = run_seeds(0..1_000, threads(), Until::FirstFailure, |seed| {
+    let campaign = run_seeds(0..sample_of(1_000), threads(), Until::FirstFailure, |seed| {
         let outcome = judge(Suspect::default(), &plan(seed, COMMAND));
         undecided.fetch_add(outcome.workload.undecided(), Ordering::Relaxed);
         let mut tallies = tallies.lock().expect("no thread panics while it holds the tallies");
@@ -43,15 +37,15 @@ fn a_thousand_seeds_break_no_rule() {
             quorate_sim::shrink(failure, &bounds, 200, |plan| run(Suspect::default(), plan));
         panic!("{shrunk}");
     }
-    assert!(undecided <= 3, "{undecided} histories of some 1,500 were not searched to the end");
+    assert!(undecided <= 3, "{undecided} histories were not searched to the end");
     for (name, count) in campaign.counters.each().chain(tallies) {
-        assert!(count > 0, "no run saw any {name}");
+        assert!(count > 0 || !runs_all_seeds(), "no run saw any {name}");
     }
 }
 
 #[test]
 fn thrifty_nodes_break_no_rule() {
-    let seeds = THRIFTY_SEEDS_FROM..THRIFTY_SEEDS_FROM + 20;
+    let seeds = THRIFTY_SEEDS_FROM..THRIFTY_SEEDS_FROM + sample_of(20);
     let campaign = run_seeds(seeds, threads(), Until::FirstFailure, |seed| {
         judge(Suspect::default(), &plan(seed, COMMAND)).result
     });

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use quorate_engine::RangeLimits;
 use quorate_redis::task::{Claimed, Plan, Start, Task};
 
-use crate::redis::Shard;
-use crate::{FEW, Pattern, SMALL, Setting, removals};
+use super::redis::Shard;
+use super::{FEW, Pattern, SMALL, Setting, removals};
 
 const KEY: Bytes = Bytes::from_static(b"tasks");
 

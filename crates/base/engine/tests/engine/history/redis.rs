@@ -13,7 +13,7 @@ use quorate_redis::store::eviction::Evictor;
 use quorate_redis::stream::{Action, Event, GroupAction, GroupPosition, Id, NewId, Stream, Trim};
 use quorate_redis::{Command, Reply, Slot, SlotRange, Store, StoreLevel};
 
-use crate::{FEW, Pattern, SMALL, Setting, Subject, large, scatter};
+use super::{FEW, Pattern, SMALL, Setting, Subject, large, scatter};
 
 const KEY: Bytes = Bytes::from_static(b"jobs");
 const GROUP: Bytes = Bytes::from_static(b"workers");

@@ -3,7 +3,7 @@
 use quorate_sim::{Plan, RecordDisk};
 use quorate_trace::text;
 
-use crate::clients::{bounds, run_on, run_seed};
+use super::clients::{bounds, run_on, run_seed};
 
 fn traced(seed: u64) -> (String, quorate_sim::Digest) {
     let plan = Plan::draw(seed, &bounds());

@@ -9,7 +9,7 @@ use quorate_sim::{
     SimDisk, Simulation, Workload,
 };
 
-use crate::protocol::{Bug, Config, Propose, Registers};
+use super::protocol::{Bug, Config, Propose, Registers};
 
 /// The mean time between two proposals.
 const GAP: Duration = Duration::from_millis(20);

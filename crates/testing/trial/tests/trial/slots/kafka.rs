@@ -11,49 +11,49 @@ use super::{SEEDS_MAX, Trial, assert_all_seen};
 
 const KAFKA: Trial = Trial {
     prefix: "KAFKA",
-    arguments: "--test slots kafka::the_whole",
+    arguments: "--test trial kafka::the_whole",
     seeds: 4,
     bounds: database::bounds,
     judge: kafka::judge,
 };
 const PARTITIONS: Trial = Trial {
     prefix: "PARTITIONS",
-    arguments: "--test slots kafka::records_survive",
+    arguments: "--test trial kafka::records_survive",
     seeds: 12,
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::Partitions.judge(mutants, plan),
 };
 const LARGE_PARTITIONS: Trial = Trial {
     prefix: "LARGE_PARTITIONS",
-    arguments: "--test slots kafka::large",
+    arguments: "--test trial kafka::large",
     seeds: 4,
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::LargePartitions.judge(mutants, plan),
 };
 const GROUP: Trial = Trial {
     prefix: "GROUP",
-    arguments: "--test slots kafka::offsets",
+    arguments: "--test trial kafka::offsets",
     seeds: 12,
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::Churn.judge(mutants, plan),
 };
 const FAILOVERS: Trial = Trial {
     prefix: "FAILOVERS",
-    arguments: "--test slots kafka::a_change",
+    arguments: "--test trial kafka::a_change",
     seeds: 3,
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::Failovers.judge(mutants, plan),
 };
 const DEATH: Trial = Trial {
     prefix: "DEATH",
-    arguments: "--test slots kafka::a_new_coordinator",
+    arguments: "--test trial kafka::a_new_coordinator",
     seeds: 2,
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::Death.judge(mutants, plan),
 };
 const TRANSACTIONS: Trial = Trial {
     prefix: "KAFKA_TRANSACTIONS",
-    arguments: "--test slots kafka::consumers_see",
+    arguments: "--test trial kafka::consumers_see",
     seeds: 6,
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::Transactions.judge(mutants, plan),

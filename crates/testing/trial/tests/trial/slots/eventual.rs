@@ -12,7 +12,7 @@ use super::Trial;
 
 const EVENTUAL: Trial = Trial {
     prefix: "EVENTUAL",
-    arguments: "--test slots eventual::keys",
+    arguments: "--test trial eventual::keys",
     seeds: 16,
     bounds,
     judge,

@@ -9,7 +9,7 @@ use quorate_kv::request::{
 };
 use quorate_kv::store::Store;
 
-use crate::{Pattern, Subject};
+use super::{Pattern, Subject};
 
 const LEASE: LeaseId = LeaseId(7);
 

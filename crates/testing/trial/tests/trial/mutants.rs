@@ -10,9 +10,7 @@ use quorate_sim::{Until, run_seeds};
 use quorate_storage::log::Mutant as LogMutant;
 use quorate_trial::{Suspect, plan, run};
 
-/// As in the binary: simulations are slower with the C library's allocator.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use crate::threads;
 
 /// A bug that this many seeds don't show is not caught. The shyest needs 1,405; half as many again leave
 /// room for changes that shuffle the seeds.
@@ -78,11 +76,10 @@ fn suspects() -> Vec<(String, Suspect)> {
 }
 
 /// The seed that caught each mutant last: it is tried first, so that most are caught immediately.
-const CAUGHT: &str = "crates/testing/trial/tests/caught.txt";
+const CAUGHT: &str = "crates/testing/trial/tests/trial/caught.txt";
 
 #[test]
 fn every_mutant_is_caught() {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let caught = read(CAUGHT);
     let caught: BTreeMap<&str, u64> = caught
         .lines()
@@ -95,7 +92,7 @@ fn every_mutant_is_caught() {
     for (name, suspect) in suspects() {
         let look = |seeds| {
             let judge = |seed| run(suspect, &plan(seed, ""));
-            let campaign = run_seeds(seeds, threads, Until::FirstFailure, judge);
+            let campaign = run_seeds(seeds, threads(), Until::FirstFailure, judge);
             campaign.failures.into_iter().next()
         };
         let known = caught.get(name.as_str()).and_then(|seed| look(*seed..seed + 1));

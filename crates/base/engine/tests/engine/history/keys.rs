@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_engine::{Batch, Engine, Import, LsmEngine, RangeLimits, Resources, Size, View};
 
-use crate::{FEW, Pattern, SMALL, Subject, open, period, removals, scatter, settle};
+use super::{FEW, Pattern, SMALL, Subject, open, period, removals, scatter, settle};
 
 impl Subject for LsmEngine {
     fn open(engine: LsmEngine) -> Self {

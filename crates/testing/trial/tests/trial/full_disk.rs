@@ -17,8 +17,6 @@ use quorate_sim::{
     Bounds, Clients, Cluster, Fault, LogDisk, Plan, RecordCodec, Simulation, Workload,
 };
 use quorate_storage::log::{LogId, LogOptions};
-// Naming the library lets the compiler reuse its copy of the node.
-use quorate_trial as _;
 
 const GROUP: GroupId = GroupId(1);
 const NODES: u64 = 3;

@@ -6,8 +6,8 @@ use quorate_sim::{
     Wire,
 };
 
-use crate::clients::{Proposals, bounds};
-use crate::protocol::{Config, Message, Registers};
+use super::clients::{Proposals, bounds};
+use super::protocol::{Config, Message, Registers};
 
 /// What a node of this version makes of what the next version says.
 #[derive(Clone, Copy, PartialEq)]

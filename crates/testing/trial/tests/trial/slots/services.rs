@@ -7,14 +7,14 @@ use super::{Trial, assert_all_seen};
 
 const TASKS: Trial = Trial {
     prefix: "TASKS",
-    arguments: "--test slots services::tasks",
+    arguments: "--test trial services::tasks",
     seeds: 24,
     bounds: services::bounds,
     judge: services::judge,
 };
 const ALL_WITH_TASKS: Trial = Trial {
     prefix: "ALL_WITH_TASKS",
-    arguments: "--test slots services::the_whole",
+    arguments: "--test trial services::the_whole",
     seeds: 4,
     bounds: database::bounds,
     judge: database::judge_with_tasks,

@@ -1,22 +1,14 @@
 //! A node with several shards, driven by hand: what they share, and what each refuses.
 
-#[path = "node/edges.rs"]
+mod restore;
 mod edges;
-#[path = "node/leases.rs"]
 mod leases;
-#[path = "node/levels.rs"]
 mod levels;
-#[path = "node/long_work.rs"]
 mod long_work;
-#[path = "node/removed.rs"]
 mod removed;
-#[path = "node/shared_log.rs"]
 mod shared_log;
-#[path = "node/sleepers.rs"]
 mod sleepers;
-#[path = "node/transfers.rs"]
 mod transfers;
-#[path = "node/watched.rs"]
 mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +33,6 @@ use quorate_node::service::{Alarm, MemberChange, NodeRequest, NodeResponse, Requ
 use quorate_node::{Config, Durable, Envelope, Node, Record, Timer};
 use quorate_raft::{self as raft, Entry, Index, Message, Origin, Outcome, Term};
 
-#[path = "node/without_state.rs"]
 mod without_state;
 
 const GROUPS: [GroupId; 3] = [GroupId(1), GroupId(2), GroupId(3)];

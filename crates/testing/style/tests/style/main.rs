@@ -1,5 +1,7 @@
 //! The whole workspace keeps to the checks, and each check finds what it is for.
 
+mod dependencies;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -7,7 +9,7 @@ use quorate_style::{
     long_comments, long_functions, missing_paths, repeated_passages, replaced_names,
 };
 
-const REPLACED: &str = include_str!("../replaced.txt");
+const REPLACED: &str = include_str!("../../replaced.txt");
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")

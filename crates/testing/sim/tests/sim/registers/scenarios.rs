@@ -7,7 +7,7 @@ use quorate_sim::{Fault, Plan, Ppm, RecordDisk, Scheduled, Time};
 
 use quorate_trace::text;
 
-use crate::clients::{bounds, run_on};
+use super::clients::{bounds, run_on};
 
 /// The trace of a run without faults, except one after two seconds.
 fn traced(fault: Fault) -> String {

@@ -5,8 +5,8 @@ use quorate_core::NodeId;
 use quorate_sim::{Failure, LogDisk, Plan, RecordCodec, Report, Rule, Until, run_seeds};
 use quorate_storage::{LogId, LogOptions};
 
-use crate::clients::{bounds, run_on};
-use crate::protocol::{Bug, Record, Registers};
+use super::clients::{bounds, run_on};
+use super::protocol::{Bug, Record, Registers};
 
 /// How long a record is: more than a sector, so that a write can be torn in the middle of one.
 const RECORD_BYTES: usize = 700;

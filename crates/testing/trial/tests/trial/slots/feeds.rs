@@ -7,14 +7,14 @@ use super::{Trial, assert_all_seen};
 
 const FEEDS: Trial = Trial {
     prefix: "FEEDS",
-    arguments: "--test slots feeds::each_change",
+    arguments: "--test trial feeds::each_change",
     seeds: 4,
     bounds: feeds::bounds,
     judge: feeds::judge_alone,
 };
 const ALL_WITH_FEEDS: Trial = Trial {
     prefix: "ALL_WITH_FEEDS",
-    arguments: "--test slots feeds::the_whole",
+    arguments: "--test trial feeds::the_whole",
     seeds: 1,
     bounds: database::bounds,
     judge: feeds::judge,

@@ -1,0 +1,4 @@
+//! The nodes in memory, and as programs.
+
+mod shows;
+mod program;

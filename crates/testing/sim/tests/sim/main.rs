@@ -1,0 +1,5 @@
+//! The simulator from outside, with small protocols.
+
+mod registers;
+mod turns;
+mod memory;

@@ -1,0 +1,25 @@
+//! The database in the simulator. `QUORATE_SEEDS=all` runs the long searches whole, instead of a fixed sample.
+
+mod slots;
+mod versions;
+mod seeds;
+mod mutants;
+mod full_disk;
+
+/// As in the binary: simulations are slower with the C library's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn threads() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Whether the long searches run whole.
+fn runs_all_seeds() -> bool {
+    std::env::var_os("QUORATE_SEEDS").is_some_and(|seeds| seeds == "all")
+}
+
+/// How many of the seeds of a search are run. The sample is their first tenth, and at least four.
+fn sample_of(seeds: u64) -> u64 {
+    if runs_all_seeds() { seeds } else { (seeds / 10).max(4).min(seeds) }
+}
