@@ -79,6 +79,8 @@ class TestHealthyCluster:
         browser.open(first)
         browser.see("#verdict.good", r"is healthy.*All 3 members run, and n\d leads. One of them may fail")
         browser.see(".members tr.leads", "★ Leader")
+        version = post(first, "/v3/shards/version", {})[1]
+        browser.see(".members [data-title=Version]", rf"{re.escape(version['number'])}\s*{re.escape(version['commit'])}")
         browser.see("[data-tile=unavailable]", r"\b0\b")
         assert browser.fits()
         browser.go("events")

@@ -10,7 +10,8 @@ use crate::proto::shards::{
     AddDataNodeRequest, ConfigureRequest, CreateRequest, GiveUpMemberRequest, HealthRequest,
     KeyspaceHealth, ListRequest, MoveRequest, Partition, PartitionsRequest, PlacementRequest,
     PlacementResponse, Range, RangesRequest, RecoverRequest, RecoverResponse, SetReplicasRequest,
-    Shard, SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse,
+    Shard, SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse, VersionRequest,
+    VersionResponse,
 };
 
 impl Client {
@@ -136,6 +137,19 @@ impl Client {
             match self.ask(call).await {
                 Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
                 answer => Ok(answer?.keyspaces),
+            }
+        })
+    }
+
+    /// The version of the node that answers. `None` if that is an etcd, or of a release before 0.4.0.
+    pub fn version(&self) -> BoxFuture<'_, Result<Option<VersionResponse>, ClientError>> {
+        Box::pin(async move {
+            let call = |connection| async move {
+                ShardsClient::new(connection).version(VersionRequest {}).await
+            };
+            match self.ask(call).await {
+                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(None),
+                answer => answer.map(Some),
             }
         })
     }

@@ -12,7 +12,7 @@ use quorate_frontend::vitals::Vitals;
 use quorate_node::error::Error as NodeError;
 
 use crate::audit::{member, part};
-use crate::{feeds, health, recovery, shards, topology};
+use crate::{feeds, health, recovery, shards, topology, version};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +53,8 @@ pub enum Command {
     PartitionList,
     /// Removes a member that may have the last copy of eventual keys.
     MemberGiveUp,
+    /// Reads the node's version.
+    Version,
 }
 
 /// Why a command failed.
@@ -93,6 +95,7 @@ impl Command {
         Command::FeedDelete,
         Command::PartitionList,
         Command::MemberGiveUp,
+        Command::Version,
     ];
 
     /// The command's name in its service.
@@ -116,6 +119,7 @@ impl Command {
             Command::FeedDelete => "DeleteFeed",
             Command::PartitionList => "Partitions",
             Command::MemberGiveUp => "GiveUpMember",
+            Command::Version => "Version",
         }
     }
 
@@ -140,6 +144,7 @@ impl Command {
             Command::FeedDelete => "feeds/delete",
             Command::PartitionList => "shards/partitions",
             Command::MemberGiveUp => "shards/giveupmember",
+            Command::Version => "shards/version",
         }
     }
 
@@ -153,6 +158,7 @@ impl Command {
                 | Command::RangeList
                 | Command::PartitionList
                 | Command::Topology
+                | Command::Version
                 | Command::Health
         )
     }
@@ -226,6 +232,7 @@ impl Command {
             | Command::RangeList
             | Command::PartitionList
             | Command::Topology
+            | Command::Version
             | Command::Health => {
                 return None;
             }
@@ -264,6 +271,7 @@ impl Command {
             Command::FeedDelete => run(message, |it| feeds::delete(node, it)).await,
             Command::PartitionList => run(message, |it| shards::partition_list(node, it)).await,
             Command::MemberGiveUp => run(message, |it| topology::give_up_member(leader, it)).await,
+            Command::Version => run(message, |it| version::version(vitals.version, it)).await,
         }
     }
 }

@@ -27,3 +27,4 @@ mod shards;
 pub mod spans;
 mod topic_names;
 pub mod topology;
+mod version;

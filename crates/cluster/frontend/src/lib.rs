@@ -22,6 +22,7 @@
 //! | [`watch_server`], [`subscription`] | serve all watches of the node |
 //! | [`clock`] | reads steady time and cluster time |
 //! | [`vitals`] | the node's votes, the members' clocks and the health of shards, for probes and metrics |
+//! | [`version`] | the version of the binary |
 //! | [`request_stats`] | counts the commands, errors and latencies of a protocol |
 //! | [`spans`] | samples requests, and records their spans |
 //! | [`process_stats`] | memory, files and processor time of this process |
@@ -53,6 +54,7 @@ pub mod spans;
 pub mod store_readers;
 pub mod subscription;
 pub mod users;
+pub mod version;
 pub mod vitals;
 pub mod watch_server;
 

@@ -7,12 +7,16 @@ use quorate_node::clock::ClockStatus;
 use quorate_node::health::{Health, NodeReport};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::version::Version;
+
 /// What each member says of its replicas.
 pub type Reports = BTreeMap<NodeId, NodeReport>;
 
 /// Cheap to clone; all clones share one state.
 #[derive(Clone, Debug, Default)]
 pub struct Vitals {
+    /// The version that the node runs.
+    pub version: Version,
     /// The groups in which the node has yet to regain its vote since its start. Once empty, it stays so.
     pub missing_votes: watch::Sender<Vec<GroupId>>,
     /// The last comparison of the members' clocks.

@@ -19,6 +19,7 @@ use std::time::Duration;
 use quorate_admin::spans::SpanConfig;
 use quorate_agent::Networks;
 use quorate_core::NodeId;
+use quorate_frontend::version::Version;
 use quorate_node::directory::{RANGES_MAX, SHARDS_MAX};
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
 use quorate_storage::data_dir;
@@ -323,6 +324,8 @@ pub struct Config {
     pub founds_with_majority: bool,
     /// A deliberate bug, which only a build for tests can have.
     pub mutants: quorate_core::Mutants,
+    /// The version that the node reports. The binary sets it.
+    pub version: Version,
     /// Everything that the node keeps is under this directory. It need not exist yet.
     pub data_dir: PathBuf,
     /// The directory for a new log, if it is not to be in `data_dir`.
@@ -506,6 +509,7 @@ impl Config {
             cluster_state,
             founds_with_majority: settings.found_with_majority,
             mutants: Default::default(),
+            version: Version::default(),
             cluster: cluster_id(&settings.initial_cluster_token, &members),
             token: settings.initial_cluster_token,
             members,
@@ -537,8 +541,7 @@ impl Config {
             txn_operations_max,
             learners_max: settings.max_learners,
             calls_per_connection_max: settings.max_concurrent_streams.max(1),
-            keep_alive_interval: (!times.keep_alive_interval.is_zero())
-                .then_some(times.keep_alive_interval),
+            keep_alive_interval: Some(times.keep_alive_interval).filter(|it| !it.is_zero()),
             keep_alive_timeout: times.keep_alive_timeout,
             progress_notify_interval: times.progress_notify_interval,
             auto_compaction,

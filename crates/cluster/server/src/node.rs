@@ -301,7 +301,7 @@ async fn run(
         spans: spans.clone(),
     });
     let loop_failed = threads.run(handle.clone(), loops.clone());
-    let vitals = Vitals::default();
+    let vitals = Vitals { version: config.version, ..Vitals::default() };
     tokio::spawn(clocks::run(handle.clone(), loops.clone(), vitals.clone()));
 
     let (leader, changes) = Handle::channel();

@@ -9,6 +9,7 @@ use quorate_core::NodeId;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::process_stats::ProcessStats;
+use quorate_frontend::version::Version;
 use quorate_frontend::vitals::Survey;
 use quorate_node::directory::Directory;
 use quorate_node::error::Error;
@@ -36,6 +37,7 @@ pub(super) async fn of(
     Ok(json!({
         "id": id(endpoints.member),
         "run": console.run.to_string(),
+        "version": version(endpoints.vitals.version),
         "uptime_ms": millis(now - console.started),
         "user": node.user().map(|it| &it.user),
         "views": Vec::from_iter(console.views.iter().map(|view| view.name())),
@@ -52,6 +54,15 @@ pub(super) async fn of(
         "replica_sets": replica_sets(catalog.directory()),
         "events": events,
     }))
+}
+
+fn version(own: Version) -> Value {
+    json!({
+        "number": own.number,
+        "commit": own.commit,
+        "feature_level_known": own.feature_level_known,
+        "has_lab": own.has_lab,
+    })
 }
 
 fn troubles(console: &Console, status: &Status) -> Vec<String> {

@@ -39,6 +39,7 @@ impl Collector for Scrape {
         }
         self.encode_disk(&mut encoder)?;
         self.encode_names(&mut encoder)?;
+        self.encode_version(&mut encoder)?;
         self.encode_peers(&mut encoder)?;
         for api in &endpoints.api_metrics {
             api.encode(&mut encoder)?;
@@ -91,6 +92,16 @@ impl Scrape {
             metric.encode(family.encode_family(&[label])?)?;
         }
         Ok(())
+    }
+
+    fn encode_version(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let own = self.endpoints.vitals.version;
+        let lab = if own.has_lab { "true" } else { "false" };
+        let labels = [("version", own.number), ("commit", own.commit), ("lab", lab)];
+        let help = "The version and commit of this binary, and whether it has the lab";
+        let mut family =
+            encoder.encode_descriptor("quorate_build_info", help, None, MetricType::Gauge)?;
+        ConstGauge::new(1_i64).encode(family.encode_family(&labels)?)
     }
 
     fn encode_peers(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {

@@ -106,16 +106,24 @@ function tiles() {
 
 function membersTable() {
   const leader = leaderOf(state.members)?.member;
-  const columns = ["Member", "Role", "State", "Address", "#Uptime", "#Requests/s", "#etcd store", "#Memory", "#Applied index"];
+  const columns = ["Member", "Role", "State", "Address", "Version", "#Uptime", "#Requests/s", "#etcd store", "#Memory", "#Applied index"];
   return table("members", columns, state.members.map((member) => {
     const { report } = member;
     const store = [size(report?.used_bytes), report?.quota_bytes > 0 && absent(` of ${size(report.quota_bytes)}`)];
     const address = member.origin ?? member.client_urls[0];
     const cells = [[memberChip(member.id), member.zone && absent(` ${member.zone}`)], role(member, leader), condition(member),
       report ? h("a", { href: `${member.origin}/${location.hash}` }, new URL(member.origin).host) : absent(address?.replace(/^\w+:\/\//, "") ?? UNKNOWN),
-      duration(report?.uptime_ms), count(report?.requests_per_second), store, size(report?.memory_bytes), report?.applied_index?.toLocaleString("en") ?? UNKNOWN];
+      version(report), duration(report?.uptime_ms), count(report?.requests_per_second), store,
+      size(report?.memory_bytes), report?.applied_index?.toLocaleString("en") ?? UNKNOWN];
     return { cells, tone: member === leader ? "leads" : (report ? "" : "unheard") };
   }));
+}
+
+function version(report) {
+  if (!report) return UNKNOWN;
+  if (!report.version) return absent("before 0.4.0");
+  const { number, commit, feature_level_known: level, has_lab: hasLab } = report.version;
+  return h("span", { title: `Feature level ${level}, ${hasLab ? "with" : "without"} the lab` }, String(number), h("small", String(commit)));
 }
 
 function role(member, leader) {

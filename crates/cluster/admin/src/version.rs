@@ -1,0 +1,17 @@
+//! The handler of the command that asks a node for its version.
+
+use quorate_etcd_proto::shards as wire;
+use quorate_frontend::version::Version;
+use quorate_node::error::Error;
+
+pub(crate) async fn version(
+    own: Version,
+    _: wire::VersionRequest,
+) -> Result<wire::VersionResponse, Error> {
+    Ok(wire::VersionResponse {
+        number: own.number.into(),
+        commit: own.commit.into(),
+        feature_level_known: own.feature_level_known,
+        has_lab: own.has_lab,
+    })
+}
