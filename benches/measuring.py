@@ -186,7 +186,7 @@ def throttled_s() -> float | None:
 
 
 def version(program: Path | str) -> str:
-    """The number in "quorate 0.1.0", "etcd Version: 3.7.4" or "Valkey server v=9.1.0"."""
+    """The number in "quorate 0.4.0 (…)", "etcd Version: 3.7.4" or "Valkey server v=9.1.0"."""
     said = subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout
     found = re.search(r"\d+\.\d+\.\d+", said)
     return found[0] if found else "of an unknown version"

@@ -60,6 +60,7 @@ mod txn;
 mod up;
 mod upkeep;
 mod user;
+mod version;
 mod watch;
 #[cfg(any(test, not(feature = "lab")))]
 mod without_lab;
@@ -95,7 +96,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A distributed database in one binary, for the clients of etcd v3, Redis, Kafka and Consul.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version, arg_required_else_help = true)]
+#[command(name = "quorate", version = version::own_text(), arg_required_else_help = true)]
 #[command(args_override_self = true)] // The last value wins, as in etcd's commands.
 #[command(
     after_help = "Start with `quorate up`, then `quorate put greeting hello` in another terminal.\n\
@@ -157,6 +158,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    version::set_commit(quorate_version::COMMIT);
     let outcome = match serve::redis_server::called_as() {
         Some(name) => serve::redis_server::run(name, std::env::args_os().skip(1).collect()),
         None => parse(std::env::args_os().collect()).and_then(carry_out),

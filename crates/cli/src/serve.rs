@@ -332,6 +332,7 @@ impl ServeArgs {
             let blamed = self.sources.blame(&error.to_string());
             blamed.map_or_else(|| error.into(), CliError::Misuse)
         })?;
+        config.version = crate::version::own();
         if let Some(name) = &self.mutant {
             config.mutants = quorate_server::mutant(name).map_err(CliError::Misuse)?;
             config.warnings.push(format!("this node has the deliberate bug {name}; it loses data"));

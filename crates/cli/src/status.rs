@@ -1,5 +1,7 @@
 //! `quorate status`: the state of each node, including those that do not answer.
 
+mod versions;
+
 use std::collections::BTreeSet;
 
 use clap::Args;
@@ -16,8 +18,9 @@ use crate::shard_health::ShardReport;
 use crate::survey::{Seen, survey};
 use crate::table::{self, Align};
 use crate::topology::Topology;
+use versions::Versions;
 
-/// Show the role, term, revision and size of each member, and the shards that need attention
+/// Show the role, term, revision, size and version of each member, and the shards that need attention
 #[derive(Debug, Args)]
 #[command(
     after_help = "The members are those that the nodes behind --endpoints know. The ones that do not answer are listed too, \
@@ -71,6 +74,7 @@ impl Role {
 pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
     args.endpoints.inspect(async |nodes| {
         let seen = survey(nodes).await?;
+        let versions = Versions::of(nodes, &seen).await;
         let client = answering_client(nodes, &seen);
         let shards = match &client {
             Some(client) => ShardReport::of(client).await,
@@ -84,13 +88,13 @@ pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
             ShardReport::default()
         });
         if args.json {
-            print_json(seen.iter().map(|seen| shards.add_to(as_json(seen))).collect())?;
+            print_json(seen.iter().map(|seen| shards.add_to(as_json(seen, &versions))).collect())?;
         } else {
             let topology = match &client {
                 Some(client) => Topology::of(client).await,
                 None => Topology::default(),
             };
-            print(&as_table(&seen, &topology))?;
+            print(&as_table(&seen, &topology, &versions))?;
             print(&(complaints(&seen) + &topology.warnings()))?;
             for line in [shards.outages(), shards.warnings()].concat() {
                 print(&(line + "\n"))?;
@@ -129,7 +133,7 @@ fn standing(error: &ClientError) -> &'static str {
     }
 }
 
-fn as_table(seen: &[Seen], topology: &Topology) -> String {
+fn as_table(seen: &[Seen], topology: &Topology, versions: &Versions) -> String {
     let rows: Vec<Vec<String>> = seen
         .iter()
         .map(|Seen { endpoint, member, status }| {
@@ -149,7 +153,7 @@ fn as_table(seen: &[Seen], topology: &Topology) -> String {
                         status.raft_index.to_string(),
                         header.revision.to_string(),
                         bytes(status.db_size),
-                        status.version.clone(),
+                        versions.cell(endpoint, &status.version),
                     ]);
                 }
                 Err(error) => {
@@ -213,7 +217,7 @@ pub(crate) fn reason(endpoint: &str, error: &ClientError) -> String {
     said.strip_prefix(endpoint).and_then(|rest| rest.strip_prefix(": ")).unwrap_or(&said).into()
 }
 
-fn as_json(Seen { endpoint, member, status }: &Seen) -> Value {
+fn as_json(Seen { endpoint, member, status }: &Seen, versions: &Versions) -> Value {
     let mut fields = match status {
         Ok(status) => {
             let header = status.header.unwrap_or_default();
@@ -231,6 +235,7 @@ fn as_json(Seen { endpoint, member, status }: &Seen) -> Value {
                 "db_size_in_use": status.db_size_in_use,
                 "errors": status.errors,
                 "version": status.version,
+                "quorate_version": versions.as_json(endpoint),
             })
         }
         Err(error) => json!({ "endpoint": endpoint, "error": reason(endpoint, error) }),
@@ -287,6 +292,7 @@ mod tests {
                 Seen { endpoint: "b:2".into(), member: Some(member), status: Err(dead) },
             ],
             &Topology::default(),
+            &Versions::default(),
         );
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[1].starts_with("a:1       -     ff  leader "), "{text}");
@@ -303,6 +309,7 @@ mod tests {
         let text = as_table(
             &[Seen { endpoint: "a:1".into(), member: None, status: Err(refused) }],
             &Topology::default(),
+            &Versions::default(),
         );
         let line = text.lines().nth(1).expect("it has a row");
         assert!(line.contains(" refuses ") && line.ends_with("  etcdserver: user name is empty"));

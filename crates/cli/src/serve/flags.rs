@@ -233,12 +233,12 @@ fn of_variables<'a>(
     (said, unknown)
 }
 
-/// Whether a `QUORATE_` variable is for another command, or comes from Kubernetes, which sets some in every container that runs
-/// beside a service named `quorate`.
+/// Whether a `QUORATE_` variable is for the build or another command, or comes from Kubernetes, which sets some in every
+/// container that runs beside a service named `quorate`.
 fn is_for_others(command: &Command, variable: &str) -> bool {
     const PREFIXES: [&str; 3] = ["QUORATE_SERVICE_", "QUORATE_PORT", "QUORATE_LOCK_"];
     let mut args = command.get_subcommands().flat_map(Command::get_arguments);
-    variable == "QUORATE_RECORD"
+    matches!(variable, "QUORATE_RECORD" | "QUORATE_COMMIT")
         || PREFIXES.iter().any(|prefix| variable.starts_with(prefix))
         || args.any(|arg| arg.get_env() == Some(OsStr::new(variable)))
 }
@@ -300,7 +300,7 @@ pub(super) fn read_with(
     // The variables were read above.
     let command = command.mut_subcommand("serve", |serve| {
         let serve = home::expanding(serve.mut_args(|arg| arg.env(Resettable::Reset)));
-        serve.display_name("quorate").version(env!("CARGO_PKG_VERSION"))
+        serve.display_name("quorate").version(crate::version::own_text())
     });
     let matches = command.try_get_matches_from(line).map_err(wrong)?;
     let mut cli = Cli::from_arg_matches(&matches).map_err(wrong)?;

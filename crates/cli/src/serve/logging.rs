@@ -60,7 +60,7 @@ impl LogArgs {
         }
     }
 
-    /// Starts the log. Returns whether errors of this program appear on the standard error.
+    /// Starts the log, with the version as its first line. Returns whether errors of this program appear on the standard error.
     pub(crate) fn start(&self) -> Result<bool, CliError> {
         // Levels of etcd's that are beyond the gravest here.
         let level = match self.log_level.as_str() {
@@ -88,6 +88,7 @@ impl LogArgs {
                 log.fmt_fields(debug_fn(write_field).delimited(" ")).finish().with(filter).init();
             }
         }
+        tracing::info!("quorate {}", crate::version::own_text());
         // A filter by module may keep this program's own errors out.
         let is_heard = tracing::enabled!(tracing::Level::ERROR);
         Ok(is_heard && self.log_outputs.iter().any(|name| is_stderr(name)))
