@@ -4,12 +4,14 @@
 //! wants to switch them on, in the same binary. So the same source is compiled a second time here, and asks
 //! [`LabMutants`](quorate_core::LabMutants).
 //!
+//! `linked/` has symbolic links to that source, so that `cargo package` copies it.
+//!
 //! What never may live here: code of its own.
 
 use quorate_core::LabMutants as MutantSwitch;
 
-#[path = "../../../base/raft/src/lib.rs"]
+#[path = "../linked/raft/lib.rs"]
 pub mod raft;
 
-#[path = "../../../base/eventual/src/lib.rs"]
+#[path = "../linked/eventual/lib.rs"]
 pub mod eventual;

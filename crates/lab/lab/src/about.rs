@@ -161,7 +161,7 @@ pub struct About {
 }
 
 /// An [`About`] with the name of a row, its source and its test results. The row adds its claims, mutants and the rest. The
-/// source is a path below `src` of a package, by default `lab/protocols`.
+/// source is a path below `src` of a package, by default `lab/protocols`. This crate's `linked/` has a link to each such `src`.
 macro_rules! about {
     ($family:ident, $name:literal, $path:literal) => {
         about!($family, $name, "lab/protocols", $path)
@@ -171,7 +171,7 @@ macro_rules! about {
             name: $name,
             family: crate::about::Family::$family,
             path: concat!("crates/", $package, "/src/", $path),
-            source: include_str!(concat!("../../../../../../", $package, "/src/", $path)),
+            source: include_str!(concat!("../../../../linked/", $package, "/", $path)),
             claims: &[],
             mutants: &[],
             parameters: &[],

@@ -61,7 +61,7 @@
 //! println!("{counterexample}");
 //! ```
 
-#[doc = include_str!("../../../../docs/lab/linearizability.md")]
+#[doc = include_str!("../linked/linearizability.md")]
 pub mod guide {}
 pub mod file;
 pub mod history;

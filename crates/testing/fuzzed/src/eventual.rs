@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_eventual::{Element, Message, Record, Topology};
 
 /// Lines of a name and hexadecimal digits, which the tests of `quorate-eventual` keep current.
-const FORMATS: &str = include_str!("../../../base/eventual/tests/eventual/formats.txt");
+const FORMATS: &str = include_str!("../linked/eventual-formats.txt");
 
 pub(crate) fn samples() -> Vec<Vec<u8>> {
     let sample = |line: &str| {

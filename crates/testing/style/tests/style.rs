@@ -18,6 +18,10 @@ fn files(folder: &Path, endings: &[&str], found: &mut Vec<String>) {
     for entry in fs::read_dir(folder).expect("the folder can be read") {
         let path = entry.expect("the folder can be read").path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        // The target of a link is checked in its own place, where its relative paths hold.
+        if path.is_symlink() {
+            continue;
+        }
         if path.is_dir() {
             if !name.starts_with('.') && !matches!(name, "target" | "node_modules") {
                 files(&path, endings, found);

@@ -7,23 +7,23 @@ use super::contents::headings;
 
 /// A chapter: its file without the ending, which is the name of a family if it has one, and its text.
 pub(super) const CHAPTERS: [(&str, &str); 17] = [
-    ("clock", include_str!("../../../../../../book/src/clock.md")),
-    ("broadcast", include_str!("../../../../../../book/src/broadcast.md")),
-    ("coordination", include_str!("../../../../../../book/src/coordination.md")),
-    ("detector", include_str!("../../../../../../book/src/detector.md")),
-    ("consensus", include_str!("../../../../../../book/src/consensus.md")),
-    ("bft", include_str!("../../../../../../book/src/bft.md")),
-    ("replication", include_str!("../../../../../../book/src/replication.md")),
-    ("transaction", include_str!("../../../../../../book/src/transaction.md")),
-    ("crdt", include_str!("../../../../../../book/src/crdt.md")),
-    ("placement", include_str!("../../../../../../book/src/placement.md")),
-    ("snapshot", include_str!("../../../../../../book/src/snapshot.md")),
-    ("system", include_str!("../../../../../../book/src/system.md")),
-    ("database", include_str!("../../../../../../book/src/database.md")),
-    ("specification", include_str!("../../../../../../book/src/specification.md")),
-    ("compare-consensus", include_str!("../../../../../../book/src/compare-consensus.md")),
-    ("compare-transactions", include_str!("../../../../../../book/src/compare-transactions.md")),
-    ("compare-consistency", include_str!("../../../../../../book/src/compare-consistency.md")),
+    ("clock", include_str!("../../../linked/book/clock.md")),
+    ("broadcast", include_str!("../../../linked/book/broadcast.md")),
+    ("coordination", include_str!("../../../linked/book/coordination.md")),
+    ("detector", include_str!("../../../linked/book/detector.md")),
+    ("consensus", include_str!("../../../linked/book/consensus.md")),
+    ("bft", include_str!("../../../linked/book/bft.md")),
+    ("replication", include_str!("../../../linked/book/replication.md")),
+    ("transaction", include_str!("../../../linked/book/transaction.md")),
+    ("crdt", include_str!("../../../linked/book/crdt.md")),
+    ("placement", include_str!("../../../linked/book/placement.md")),
+    ("snapshot", include_str!("../../../linked/book/snapshot.md")),
+    ("system", include_str!("../../../linked/book/system.md")),
+    ("database", include_str!("../../../linked/book/database.md")),
+    ("specification", include_str!("../../../linked/book/specification.md")),
+    ("compare-consensus", include_str!("../../../linked/book/compare-consensus.md")),
+    ("compare-transactions", include_str!("../../../linked/book/compare-transactions.md")),
+    ("compare-consistency", include_str!("../../../linked/book/compare-consistency.md")),
 ];
 
 /// From a chapter to the sources of the lab's pages. A link to one of them leads to the page itself.
@@ -33,7 +33,7 @@ macro_rules! figures {
     ($($name:literal)*) => {
         /// The figures by their names. A new one may be an empty file until the test of the book has made it.
         const FIGURES: &[(&str, &str)] =
-            &[$(($name, include_str!(concat!("../../../../../../book/src/figures/", $name)))),*];
+            &[$(($name, include_str!(concat!("../../../linked/book/figures/", $name)))),*];
     };
 }
 figures! {

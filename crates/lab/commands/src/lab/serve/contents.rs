@@ -8,7 +8,7 @@ use pulldown_cmark::{Event, HeadingLevel, Parser, Tag, TagEnd};
 use super::book::{CHAPTERS, Links, rendered, title};
 
 const TITLE: &str = "How a quorum decides";
-const INTRODUCTION: &str = include_str!("../../../../../../book/src/how-to-read.md");
+const INTRODUCTION: &str = include_str!("../../../linked/book/how-to-read.md");
 
 /// A heading of a text.
 pub(super) struct Heading {
