@@ -15,6 +15,11 @@ python_with_pytest() {
   installed python_with pytest pytest==9.2.0
 }
 
+cargo_deny() {
+  local program
+  program=$(call tools/local_cluster.py 'print(conda_program("cargo-deny", "cargo-deny", "0.19.0"))') && "$program" "$@"
+}
+
 # dependencies restore|save WORKSPACE TARGET
 dependencies() {
   PYTHONPATH=tools python3 .ci/dependencies.py "$@"
