@@ -1,7 +1,6 @@
 //! Gives the [requests about disk space and integrity](quorate_multiraft::care) to the replicas of all data models.
 
 use quorate_core::RequestId;
-use quorate_engine::Engine;
 use quorate_multiraft::care::{Answer, Request, Task};
 use quorate_multiraft::{Context, EVENTUAL, ROOT};
 use quorate_redis::Command;

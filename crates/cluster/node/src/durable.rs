@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::GroupId;
-use quorate_engine::{AnyEngine, Engine, EngineError, MemoryEngine};
+use quorate_engine::{AnyEngine, EngineError};
 use quorate_kafka_log::Volume;
 use quorate_kv::store::applied_in;
 use quorate_multiraft::{Logs, NoVolumes, VolumeFactory, wire};

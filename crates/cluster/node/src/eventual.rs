@@ -13,7 +13,6 @@ mod hosting;
 use std::sync::Arc;
 
 use quorate_core::{RequestId, UnixMillis};
-use quorate_engine::Engine;
 pub use quorate_eventual as machine;
 use quorate_eventual::{Eventual, Request, Response, Space, Stats};
 pub use quorate_multiraft::EVENTUAL;

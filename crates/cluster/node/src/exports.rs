@@ -3,7 +3,7 @@
 //! The shards of etcd's keyspace are not among them: a backup has their keys in etcd's own format.
 
 use quorate_core::Mutants;
-use quorate_engine::{AnyEngine, Engine, EngineError};
+use quorate_engine::{AnyEngine, EngineError};
 use quorate_etcd_keyspace::salvage::{Source, salvage};
 use quorate_kafka_groups::GroupState;
 use quorate_kafka_log::{Partition, Volume};

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::{GroupId, RequestId, UnixMillis};
-use quorate_engine::Engine;
 pub use quorate_kafka_groups as groups;
 pub use quorate_kafka_log as log;
 use quorate_multiraft::directory::Directory;

@@ -1,7 +1,6 @@
 //! Gives each request to the part of the node that it is for, and passes root's answers on.
 
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
 use quorate_kv::request::Command;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{Context, Host, ROOT};

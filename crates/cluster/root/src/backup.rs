@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::EngineError;
 use quorate_kv::request::{Event, KeyRange, LeaseId, Level, Revision};
 use quorate_kv::store::dump::{Dump, Dumped, MEMORY_BYTES};
 use quorate_kv::store::{AuthDump, Store};

@@ -1,7 +1,6 @@
 //! Changes of the directory, as entries of root's log.
 
 use quorate_core::{GroupId, NodeId};
-use quorate_engine::Engine;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{LedgerCommand, Route};
 use quorate_kv::request::{Command, SetDirectoryRequest};

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::RequestId;
-use quorate_engine::Engine;
 use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::request::{Command, LeaseId, Response};
 use quorate_kv::store::Store;

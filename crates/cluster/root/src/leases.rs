@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use quorate_engine::Engine;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Response, TickRequest};
 use quorate_kv::store::{SLACK_MS, TICK_MS_MAX};

@@ -24,7 +24,6 @@
 use std::sync::Arc;
 
 use quorate_core::NodeId;
-use quorate_engine::Engine;
 use quorate_kv::request::{Level, RaiseLevelRequest};
 use quorate_multiraft::model::Committed;
 use quorate_raft as raft;

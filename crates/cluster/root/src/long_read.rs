@@ -8,7 +8,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use quorate_engine::{EngineError, View};
+use quorate_engine::EngineError;
 use quorate_kv::request::{KeyValue, RangeResponse, Response, Revision};
 use quorate_kv::store::{Measure, PreparedAnswer, PreparedDigest, PreparedRange};
 

@@ -1,6 +1,5 @@
 //! Commands that would pass over many keys in their place of the log. The caller prepares them, on another thread.
 
-use quorate_engine::Engine;
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, RangeRequest};

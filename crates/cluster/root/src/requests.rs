@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use quorate_core::RequestId;
-use quorate_engine::Engine;
 use quorate_kv::auth::{AuthCommand, AuthQuery, Principal};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyValue, Query, Response, Revision, TxnRequest,

@@ -1,7 +1,6 @@
 //! How a replica of root is doing.
 
 use quorate_core::NodeId;
-use quorate_engine::Engine;
 use quorate_kv::request::{Level, Revision};
 use quorate_raft::{Raft, Standing};
 

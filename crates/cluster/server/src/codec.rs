@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::NodeId;
-use quorate_engine::LsmEngine;
 use quorate_frontend::clock;
 use quorate_node::{Envelope, Node, Record, Timer, wire};
 use quorate_runtime::{Codec, Load, Roster, Undecodable, Writer};

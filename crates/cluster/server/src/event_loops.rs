@@ -16,7 +16,6 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use quorate_admin::spans::observer;
-use quorate_engine::LsmEngine;
 use quorate_frontend::event_loops::{EventLoops, RunningLoop};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::spans::Spans;

@@ -22,7 +22,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 use quorate_node::{DEFAULT_GROUP, Durable, membership_in};
 use quorate_raft::{Entry, Membership};
 use quorate_storage::data_dir::{DataDirError, Identity};

@@ -10,7 +10,6 @@ use quorate_admin::spans::{Exporter, observer};
 use quorate_agent::Agent;
 use quorate_api_etcd::{ClientListener, Face, FaceConfig, TokenKind};
 use quorate_core::NodeId;
-use quorate_engine::LsmEngine;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::store_readers::StoreReaders;

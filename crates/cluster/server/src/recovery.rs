@@ -7,7 +7,6 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use quorate_engine::LsmEngine;
 use quorate_node::{self as node, Durable, Node, membership_in};
 use quorate_runtime::{DriverError, Metrics, Recovered};
 use quorate_storage::data_dir::DataDir;

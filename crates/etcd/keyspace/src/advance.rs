@@ -1,7 +1,6 @@
 //! A shard's leader has the shard apply what root has committed to it.
 
 use quorate_core::GroupId;
-use quorate_engine::Engine;
 use quorate_kv::ledger::Advance;
 use quorate_kv::request::Revision;
 use quorate_multiraft::router::{Origin, Replies};

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use prost::Message;
 use quorate_core::GroupId;
-use quorate_engine::Engine;
 use quorate_kv::ledger::{Attempt, Batch, Holder, LedgerCommand, Reservation, Stage};
 use quorate_kv::request::{Command, Response};
 use quorate_multiraft::tasks::{CallId, Work};

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_core::GroupId;
-use quorate_engine::Engine;
 use quorate_kv::ledger::Due;
 use quorate_kv::request::{LeaseId, Revision};
 use quorate_kv::store::{LeaseGrants, Ledger, Store};

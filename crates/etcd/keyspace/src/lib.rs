@@ -68,7 +68,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::{AnyEngine, Engine};
+use quorate_engine::AnyEngine;
 use quorate_kv::request::Revision;
 use quorate_multiraft::tasks::Tasks;
 use quorate_multiraft::{Context, Event, Shards, Volumes};

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::GroupId;
-use quorate_engine::Engine;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{
     KeyRange, KeyValue, RangeRequest, RangeResponse, Response, Revision, SortOrder, SortTarget,

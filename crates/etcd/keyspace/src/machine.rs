@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 use quorate_core::GroupId;
 use quorate_engine::{
-    AnyEngine, BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Scrub, Size,
+    AnyEngine, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size,
 };
 use quorate_kv::ledger::{Advance, Stage};
 use quorate_kv::request::{LeaseId, Revision};

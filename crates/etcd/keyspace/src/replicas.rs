@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use quorate_core::GroupId;
-use quorate_engine::{AnyEngine, Engine};
+use quorate_engine::AnyEngine;
 use quorate_kv::request::Revision;
 use quorate_kv::store::{PreparedPart, applied_in};
 use quorate_multiraft::directory::{Directory, ShardEntry};

@@ -10,7 +10,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_engine::Engine;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{Cover, Holder, Reservation, Span};
 use quorate_kv::request::{KeyRange, Operation, TxnRequest};

@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use quorate_core::GroupId;
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::EngineError;
 use quorate_kv::request::{Event, KeyRange, LeaseId, Revision};
 use quorate_kv::store::AuthDump;
 use quorate_kv::store::dump::{Dump, Dumped, MEMORY_BYTES};

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, LeaseId, Revision};
 use quorate_kv::store::{Allowance, Detail, PageRequest, Portion, Store};

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, Mutants, RequestId};
-use quorate_engine::Engine;
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{BATCHES, Cover, Holder, Verdict};

@@ -1,6 +1,5 @@
 //! What the replicas of a node hold, for its status and its quota.
 
-use quorate_engine::Engine;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{Replica, Shards};
 use quorate_root::Status;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::{AnyEngine, Engine};
+use quorate_engine::AnyEngine;
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{
     Config, Context, Event, Failure, Fill, Model, Replica, Shards, Volumes, first_marker,

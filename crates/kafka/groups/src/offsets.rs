@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use crate::group::Group;
 use crate::limits::{OFFSETS_BYTES_MAX, ensure};

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quorate_core::Mutants;
-use quorate_engine::{AnyEngine, Engine, EngineError};
+use quorate_engine::{AnyEngine, EngineError};
 use quorate_multiraft::model::Stop;
 
 use crate::entry::Timeout;

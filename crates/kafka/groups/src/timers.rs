@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use quorate_engine::Engine;
 
 use crate::entry::Timeout;
 use crate::group::Group;

@@ -5,7 +5,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_frontend::clock::now;
 use quorate_redis::extended::BEFORE_UPGRADE;
 use quorate_redis::feed::Receipt;

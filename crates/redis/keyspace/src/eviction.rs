@@ -4,7 +4,6 @@
 //! entries that evict. It is asked for more whenever a command was executed, and at the ticks.
 
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
 use quorate_multiraft::router::Origin;
 use quorate_multiraft::{Context, Host};
 use quorate_redis::eviction::Eviction;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
 use quorate_multiraft::{Context, Failure};
 use quorate_redis::capture::Glance;
 use quorate_redis::{Command, Reply, Slot};

@@ -5,7 +5,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use quorate_core::GroupId;
-use quorate_engine::Engine;
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::{Context, Timer};
 

@@ -3,7 +3,6 @@
 //! Nodes learn of the cluster's level at different times. So new rules begin at an entry in each shard's own log.
 
 use quorate_core::GroupId;
-use quorate_engine::Engine;
 use quorate_multiraft::router::Origin;
 use quorate_multiraft::{Context, Host};
 use quorate_redis::{Command, StoreLevel};

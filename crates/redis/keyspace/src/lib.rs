@@ -34,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
-use quorate_engine::{AnyEngine, Engine};
+use quorate_engine::AnyEngine;
 use quorate_multiraft::clock::Clock;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::model::Storage;

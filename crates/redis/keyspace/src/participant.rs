@@ -9,7 +9,6 @@ mod steps;
 use std::collections::BTreeMap;
 
 use quorate_core::{GroupId, NodeId, RequestId};
-use quorate_engine::Engine;
 use quorate_multiraft::router::{Access, Origin};
 use quorate_multiraft::{Context, Failure};
 use quorate_raft::Term;

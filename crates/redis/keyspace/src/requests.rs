@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
-use quorate_engine::Engine;
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{Context, Failure};
 

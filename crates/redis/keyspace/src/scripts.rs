@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, Failure, Timer};

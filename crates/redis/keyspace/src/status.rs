@@ -1,7 +1,6 @@
 //! The list of shards, for operators and for cluster clients.
 
 use quorate_core::{GroupId, NodeId};
-use quorate_engine::Engine;
 use quorate_multiraft::directory::ShardEntry;
 use quorate_multiraft::{Host, Replica};
 use quorate_redis::SlotRange;

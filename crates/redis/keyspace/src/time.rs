@@ -5,7 +5,6 @@
 //! steps, and proposes a [rewind](quorate_redis::Store::rewind).
 
 use quorate_core::{GroupId, NodeId, UnixMillis};
-use quorate_engine::Engine;
 use quorate_multiraft::clock::{
     ClockStatus, ProbeReply, Reading, SHARD_AHEAD_MS_MAX, TOLERANCE_MS,
 };

@@ -12,7 +12,6 @@
 use std::collections::BTreeSet;
 
 use quorate_core::{GroupId, NodeId};
-use quorate_engine::Engine;
 use quorate_multiraft::{Context, Notice};
 
 use crate::Slots;

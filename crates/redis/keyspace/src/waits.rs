@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
 use quorate_multiraft::Context;
 use quorate_redis::collection::Collection;
 use quorate_redis::command::UnixMillis;

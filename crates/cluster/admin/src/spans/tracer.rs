@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate_core::{NodeId, RequestId};
-use quorate_engine::Engine;
 use quorate_frontend::spans::{SpanContext, Spans, Subject};
 use quorate_node::activity::Activity;
 use quorate_node::{Envelope, Node, Record, Traced, TracedPart};

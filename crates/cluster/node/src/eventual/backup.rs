@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_core::NodeId;
-use quorate_engine::{AnyEngine, AnyView, Engine, EngineError, View};
+use quorate_engine::{AnyEngine, AnyView, Engine, EngineError};
 use quorate_eventual::{Element, Ring};
 use quorate_multiraft::EVENTUAL;
 use quorate_multiraft::backup::{CHUNK_BYTES, ChunkStream, Exported, StateInfo};

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use quorate_core::UnixMillis;
-use quorate_engine::Engine;
 use quorate_kafka_groups::transactions::{Census, Ending, Participant, Ticket, Verdict};
 use quorate_kafka_groups::{Command, Request};
 use quorate_kafka_log as log;

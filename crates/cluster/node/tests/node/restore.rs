@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::{Mutants, NodeId};
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_kv::error::Error;
 use quorate_kv::request::{
     Command, CompactRequest, KeyRange, KeyValue, LeaseId, PutRequest, Query, RangeEnd,

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::{Host, Input, NodeId, RequestId, Visible, World};
-use quorate_engine::LsmEngine;
 use quorate_node::backup::Backup;
 use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
 use quorate_node::exports::{BackupRequest, Exported, Selection};

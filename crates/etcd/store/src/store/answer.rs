@@ -5,7 +5,7 @@
 //! carried out afterwards, from a view. The store keeps every version, so that each of its reads still finds what it
 //! would have found in its place.
 
-use quorate_engine::{AnyView, Engine, EngineError, View};
+use quorate_engine::{AnyView, Engine, EngineError};
 
 use super::Store;
 use super::layout::Place;

@@ -1,6 +1,5 @@
 //! Applies a command, to its end or not at all.
 
-use quorate_engine::Engine;
 
 use super::write::Step;
 use super::{Allowance, Applied, Ending, Store};

@@ -10,7 +10,7 @@
 //!
 //! A walk does not pass the slowest reader of the store's changes ([`super::changes::Followers`]).
 
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::layout::{Place, history_key, index_bounds, place_of_index};

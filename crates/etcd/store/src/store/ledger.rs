@@ -26,7 +26,7 @@ use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::{EngineError, View};
 
 use super::Store;
 use super::arena::Arena;

@@ -6,7 +6,7 @@ use std::iter::Peekable;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{AnyView, EngineError, ViewRef};
+use quorate_engine::{EngineError, ViewRef};
 
 use super::emptied::{Emptied, Leap};
 use super::layout::{Bounds, Place, at_or_before, history_prefix, live_key, past};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{AnyEngine, Batch, BatchNumber, Engine, EngineError, MemoryEngine, View};
+use quorate_engine::{AnyEngine, Batch, BatchNumber, EngineError, View};
 
 use super::arena::Arena;
 use super::auth::{self, AuthTable};

@@ -14,7 +14,7 @@ use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::layout::{Bounds, damaged};
 use super::write::Step;

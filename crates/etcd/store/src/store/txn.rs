@@ -5,7 +5,7 @@
 //! of a chosen block could not be carried out. Only an engine that cannot be read makes the execution of a plan fail. Reads
 //! in it see the writes before them; conditions do not.
 
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::answer::State;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError, View};
+use quorate_engine::EngineError;
 
 use crate::request::{KeyRange, Revision};
 use crate::store::{AuthTable, Changes, Portion, PreparedChanges, Store};

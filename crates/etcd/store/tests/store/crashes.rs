@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::memory::{MemoryDisk, MemoryImport, MemoryView};
+use quorate_engine::memory::MemoryDisk;
 use quorate_engine::{
-    AnyEngine, Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size, View,
+    Engine, EngineError, MemoryEngine, View,
 };
 use quorate_kv::error::Error;
 use quorate_kv::request::*;

@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use quorate_core::Mutants;
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_kv::auth::{Access, AuthCommand, PasswordHash, Permission, TokenKey};
 use quorate_kv::request::*;
 use quorate_kv::store::dump::Dumped;

@@ -6,7 +6,7 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use quorate_core::Mutants;
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_kv::ledger::*;
 use quorate_kv::request::*;
 use quorate_kv::store::Store;

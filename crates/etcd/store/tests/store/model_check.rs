@@ -140,7 +140,7 @@ fn the_store_answers_as_the_model_does() {
 #[test]
 fn the_model_notices_every_mutant() {
     use quorate_core::Mutants;
-    use quorate_engine::{AnyEngine, MemoryEngine};
+    use quorate_engine::AnyEngine;
     for mutant in [
         "key_life_survives_deletion",
         "compaction_reaches_too_far",

@@ -2,7 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use quorate_engine::{AnyEngine, MemoryEngine, View};
+use quorate_engine::{AnyEngine, View};
 use quorate_kv::error::Error;
 use quorate_kv::request::*;
 use quorate_kv::store::{Allowance, FollowingPart, PageRequest, Store};

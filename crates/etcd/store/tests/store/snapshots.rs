@@ -1,14 +1,12 @@
 //! Snapshots: there and back, and everything that may be wrong with one on the way.
 
 use std::ops::RangeBounds;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::memory::{MemoryDisk, MemoryImport, MemoryView};
+use quorate_engine::memory::MemoryDisk;
 use quorate_engine::{
-    AnyEngine, Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size, View,
+    AnyEngine, Engine, MemoryEngine,
 };
 use quorate_kv::error::Error;
 use quorate_kv::request::*;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-use quorate_engine::Engine;
 
 use super::transactor::Transactor;
 use super::{Ending, State, Ticket};

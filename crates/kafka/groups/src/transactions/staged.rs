@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes};
 use prost::Message;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::ids::EXPIRED_MAX;
 use super::{DOUBT_AFTER_MS, Stage, Ticket, Verdict};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_core::Mutants;
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_multiraft::Model;
 use quorate_multiraft::directory::ShardEntry;
 use quorate_multiraft::model::Storage;

@@ -1,7 +1,6 @@
 //! Answers the requests of coordinators and of recovery. Each may be repeated, so what it does follows from the lock's stage.
 
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
 use quorate_multiraft::clock::TOLERANCE_MS;
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, Failure};

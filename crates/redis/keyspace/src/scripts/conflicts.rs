@@ -6,7 +6,6 @@
 use std::cell::RefCell;
 
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
 use quorate_multiraft::Context;
 use quorate_redis::footprint::Footprint;
 use quorate_redis::{Command, Refusal, Reply};

@@ -1,7 +1,6 @@
 //! Which part of the store carries out which command on a hash, a list, a set or a sorted set.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::{Elements, Outcome};

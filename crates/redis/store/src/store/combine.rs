@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::{COPIED_BYTES_MAX, Elements, Outcome};

@@ -4,7 +4,6 @@
 //! has are out of reach, and are removed in steps (`removal.rs`). Elements are stored by the id of their value alone.
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_engine::Engine;
 
 use super::Store;
 use crate::database::{DATABASES, Database};

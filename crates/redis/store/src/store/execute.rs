@@ -3,7 +3,7 @@
 //! Below [`StoreLevel::Bounded`] nothing is charged or rolled back, and a transaction skips the commands that pass a limit. Old
 //! log entries and old replicas depend on that.
 
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::databases::Databases;

@@ -5,7 +5,7 @@
 //! on any of this, and replicas may be at different places.
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::counts::Expiring;

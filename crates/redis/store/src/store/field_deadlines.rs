@@ -9,7 +9,7 @@
 //! of the hash, not a limit, and not [`Store::passed`].
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::budget::cost;

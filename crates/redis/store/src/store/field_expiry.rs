@@ -1,7 +1,7 @@
 //! Carries out commands on fields of hashes that expire. `field_deadlines.rs` says how the deadlines are kept.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::elements::{Elements, Outcome};

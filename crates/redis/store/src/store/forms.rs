@@ -8,7 +8,7 @@
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::budget::cost;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::{View, EngineError};
 
 use super::budget::STEP_BYTES;
 use super::elements::Elements;

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::budget::Purpose;

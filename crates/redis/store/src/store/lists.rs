@@ -4,7 +4,6 @@
 //! of one element. What is inserted or removed between others moves the elements from there to the nearer end.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::budget::Purpose;

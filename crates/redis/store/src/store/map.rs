@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
-use quorate_engine::{AnyEngine, AnyView, EngineError, View};
+use quorate_engine::{AnyEngine, EngineError, View};
 
 use super::budget::{Budget, cost};
 use super::layout::Bounds;
@@ -165,7 +165,7 @@ mod tests {
     use std::cell::Cell;
     use std::collections::BTreeSet;
 
-    use quorate_engine::{Batch, Engine, MemoryEngine};
+    use quorate_engine::{Batch, Engine};
 
     use super::*;
     use crate::store::random::Random;

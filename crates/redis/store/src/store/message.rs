@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::Outcome;

@@ -1,7 +1,6 @@
 //! Commands that change a set.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::{Elements, Outcome};

@@ -1,7 +1,6 @@
 //! Carries out commands that order and compare values. Elements are read and written with the commands of their types.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::budget::Purpose;

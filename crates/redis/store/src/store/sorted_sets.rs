@@ -1,7 +1,6 @@
 //! Commands on sorted sets. A span becomes one of ranks first, unless it is a span of names among different scores.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::budget::Purpose;

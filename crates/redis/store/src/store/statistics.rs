@@ -5,7 +5,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::elements::{Elements, ITEMS, NAMES, Outcome};
 use super::field_deadlines::DEADLINES;

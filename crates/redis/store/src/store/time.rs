@@ -1,6 +1,6 @@
 //! Moves the store's time back, after a wrong clock has put it into the future.
 
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::removal::AT_A_TICK;

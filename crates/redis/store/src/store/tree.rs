@@ -14,7 +14,7 @@
 //! A node that has grown too large is split in half. One that has become small is joined with a neighbour if they fit together.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::budget::cost;
 use super::elements::Elements;

@@ -1,7 +1,7 @@
 //! Tells whether a value is still as it was, and what it is made of.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 use sha2::{Digest, Sha256};
 
 use super::Store;

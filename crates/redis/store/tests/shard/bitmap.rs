@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_engine::{AnyEngine, Engine, MemoryEngine, View};
+use quorate_engine::{AnyEngine, Engine, View};
 use quorate_redis::bitmap::{Access, Action, BitRange, Bitmap, IntegerType, Operator, Overflow};
 use quorate_redis::command::{Expiry, UnixMillis, VALUE_BYTES_MAX};
 use quorate_redis::dump::{Dump, Existing};

@@ -1,7 +1,7 @@
 //! Payloads that are refused, and imports whose requests come twice, late or out of order.
 
 use bytes::Bytes;
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_rdb::{Element, Kind, write};
 use quorate_redis::command::{Expiry, UnixMillis};
 use quorate_redis::dump::{Dump, Existing};

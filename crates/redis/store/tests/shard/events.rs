@@ -1,7 +1,7 @@
 //! Event logs: versions, repeats, and what keeps a log whole.
 
 use bytes::Bytes;
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_redis::command::{Expiry, UnixMillis};
 use quorate_redis::database::Database;
 use quorate_redis::dump::{Dump, Existing, PART_BYTES};

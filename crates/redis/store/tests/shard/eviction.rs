@@ -1,7 +1,7 @@
 //! The memory limit: what is counted, what is evicted, and what is refused.
 
 use bytes::Bytes;
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_redis::collection::{Collection, HashAction, Named};
 use quorate_redis::command::{Expiry, Kind, Set, SetCondition, UnixMillis};
 use quorate_redis::eviction::{Eviction, Policy};

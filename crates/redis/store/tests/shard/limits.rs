@@ -1,7 +1,7 @@
 //! The limits of an entry, at the latest level and in a store whose level was never raised.
 
 use bytes::Bytes;
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_redis::collection::{Collection, Edge, End, ListAction, SortedAction, Span};
 use quorate_redis::command::{Expiry, ONLY_LIVE, Set, UnixMillis, VALUE_BYTES_MAX};
 use quorate_redis::score::Score;

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use proptest::prelude::*;
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_redis::command::{Expiry, ONLY_LIVE, UnixMillis};
 use quorate_redis::extended::Extended;
 use quorate_redis::lock::Lock;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
-use quorate_engine::{AnyEngine, Engine, MemoryEngine, View};
+use quorate_engine::{AnyEngine, Engine, View};
 use quorate_redis::collection::{
     AddCondition, Aggregate, Collection, Combine, Edge, End, HashAction, How, ListAction, Named,
     PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX, PACKED_FIELDS_MAX, Part, Range, SortedAction, Span,

@@ -4,7 +4,7 @@ mod random;
 mod transfer;
 
 use bytes::Bytes;
-use quorate_engine::{AnyEngine, MemoryEngine, View};
+use quorate_engine::{AnyEngine, View};
 use quorate_redis::command::{Expiry, UnixMillis};
 use quorate_redis::cross_shard::{Record, TransactionId, WriteSet};
 use quorate_redis::database::Database;

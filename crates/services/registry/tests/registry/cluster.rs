@@ -1,7 +1,6 @@
 //! Three nodes around one store. Views lag, writes stall between any two steps, replies get lost, and two nodes run the duties.
 
 use quorate_core::Mutants;
-use quorate_engine::MemoryEngine;
 use quorate_kv::request::{
     Command, CompactRequest, Query, RangeRequest, Response, Revision, TXN_OPERATIONS_MAX,
     TickRequest,

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
-use quorate_engine::MemoryEngine;
 use quorate_node::kafka::groups::{
     Command, Description, Fetch, GroupShard, Membership, Offset, Phase, Reply, Request,
 };

@@ -14,7 +14,6 @@ use quorate_check::model::{Model, Transition};
 use quorate_check::register::PerKey;
 use quorate_check::{Verdict, check_within};
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
-use quorate_engine::Engine;
 use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::service::NodeResponse;

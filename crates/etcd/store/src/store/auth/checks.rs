@@ -1,7 +1,6 @@
 //! Checks whether a user may make a request.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::demands::{self, Demand};
 use super::spans::Reach;

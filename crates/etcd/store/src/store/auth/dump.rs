@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_engine::Engine;
 
 use super::records;
 use super::table::AuthTable;

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::Mutants;
-use quorate_engine::Engine;
 
 use super::records;
 use super::table::AuthTable;

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::demands::{self, Demand};
 use super::spans::Reach;

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::encoding::decode_varint;
-use quorate_engine::{AnyEngine, AnyImport, Batch, Engine, Import, KEY_BYTES_MAX, MemoryEngine};
+use quorate_engine::{AnyEngine, AnyImport, Batch, Engine, Import, KEY_BYTES_MAX};
 
 use super::{
     CHECKSUM_BYTES, CHUNK_HEAD_BYTES, FIRST, LAST, PAIRS, SnapshotError, SnapshotInfo, chunk_bytes,

@@ -7,7 +7,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use crate::capture::{Job, Origin, Outbox, Part, Splice, Write};
 use crate::database::Database;

@@ -20,7 +20,7 @@ mod parts;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::databases::{DatabaseId, Databases, Partition};

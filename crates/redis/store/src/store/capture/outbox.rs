@@ -6,7 +6,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use crate::capture::{Capture, Captures, Change, Effect, Origin, Outbox, Page, Wanted};
 use crate::reply::{Refusal, Reply};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_engine::{AnyEngine, Engine, EngineError, MemoryEngine};
+use quorate_engine::{AnyEngine, Engine, EngineError};
 
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Command, UnixMillis, WRITTEN_BYTES_MAX};

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::{View, EngineError};
 
 use crate::command::UnixMillis;
 use crate::cross_shard::{Record, TransactionId, Verdict, WriteSet};

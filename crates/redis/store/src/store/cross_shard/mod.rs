@@ -8,7 +8,6 @@
 mod fork;
 mod journal;
 
-use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::Outcome;

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 use quorate_rdb::{self as rdb, Element};
 
 use crate::collection::ELEMENTS_MAX;

@@ -4,7 +4,7 @@
 //! import, since a request that was sent twice may still be on its way.
 
 use bytes::{Buf, Bytes};
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use crate::collection::ELEMENTS_MAX;
 use crate::command::Command;

@@ -5,7 +5,6 @@ mod import;
 mod restore;
 mod spans;
 
-use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::{Elements, Outcome};

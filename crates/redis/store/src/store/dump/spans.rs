@@ -1,7 +1,6 @@
 //! Exports and restores a paged string as spans, so that its zeros cost nothing.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 use quorate_rdb::{self as rdb, Element};
 
 use super::{Page, PageLimit};

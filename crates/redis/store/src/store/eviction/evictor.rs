@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::accesses::Accesses;
 use super::account::{Account, Urgency};

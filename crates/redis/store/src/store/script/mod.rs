@@ -13,7 +13,7 @@
 mod round;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::elements::Outcome;

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Command, UnixMillis};

@@ -4,7 +4,7 @@
 //! too long ends early, and only what it answers counts as delivered.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::groups::OpenGroup;
 use super::records::{ConsumerRecord, PendingRecord, State};

@@ -6,7 +6,7 @@
 //! removes entries one by one only in the block in which it ends.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::records::{Role, State, decode_number, encode_entry, encode_number};
 use super::references::NOT_FOUND;

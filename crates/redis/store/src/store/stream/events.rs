@@ -8,7 +8,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 use quorate_rdb::Element;
 
 use super::entries::new_id;

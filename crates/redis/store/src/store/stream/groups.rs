@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::records::{ConsumerRecord, GroupRecord, PendingRecord, State};
 use super::{ById, first_id, no_group, number_reply};

@@ -1,7 +1,6 @@
 //! Describes streams, groups, consumers and pending entries. [`Action`] and [`GroupAction`] say what each reply holds.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::records::{GroupRecord, PendingRecord, State};
 use super::{Budget, at_most, entries_reply, first_id, id_reply, number_reply};

@@ -28,7 +28,7 @@ mod transfer;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::elements::{Elements, Failure, Open, Outcome};

@@ -1,7 +1,7 @@
 //! A stream as the elements of the RDB format, a part at a time. `dump/` checks them and makes payloads of them.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 use quorate_rdb::{self as rdb, Element};
 
 use super::Budget;

@@ -1,7 +1,7 @@
 //! Removes entries with regard to the consumer groups that still refer to them. See [`References`].
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Budget;
 use super::groups::OpenGroup;

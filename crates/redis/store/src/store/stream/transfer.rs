@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use quorate_engine::Engine;
 
 use super::Budget;
 use super::events::LOG_MARK;

@@ -15,7 +15,7 @@ mod sweeps;
 mod transfer;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::elements::{Failure, Outcome};

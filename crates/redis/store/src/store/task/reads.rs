@@ -1,7 +1,7 @@
 //! Describes, counts and lists tasks as they are at the time of the read, whether a sweep has stored that or not.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::is_within_limits;
 use super::queue::Queue;

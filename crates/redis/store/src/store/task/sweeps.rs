@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::queue::{Queue, TIMED};
 use crate::command::{Command, Kind, UnixMillis};

@@ -4,7 +4,6 @@
 //! for each task. A hash whose fields are all such tasks is imported as a queue. The index is built again from the tasks.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 use quorate_rdb::{self as rdb, Element};
 
 use crate::command::Kind;
