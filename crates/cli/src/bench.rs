@@ -1,47 +1,22 @@
 //! `quorate bench`: operations per second, latency, and the servers' CPU time.
 //!
-//! *Follow one measurement*: [`run`] finds the endpoints and the servers' processes, and fills the keys that reads
-//! need; [`load`] runs the clients for one round and returns a [`Figures`]; beside a peer, rounds
-//! alternate between the two, and the medians are compared; [`report`] prints.
-//!
-//! With `--rate`, latency counts from when an operation was *due*, so a stall of the server counts for all operations that
-//! waited ([`pace`]). Failed and unanswered operations are counted and reported. The servers' CPU time is read at the start
-//! and the end of the measured window, and divided by the operations completed in between. On a machine that the generator
-//! shares with the servers, it is the steadiest figure.
-//!
-//! The generator often shares its cores with the servers, so it has its own small codecs: [`grpc`] and [`resp`].
-//!
-//! [`watches`] and [`leases`] measure the effect of a very large number of them on a node.
-//!
-//! Open first: [`load`], [`lane`], [`figures`].
+//! [`run`] finds the endpoints and the servers' processes, and fills the keys that reads need. [`quorate_bench`] runs each round.
+//! Beside a peer, rounds alternate between the two, and the medians are compared. [`report`] prints.
 
-mod connection;
-mod figures;
-mod fill;
-mod grpc;
-mod hpack;
-mod keys;
-mod lane;
-mod leases;
-mod load;
-mod pace;
-mod processes;
 mod report;
-mod resp;
-mod transaction;
-mod watches;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
+use quorate_bench::figures::Figures;
+use quorate_bench::keys::Keys;
+use quorate_bench::load::{self, Api, Operation, Plan, Target};
+use quorate_bench::{fill, leases, processes, watches};
 use quorate_client::{Client, ClientError, Endpoint, Options};
 use serde_json::json;
 
-use crate::bench::figures::Figures;
-use crate::bench::keys::Keys;
-use crate::bench::load::{Api, Operation, Plan, Target};
 use crate::endpoints::{UP_ENDPOINTS, parse, positive_seconds};
 use crate::error::CliError;
 use crate::status::Role;
@@ -403,7 +378,7 @@ impl BenchArgs {
             // Named endpoints may belong to another cluster than the one that --dir is about.
             let is_ours = endpoints.iter().any(|at| local.contains(&at.to_string()));
             if is_ours {
-                pids = processes::of_local_cluster(&layout);
+                pids = local_pids(&layout);
             }
         }
         Ok(Target { endpoints: narrow(endpoints, self.target_leader).await?, pids })
@@ -450,4 +425,14 @@ fn progress(what: &str) {
     if std::io::stderr().is_terminal() {
         eprintln!("{what}…");
     }
+}
+
+/// The processes of a local cluster that still are what `cluster.json` says.
+fn local_pids(layout: &Layout) -> Vec<u32> {
+    let lives = |pid: u32, url: String| {
+        let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        line.split(|byte| *byte == 0).any(|argument| argument == url.as_bytes())
+    };
+    let members = layout.members.iter();
+    members.filter_map(|m| m.pid.filter(|pid| lives(*pid, m.client_url()))).collect()
 }

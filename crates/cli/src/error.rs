@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use quorate_bench::BenchError;
 use quorate_client::{ClientError, RecipeError};
 use quorate_server::rebuild::RebuildError;
 use quorate_server::restore::RestoreError;
@@ -95,6 +96,16 @@ impl From<CommandError> for CliError {
             CommandError::NotDone(why) => CliError::NotDone(why),
             CommandError::Runtime(error) => CliError::Runtime(error),
             CommandError::Output(error) => CliError::Output(error),
+        }
+    }
+}
+
+impl From<BenchError> for CliError {
+    fn from(error: BenchError) -> Self {
+        match error {
+            BenchError::Failed(why) => CliError::Bench(why),
+            BenchError::Client(error) => error.into(),
+            BenchError::System(error) => error.into(),
         }
     }
 }

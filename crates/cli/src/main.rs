@@ -72,6 +72,7 @@ use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use quorate_allocator as _;
 use quorate_api_etcd::ETCD_VERSION;
 #[cfg(feature = "lab")]
 use quorate_lab_commands::{
@@ -88,11 +89,6 @@ use crate::without_lab::{
     AnyArgs as TortureArgs, refuse as explore, refuse as lab, refuse as check_history,
     refuse as torture, refuse as simulate,
 };
-
-/// A request allocates dozens of small pieces, and the engine's threads free what the event loop has allocated. The C library's
-/// allocator takes more CPU time for both.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A distributed database in one binary, for the clients of etcd v3, Redis, Kafka and Consul.
 #[derive(Debug, Parser)]

@@ -20,6 +20,7 @@ use std::process::ExitCode;
 
 use clap::builder::TypedValueParser;
 use clap::{ArgAction, Args};
+use quorate_runtime::run_as_task;
 use quorate_server::{Config, Settings};
 use tokio::runtime::{LocalOptions, LocalRuntime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -453,12 +454,6 @@ fn event_loop(on_thread_start: fn()) -> Result<LocalRuntime, CliError> {
         .on_thread_start(on_thread_start)
         .build_local(LocalOptions::default())
         .map_err(CliError::Runtime)
-}
-
-/// The event loop is a task, because the runtime polls the sockets once more before it wakes the future of `block_on`.
-fn run_as_task<T: 'static>(runtime: &LocalRuntime, node: impl Future<Output = T> + 'static) -> T {
-    let ended = runtime.block_on(runtime.spawn_local(node));
-    ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 /// Ends when the process is asked to stop: by Ctrl-C, by SIGTERM, or by the end of its standard input.

@@ -85,7 +85,8 @@
 //!
 //! Open first: [`protocol`], [`out`], [`host`].
 
-pub mod host;
+pub mod collect;
+mod host;
 pub mod id;
 pub mod mutant;
 pub mod out;
@@ -93,6 +94,7 @@ pub mod protocol;
 pub mod quorum;
 pub mod time;
 
+pub use collect::CollectMap;
 pub use host::{Host, Visible, World};
 pub use id::{GroupId, Mark, NodeId, RequestId};
 pub use mutant::{LabMutants, Mutants};

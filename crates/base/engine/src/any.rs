@@ -5,6 +5,7 @@
 //! only convert their arguments, so that the engines' own code stays in this crate too.
 
 use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -33,7 +34,7 @@ pub enum AnyView {
     /// Of an engine in files.
     Lsm(LsmView),
     /// Of an engine in memory.
-    Memory(MemoryView),
+    Memory(Arc<MemoryView>),
 }
 
 /// A map that is to replace the map of an [`AnyEngine`].
@@ -83,6 +84,14 @@ impl AnyEngine {
     /// An empty engine in memory.
     pub fn in_memory() -> Self {
         MemoryEngine::default().into()
+    }
+
+    /// As [`LsmEngine::close`]. The other kinds have no files to close.
+    pub fn close(self) -> Result<()> {
+        match self {
+            AnyEngine::Lsm(engine) => engine.close(),
+            AnyEngine::Memory(_) | AnyEngine::ReadOnly(_) => Ok(()),
+        }
     }
 
     fn prefetch_all(&self, keys: &mut dyn Iterator<Item = Bytes>, will_write: bool) {
@@ -147,7 +156,7 @@ impl Engine for AnyEngine {
     fn view(&self) -> AnyView {
         match self {
             AnyEngine::Lsm(engine) => AnyView::Lsm(engine.view()),
-            AnyEngine::Memory(engine) => AnyView::Memory(engine.view()),
+            AnyEngine::Memory(engine) => AnyView::Memory(Arc::new(engine.view())),
             AnyEngine::ReadOnly(view) => view.clone(),
         }
     }

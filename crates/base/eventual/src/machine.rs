@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{Input, NodeId, Out, Protocol, RequestId, UnixMillis};
+use quorate_core::{CollectMap, Input, NodeId, Out, Protocol, RequestId, UnixMillis};
 use quorate_engine::{AnyEngine, Engine, EngineError};
 
 use super::address::Partition;
@@ -215,7 +215,7 @@ impl<E: Engine> Eventual<E> {
         let others = topology.members.iter().map(|it| it.node).filter(|it| *it != self.config.me);
         let mut known = std::mem::take(&mut self.peers);
         let peer = |node| (node, known.remove(&node).unwrap_or_else(|| Peer::new(self.ticks)));
-        self.peers = BTreeSet::from_iter(others).into_iter().map(peer).collect();
+        self.peers = BTreeSet::from_iter(others).into_iter().map(peer).collect_map();
         (self.ring, self.topology) = (Ring::new(&topology), topology);
         if self.run == Run::default() {
             return self.begin_run(out);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_core::CollectMap;
 
 use super::address::{Address, Partition, Span, position_in};
 use super::element::{Element, Epoch};
@@ -244,7 +245,7 @@ impl KeyTask {
             }
             Command::HashGetAll => {
                 let field = |it: &Element| Some((it.member(), it.value()?));
-                let fields: BTreeMap<_, _> = self.found.values().filter_map(field).collect();
+                let fields = self.found.values().filter_map(field).collect_map();
                 Reply::Fields(fields.into_iter().collect())
             }
         })
@@ -252,7 +253,7 @@ impl KeyTask {
 
     /// The value that the command gives to each named element. Of two for one field, the later counts.
     pub(super) fn values(&self) -> BTreeMap<Address, Bytes> {
-        self.named.iter().cloned().zip(arguments(&self.command).1).collect()
+        self.named.iter().cloned().zip(arguments(&self.command).1).collect_map()
     }
 }
 

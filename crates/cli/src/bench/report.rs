@@ -1,9 +1,9 @@
 //! Prints the results.
 
+use quorate_bench::figures::{Figures, Window};
+use quorate_bench::load::{Api, Operation, Plan, Target};
 use serde_json::{Value, json};
 
-use crate::bench::figures::{Figures, Window};
-use crate::bench::load::{Api, Operation, Plan, Target};
 use crate::counted;
 use crate::table::{self, Align};
 
@@ -207,7 +207,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::bench::keys::Keys;
+    use quorate_bench::keys::Keys;
 
     fn plan() -> Plan {
         Plan {

@@ -195,7 +195,7 @@ impl NodeClient {
             match answer.ok_or(Failure::Unavailable)?.await {
                 Ok(NodeResponse::Kafka(response)) => Ok(*response),
                 Ok(NodeResponse::Done { outcome: Err(_), .. }) => Err(Failure::Unavailable),
-                Ok(other) => unreachable!("the node answered the Kafka API with {other:?}"),
+                Ok(other) => other.unexpected("the Kafka API"),
                 Err(_stopped) => Err(Failure::Unknown),
             }
         }

@@ -150,7 +150,7 @@ impl NodeClient {
         async {
             match answer.await.map_err(|_| Error::Stopped)? {
                 NodeResponse::Done { term, outcome } => Ok((term, outcome)),
-                other => unreachable!("the node answered a short command with {other:?}"),
+                other => other.unexpected("a short command"),
             }
         }
     }
@@ -565,7 +565,7 @@ impl NodeClient {
             NodeResponse::Ranges(Ok(RangesReply::LongRange(read))) => {
                 self.gather(read.read_by(self.fetch())).await
             }
-            other => unreachable!("the node answered a command or a query with {other:?}"),
+            other => other.unexpected("a command or a query"),
         }
     }
 
@@ -579,6 +579,6 @@ impl NodeClient {
 pub(crate) fn refusal(answer: NodeResponse) -> Error {
     match answer {
         NodeResponse::Done { outcome: Err(error), .. } => error,
-        other => unreachable!("the node answered another request than it was asked: {other:?}"),
+        other => other.unexpected("a request of another kind"),
     }
 }

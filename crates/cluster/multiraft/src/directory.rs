@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{CollectMap, GroupId, NodeId};
 use quorate_placement::balancer::Step;
 use quorate_raft::{Member, Membership, Standing};
 
@@ -541,7 +541,7 @@ pub fn membership_of(founders: &[InitialMember]) -> Membership {
         let (standing, context) = (Standing::Voter, Bytes::new());
         (NodeId(founder.node), Member { standing, incarnation: founder.incarnation, context })
     });
-    Membership { members: members.collect(), outgoing: BTreeMap::new() }
+    Membership { members: members.collect_map(), outgoing: BTreeMap::new() }
 }
 
 /// Slots by their numbers, cut to those that exist.

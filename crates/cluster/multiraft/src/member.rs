@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::NodeId;
+use quorate_core::{CollectMap, NodeId};
 use quorate_placement::balancer::{self, Health, Zone};
 use quorate_raft::{Membership, Standing};
 
@@ -179,7 +179,7 @@ pub(crate) fn with_alarm(root: &Membership, alarm: Alarm) -> BTreeSet<NodeId> {
 /// Where peers reach the members of root.
 pub fn peer_urls(members: &Membership) -> BTreeMap<NodeId, Vec<String>> {
     let urls = |node| Some(MemberInfo::decode_or_default(&members.get(node)?.context).peer_urls);
-    members.nodes().into_iter().filter_map(|node| Some((node, urls(node)?))).collect()
+    members.nodes().into_iter().filter_map(|node| Some((node, urls(node)?))).collect_map()
 }
 
 /// The members of root that may hold replicas: voters and data nodes. A data node counts once it has introduced itself, because

@@ -238,3 +238,15 @@ impl NodeResponse {
         }
     }
 }
+
+impl NodeResponse {
+    /// Panics, because the node never answers `request` like this.
+    ///
+    /// Each crate that formats a response compiles `Debug` again for hundreds of types. This function does that once.
+    #[cold]
+    #[inline(never)]
+    #[track_caller]
+    pub fn unexpected(&self, request: &str) -> ! {
+        unreachable!("the node answered {request} with {self:?}")
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{CollectMap, GroupId, NodeId};
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_placement::balancer::critical_zones;
 use quorate_raft::Membership;
@@ -61,7 +61,7 @@ impl Topology {
         let members = listed(root);
         let risks = risks(&members, directory);
         let empty = |member: Member| (member.node, MemberLoad { member, replicas: 0, bytes: 0 });
-        let mut loads: BTreeMap<NodeId, MemberLoad> = members.into_iter().map(empty).collect();
+        let mut loads: BTreeMap<NodeId, MemberLoad> = members.into_iter().map(empty).collect_map();
         for shard in directory.placed() {
             for node in shard.nodes() {
                 let Some(load) = loads.get_mut(&node) else { continue };
@@ -81,7 +81,7 @@ impl Topology {
 
 fn risks(members: &[Member], directory: &Directory) -> Vec<ZoneRisk> {
     let zoned = members.iter().filter(|member| !member.info.zone.is_empty());
-    let zones: BTreeMap<NodeId, &str> = zoned.map(|it| (it.node, &*it.info.zone)).collect();
+    let zones: BTreeMap<NodeId, &str> = zoned.map(|it| (it.node, &*it.info.zone)).collect_map();
     let critical = |voters: &mut dyn Iterator<Item = NodeId>| {
         critical_zones(&voters.map(|node| zones.get(&node).copied()).collect::<Vec<_>>())
     };

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::CollectMap;
 use quorate_frontend::backups::{Backups, Cut, Order, Scope};
 use quorate_frontend::node_client::NodeClient;
 use quorate_node::backup::Backup;
@@ -238,7 +239,8 @@ async fn cut(
 /// One view of each shard: the one that has applied most.
 fn newest(mut views: Vec<View>) -> Vec<View> {
     views.sort_by_key(|view| view.info.applied);
-    let by_group: BTreeMap<u32, View> = views.into_iter().map(|it| (it.info.group, it)).collect();
+    let by_group: BTreeMap<u32, View> =
+        views.into_iter().map(|it| (it.info.group, it)).collect_map();
     by_group.into_values().collect()
 }
 

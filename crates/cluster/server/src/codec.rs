@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::NodeId;
+use quorate_core::{CollectMap, NodeId};
 use quorate_frontend::clock;
 use quorate_node::{Envelope, Node, Record, Timer, wire};
 use quorate_runtime::{Codec, Load, Roster, Undecodable, Writer};
@@ -96,7 +96,7 @@ impl Roster<Node> for NodeCodec {
             let usable = urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok());
             (node, usable.map(|url| url.address()).collect())
         })
-        .collect()
+        .collect_map()
     }
 }
 

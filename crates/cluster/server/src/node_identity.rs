@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::NodeId;
+use quorate_core::{CollectMap, NodeId};
 use quorate_node::members::MemberInfo;
 use quorate_node::service::Members;
 use quorate_quoting::shell_word;
@@ -202,7 +202,7 @@ fn membership_of(members: &[Member]) -> raft::Membership {
         let context = info.encode_to_bytes();
         (member.id, raft::Member { standing, incarnation: 0, context })
     });
-    raft::Membership { members: members.collect(), outgoing: BTreeMap::new() }
+    raft::Membership { members: members.collect_map(), outgoing: BTreeMap::new() }
 }
 
 /// Finds a node's identity: in its directory, in the configuration, or by asking the members.

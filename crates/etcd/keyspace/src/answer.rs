@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_core::CollectMap;
 use quorate_kv::ledger::Span;
 use quorate_kv::request::{
     DeleteRangeResponse, KeyRange, KeyValue, Operation, PutResponse, RangeRequest, RangeResponse,
@@ -144,7 +145,8 @@ fn replay(
     range: &KeyRange,
     made: Revision,
 ) -> Vec<KeyValue> {
-    let base: BTreeMap<Bytes, KeyValue> = kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
+    let base: BTreeMap<Bytes, KeyValue> =
+        kvs.into_iter().map(|kv| (kv.key.clone(), kv)).collect_map();
     let mut now = base.clone();
     for operation in operations {
         match operation {

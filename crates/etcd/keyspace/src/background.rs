@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{CollectMap, GroupId, NodeId};
 use quorate_engine::Engine;
 use quorate_kv::ledger::{BATCHES, Forget, LedgerCommand, Position};
 use quorate_kv::request::{Command, KeyRange, LeaseId, Revision};
@@ -99,7 +99,7 @@ impl Background {
         let groups = directory.ranges().iter().map(|shard| shard.group());
         let busy = groups.filter(|group| commits(*group).nth(writes_max as usize).is_some());
         let since = |group| self.busy_since.get(&group).copied().unwrap_or(now);
-        self.busy_since = busy.map(|group| (group, since(group))).collect();
+        self.busy_since = busy.map(|group| (group, since(group))).collect_map();
         let mut due =
             self.busy_since.iter().filter(|(_, since)| now >= **since + config.split_after);
         due.find_map(|(group, _)| {

@@ -33,6 +33,7 @@ const STEP: Allowance = Allowance { keys: 512, bytes: 1 << 20 };
 const FLUSH_TICKS: u64 = 3;
 
 /// The planned splits, as one node takes part in them.
+#[derive(Default)]
 pub(crate) struct Splits {
     /// By the parent.
     copies: BTreeMap<GroupId, Copies>,
@@ -56,12 +57,6 @@ enum Half {
     Following(FollowingPart),
     /// It has its marker, and is being flushed.
     Complete(FollowingPart),
-}
-
-impl Default for Splits {
-    fn default() -> Self {
-        Splits { copies: BTreeMap::new(), majority_since: BTreeMap::new() }
-    }
 }
 
 impl Copies {

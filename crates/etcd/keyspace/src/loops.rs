@@ -75,6 +75,7 @@ struct Mailed {
 }
 
 /// What a loop keeps about the others.
+#[derive(Default)]
 pub(crate) struct Loops {
     outboxes: BTreeMap<EventLoop, Outbox>,
     /// In the first loop: the calls that other loops route, each with the time at which it is given up.
@@ -98,20 +99,6 @@ struct Outbox {
     seen: Head,
     /// Whether a tick has passed since the last update.
     is_due: bool,
-}
-
-impl Default for Loops {
-    fn default() -> Self {
-        Loops {
-            outboxes: BTreeMap::new(),
-            mailed: BTreeMap::new(),
-            last_ticket: 0,
-            usages: BTreeMap::new(),
-            early: Vec::new(),
-            ledger: LedgerCopy::default(),
-            parts: BTreeMap::new(),
-        }
-    }
 }
 
 impl Loops {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::CollectMap;
 use quorate_engine::EngineError;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Event, KeyRange, KeyValue, LeaseId, RangeEnd, Revision, after};
@@ -81,7 +82,7 @@ pub fn wanted_changes(
         }
     };
     let keys: BTreeMap<&Bytes, bool> =
-        written.keys.iter().map(|(_, key)| (key, (wanted.holds)(key))).collect();
+        written.keys.iter().map(|(_, key)| (key, (wanted.holds)(key))).collect_map();
     let mut revisions = written.keys.iter().filter(|(_, key)| keys[key]).map(|(at, _)| *at);
     let Some(first) = revisions.next() else {
         return Ok(Changes { events: Vec::new(), upto: written.upto });

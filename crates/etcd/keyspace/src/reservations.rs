@@ -10,6 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_core::CollectMap;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{Cover, Holder, Reservation, Span};
 use quorate_kv::request::{KeyRange, Operation, TxnRequest};
@@ -228,7 +229,7 @@ impl Queue {
             let same = self.renewals.get(&node).filter(|(before, _)| *before == count);
             (node, same.copied().unwrap_or((count, now)))
         });
-        self.renewals = renewals.collect();
+        self.renewals = renewals.collect_map();
         ledger.holders().filter(|holder| now >= self.renewals[&holder.node].1 + patience).collect()
     }
 }

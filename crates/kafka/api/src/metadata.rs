@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{CollectMap, GroupId, NodeId};
 use quorate_frontend::kafka::{Broker, Catalog, Leader, Shard, Topic};
 use quorate_kafka_wire::messages::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
@@ -219,7 +219,7 @@ pub(crate) async fn log_dirs(
         named
     });
     let replicas = cx.node().replicas().await.unwrap_or_default().into_iter();
-    let sizes: BTreeMap<_, _> = replicas.map(|it| (it.info.group, it.info.size)).collect();
+    let sizes = replicas.map(|it| (it.info.group, it.info.size)).collect_map();
     let mut result = DescribeLogDirsResult { log_dir: LOG_DIR.into(), ..Default::default() };
     for topic in cx.cluster().await.topics.values() {
         let is_named = |number| {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_core::Mutants;
+use quorate_core::{CollectMap, Mutants};
 
 use crate::group::{Group, Member};
 use crate::limits::{MEMBERS_MAX, ensure};
@@ -115,8 +115,8 @@ impl Group {
         )?;
         self.change(&membership.who.member, |member| member.synced = generation);
         if self.phase() == Phase::CompletingRebalance && membership.who.member == self.head.leader {
-            let mut given: BTreeMap<_, _> =
-                sync.assignments.into_iter().map(|it| (it.member, it.assignment)).collect();
+            let mut given =
+                sync.assignments.into_iter().map(|it| (it.member, it.assignment)).collect_map();
             for (id, member) in &mut self.members {
                 Arc::make_mut(member).assignment = given.remove(id).unwrap_or_default();
             }
@@ -223,7 +223,7 @@ impl Group {
         let mut votes: BTreeMap<&str, usize> = names
             .filter(|name| members().all(|it| it.metadata(name).is_some()))
             .map(|name| (name, 0))
-            .collect();
+            .collect_map();
         for member in members() {
             if let Some(choice) = member.protocols.iter().find(|it| votes.contains_key(&*it.name)) {
                 *votes.entry(&choice.name).or_default() += 1;

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-
 use crate::entry::Timeout;
 use crate::group::Group;
 use crate::store::Store;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::Mutants;
+use quorate_core::{CollectMap, Mutants};
 use quorate_kafka_groups::transactions::{self, Ticket, Verdict};
 
 use crate::settings::DAY_MS;
@@ -72,7 +72,7 @@ impl Claim {
 
 impl Producers {
     pub(crate) fn new(all: Vec<Producer>, first_new_id: i64) -> Self {
-        let by_id: BTreeMap<_, _> = all.into_iter().map(|it| (it.id, it)).collect();
+        let by_id = all.into_iter().map(|it| (it.id, it)).collect_map();
         let by_time = by_id.values().map(|it| (it.last_time_ms, it.id)).collect();
         Producers { by_id, by_time, first_new_id }
     }

@@ -18,7 +18,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::Mutants;
+use quorate_core::{CollectMap, Mutants};
 use quorate_engine::{BatchNumber, EngineError, Scrub, Size};
 use quorate_multiraft::model::{Digest, Stop, Storage};
 
@@ -181,8 +181,7 @@ impl Volume {
             loaded => Ok(loaded?),
         };
         let segments = loaded.iter().flat_map(|state| &state.log.segments);
-        let mut files: BTreeMap<_, _> =
-            segments.map(|it| (it.files.number, it.files.clone())).collect();
+        let mut files = segments.map(|it| (it.files.number, it.files.clone())).collect_map();
         if has(received::NAME) {
             self.received.load(&self.folder, &mut files)?;
         }

@@ -48,7 +48,18 @@ pub fn serve(
     service: Arc<Service>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> Serving {
-    Box::pin(accept_all(listener.into(), port, service, Box::pin(shutdown)))
+    boxed(listener.into(), port, service, Box::pin(shutdown))
+}
+
+/// Not generic, so that the connection's loop is compiled here and not in the caller's crate.
+#[inline(never)]
+fn boxed(
+    listener: ClientListener,
+    port: Port,
+    service: Arc<Service>,
+    shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
+) -> Serving {
+    Box::pin(accept_all(listener, port, service, shutdown))
 }
 
 async fn accept_all(

@@ -15,7 +15,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use quorate_core::{GroupId, Mutants, NodeId, RequestId};
+use quorate_core::{CollectMap, GroupId, Mutants, NodeId, RequestId};
 use quorate_engine::Engine;
 use quorate_multiraft::Context;
 use quorate_multiraft::host::Peers;
@@ -151,8 +151,7 @@ impl Slots {
         }
         update_feed(replica);
         let receipts = std::mem::take(&mut replica.state.feeds.receipts);
-        let senders: BTreeMap<_, _> =
-            receipts.keys().map(|id| (*id, self.sender_of(*id))).collect();
+        let senders = receipts.keys().map(|id| (*id, self.sender_of(*id))).collect_map();
         let Some(replica) = self.shards.get_mut(group) else { return };
         let (applied, answers) = (replica.applied(), &mut replica.answers);
         let (store, Feeds { listeners, held, .. }) =

@@ -8,11 +8,9 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use quorate_allocator as _;
 use quorate_sim::{Until, run_seeds};
 use quorate_trial::Suite;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const USAGE: &str =
     "usage: quorate-campaign FIRST_SEED COUNT [THREADS] [all|database|kafka|tasks|feeds|root]";

@@ -1,8 +1,8 @@
 //! The engines from outside. `crash.rs` and `full_disk.rs` are programs of their own, because they kill or limit their processes.
 
-mod history;
-mod space;
-mod shared;
-mod scrub;
-mod damage;
 mod conformance;
+mod damage;
+mod history;
+mod scrub;
+mod shared;
+mod space;

@@ -1,4 +1,4 @@
 //! The event loop from outside, with small protocols.
 
-mod driver;
 mod clock;
+mod driver;

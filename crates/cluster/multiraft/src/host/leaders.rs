@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{CollectMap, GroupId, NodeId};
 use quorate_raft::Index;
 
 use crate::directory::Directory;
@@ -69,7 +69,7 @@ impl Leaders {
 
     /// Forgets the leaders that have left their shards. They may have left the cluster too, and would never say so.
     pub(crate) fn follow(&mut self, directory: &Directory) {
-        let shards: BTreeMap<_, _> = directory.all().map(|shard| (shard.group(), shard)).collect();
+        let shards = directory.all().map(|shard| (shard.group(), shard)).collect_map();
         self.told.retain(|group, leader| shards.get(group).is_some_and(|it| it.is_at(leader.node)));
         self.commits.retain(|group, _| shards.contains_key(group));
     }

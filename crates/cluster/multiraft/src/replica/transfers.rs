@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::task::Poll;
 
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{CollectMap, NodeId};
 use quorate_engine::EngineError;
 use quorate_raft::{Chunk, ChunkWanted, Incoming, Snapshot};
 
@@ -131,7 +131,7 @@ impl<S: StateMachine> Replica<S> {
         self.answer_inquiry(cx);
         if !self.transfers.outgoing.is_empty() {
             let wanted: BTreeMap<NodeId, Snapshot> =
-                self.raft().transfers().map(|(peer, of)| (peer, of.clone())).collect();
+                self.raft().transfers().map(|(peer, of)| (peer, of.clone())).collect_map();
             self.transfers.outgoing.retain(|peer, going| wanted.get(peer) == Some(&going.snapshot));
         }
     }

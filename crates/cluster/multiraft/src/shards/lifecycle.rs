@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{CollectMap, GroupId, NodeId};
 use quorate_engine::EngineError;
 use quorate_raft::{self as raft, Index, Log, Membership, Snapshot, Term};
 
@@ -254,7 +254,7 @@ impl<M: Model> Shards<M> {
     }
 
     fn remove_former(&mut self, directory: &Directory, cx: &mut Context<'_>) {
-        let shards: BTreeMap<_, _> = directory.all().map(|shard| (shard.group(), shard)).collect();
+        let shards = directory.all().map(|shard| (shard.group(), shard)).collect_map();
         let origins = self.needed_origins(directory);
         let is_former = |group: &GroupId, replica: &mut Replica<M>| {
             let is_unwanted = match shards.get(group) {

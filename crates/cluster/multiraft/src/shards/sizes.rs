@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::directory::{Directory, ShardEntry};
 use crate::{Host, Model, Shards};
+use quorate_core::CollectMap;
 
 /// A change is large if it is at least this, and a quarter of the reported size.
 const STEP_BYTES_MIN: u64 = 32 << 20;
@@ -24,9 +25,9 @@ impl<M: Model> Shards<M> {
     /// The next directory, if there are sizes to report.
     pub(super) fn due_sizes(&self, directory: &Directory) -> Option<Directory> {
         let due = self.resized.iter().filter(|(_, surveys)| **surveys >= SURVEYS_MIN);
-        let sizes: BTreeMap<_, _> = due
+        let sizes = due
             .filter_map(|(group, _)| Some((*group, self.new_size(directory.shard(*group)?)?)))
-            .collect();
+            .collect_map();
         (!sizes.is_empty()).then(|| directory.with_sizes(&sizes))
     }
 

@@ -1,11 +1,11 @@
 //! A node with several shards, driven by hand: what they share, and what each refuses.
 
-mod restore;
 mod edges;
 mod leases;
 mod levels;
 mod long_work;
 mod removed;
+mod restore;
 mod shared_log;
 mod sleepers;
 mod transfers;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{CollectMap, GroupId, NodeId};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::replicas::LocalReplica;
 use quorate_frontend::vitals::Vitals;
@@ -146,7 +146,7 @@ impl ShardCheck {
                 ShardDigest::Hash(first, second) => Some((*node, (*first, *second))),
                 _ => None,
             };
-            let hashes: BTreeMap<_, _> = answers.iter().filter_map(hash).collect();
+            let hashes = answers.iter().filter_map(hash).collect_map();
             if hashes.len() >= voters.len().min(2) {
                 found = Some((hashes, voters.len()));
             }

@@ -1,6 +1,5 @@
 //! Applies a command, to its end or not at all.
 
-
 use super::write::Step;
 use super::{Allowance, Applied, Ending, Store};
 use crate::error::Error;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_engine::{View, AnyEngine, Batch, BatchNumber, Engine, EngineError};
+use quorate_engine::{AnyEngine, Batch, BatchNumber, Engine, EngineError, View};
 
 use super::Store;
 use super::layout::{

@@ -26,6 +26,7 @@ use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
+use quorate_core::CollectMap;
 use quorate_engine::{EngineError, View};
 
 use super::Store;
@@ -359,7 +360,7 @@ impl Store {
         ledger.floor = ledger.floor.max(floor.min(held));
         ledger.recent.forget(ledger.floor);
         let applied: BTreeMap<u32, i64> =
-            forget.applied.iter().map(|it| (it.shard, it.revision)).collect();
+            forget.applied.iter().map(|it| (it.shard, it.revision)).collect_map();
         let is_careless = self.mutants.has("forgets_unapplied_commits");
         let Ledger { commits, by_shard, last, floor, .. } = ledger;
         let is_applied = |revision: &Revision, commit: &mut Commit| {

@@ -118,8 +118,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{View, 
-    AnyEngine, Batch, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size,
+use quorate_engine::{
+    AnyEngine, Batch, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size, View,
 };
 
 use crate::request::{Level, Revision};

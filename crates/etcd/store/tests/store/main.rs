@@ -1,6 +1,5 @@
 //! The store as its callers see it: etcd's rules one by one, and random requests compared with a very simple model.
 
-mod watch;
 mod acls;
 mod arbitrary;
 mod ask;
@@ -21,5 +20,6 @@ mod redis_users;
 mod snapshots;
 mod transactions;
 mod validation;
+mod watch;
 mod wire;
 mod writes;

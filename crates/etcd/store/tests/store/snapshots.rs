@@ -5,9 +5,7 @@ use std::ops::RangeBounds;
 use bytes::Bytes;
 use quorate_core::Mutants;
 use quorate_engine::memory::MemoryDisk;
-use quorate_engine::{
-    AnyEngine, Engine, MemoryEngine,
-};
+use quorate_engine::{AnyEngine, Engine, MemoryEngine};
 use quorate_kv::error::Error;
 use quorate_kv::request::*;
 use quorate_kv::store::Store;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-
 use super::transactor::Transactor;
 use super::{Ending, State, Ticket};
 use crate::Options;

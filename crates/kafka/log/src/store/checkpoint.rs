@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_core::Mutants;
+use quorate_core::{CollectMap, Mutants};
 use quorate_engine::{BatchNumber, EngineError};
 use quorate_multiraft::model::Stop;
 
@@ -282,7 +282,7 @@ fn stage(folder: &Folder, mut state: Marked, mutants: Mutants) -> Result<Flushed
 }
 
 fn segments_of(log: &Log) -> BTreeMap<u64, Segment> {
-    log.segments.iter().map(|it| (it.files.number, it.with_tail(&[]))).collect()
+    log.segments.iter().map(|it| (it.files.number, it.with_tail(&[]))).collect_map()
 }
 
 fn trim_name(offset: i64) -> String {

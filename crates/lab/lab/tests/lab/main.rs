@@ -12,6 +12,4 @@ mod typing;
 mod verdicts;
 mod words;
 
-/// As in the binary: simulations are slower with the C library's allocator.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use quorate_allocator as _;

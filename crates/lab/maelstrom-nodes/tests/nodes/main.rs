@@ -1,4 +1,4 @@
 //! The nodes in memory, and as programs.
 
-mod shows;
 mod program;
+mod shows;

@@ -70,10 +70,7 @@ impl Store {
     ///
     /// # Errors
     /// If the engine could not be read.
-    pub fn snapshot(
-        &mut self,
-        chunk_bytes_max: usize,
-    ) -> Result<SnapshotReader, EngineError> {
+    pub fn snapshot(&mut self, chunk_bytes_max: usize) -> Result<SnapshotReader, EngineError> {
         self.copy(&self.meta.slots.clone(), &self.applied.clone(), chunk_bytes_max)
     }
 

@@ -1,6 +1,5 @@
 //! Which part of the store carries out the commands of which family.
 
-
 use super::Store;
 use super::elements::Outcome;
 use crate::command::UnixMillis;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{View, EngineError};
+use quorate_engine::{EngineError, View};
 
 use super::budget::STEP_BYTES;
 use super::elements::Elements;

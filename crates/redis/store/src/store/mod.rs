@@ -104,7 +104,7 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{View, AnyEngine, BatchNumber, Engine, EngineError};
+use quorate_engine::{AnyEngine, BatchNumber, Engine, EngineError, View};
 
 use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
 use crate::feed::Feed;

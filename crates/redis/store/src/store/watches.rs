@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
-use quorate_engine::{View, EngineError};
+use quorate_engine::{EngineError, View};
 
 use super::budget::STEP_BYTES;
 use super::elements::Elements;

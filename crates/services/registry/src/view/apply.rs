@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::CollectMap;
 use quorate_kv::request::{Event, KeyValue, Revision};
 
 use super::{Name, Records, Stamp, Stored, View};
@@ -70,8 +71,7 @@ impl View {
         if revision <= self.revision {
             return self.finish(batch, revision);
         }
-        let found: BTreeMap<_, _> =
-            kvs.iter().filter_map(|kv| Some((Section::of(&kv.key)?, kv))).collect();
+        let found = kvs.iter().filter_map(|kv| Some((Section::of(&kv.key)?, kv))).collect_map();
         for section in Section::all() {
             let names = self.stamps(section).keys();
             let gone = names.filter(|name| !found.contains_key(&(section, &***name)));

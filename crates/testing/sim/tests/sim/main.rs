@@ -1,5 +1,5 @@
 //! The simulator from outside, with small protocols.
 
+mod memory;
 mod registers;
 mod turns;
-mod memory;

@@ -1,14 +1,12 @@
 //! The database in the simulator. `QUORATE_SEEDS=all` runs the long searches whole, instead of a fixed sample.
 
+mod full_disk;
+mod mutants;
+mod seeds;
 mod slots;
 mod versions;
-mod seeds;
-mod mutants;
-mod full_disk;
 
-/// As in the binary: simulations are slower with the C library's allocator.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use quorate_allocator as _;
 
 fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)

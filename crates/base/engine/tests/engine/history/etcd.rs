@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{LsmEngine, Size};
+use quorate_engine::{AnyEngine, Size};
 use quorate_kv::request::{
     Command, CompactRequest, DeleteRangeRequest, KeyRange, LeaseGrantRequest, LeaseId, PutRequest,
     Query, RangeEnd, RangeRequest, Revision,
@@ -13,14 +13,14 @@ use super::{Pattern, Subject};
 
 const LEASE: LeaseId = LeaseId(7);
 
-type Etcd = Store<LsmEngine>;
+type Etcd = Store;
 
 impl Subject for Etcd {
-    fn open(engine: LsmEngine) -> Self {
+    fn open(engine: AnyEngine) -> Self {
         Store::open(engine, Mutants::NONE).expect("the store opens")
     }
 
-    fn into_engine(mut self) -> LsmEngine {
+    fn into_engine(mut self) -> AnyEngine {
         self.commit();
         Store::into_engine(self)
     }

@@ -1,16 +1,16 @@
 //! Patterns on the engine itself, and the bounds of its cache of ranges.
 
 use bytes::Bytes;
-use quorate_engine::{Batch, Engine, Import, LsmEngine, RangeLimits, Resources, Size, View};
+use quorate_engine::{AnyEngine, Batch, Engine, Import, RangeLimits, Resources, Size, View};
 
 use super::{FEW, Pattern, SMALL, Subject, open, period, removals, scatter, settle};
 
-impl Subject for LsmEngine {
-    fn open(engine: LsmEngine) -> Self {
+impl Subject for AnyEngine {
+    fn open(engine: AnyEngine) -> Self {
         engine
     }
 
-    fn into_engine(self) -> LsmEngine {
+    fn into_engine(self) -> AnyEngine {
         self
     }
 
@@ -28,7 +28,7 @@ fn key(number: u64) -> Bytes {
     Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
-fn write(engine: &mut LsmEngine, numbers: impl IntoIterator<Item = u64>, value: Option<&[u8]>) {
+fn write(engine: &mut AnyEngine, numbers: impl IntoIterator<Item = u64>, value: Option<&[u8]>) {
     let mut batch = Batch::default();
     for number in numbers {
         match value {
@@ -44,7 +44,7 @@ fn read_few<T>(pairs: impl Iterator<Item = quorate_engine::Result<T>>) {
 }
 
 /// Keys come and go all over a range, as the committed offsets of a Kafka group whose topics change.
-const SCATTERED: Pattern<LsmEngine> = Pattern {
+const SCATTERED: Pattern<AnyEngine> = Pattern {
     add: |engine, number| write(engine, [scatter(number)], Some(b"value")),
     remove: |engine, oldest, _| {
         write(engine, [scatter(oldest)], None);
@@ -69,7 +69,7 @@ fn without_the_cache_of_ranges_the_cost_grows() {
 
 #[test]
 fn a_queue_of_long_values_that_is_read_backwards() {
-    Pattern::<LsmEngine> {
+    Pattern::<AnyEngine> {
         add: |engine, number| write(engine, [!number], Some(&[7; 600])),
         remove: |engine, oldest, _| {
             write(engine, [!oldest], None);
@@ -81,7 +81,7 @@ fn a_queue_of_long_values_that_is_read_backwards() {
 
 #[test]
 fn keys_that_are_overwritten_again_and_again() {
-    Pattern::<LsmEngine> {
+    Pattern::<AnyEngine> {
         add: |engine, number| write(engine, [number % FEW], Some(&number.to_be_bytes())),
         remove: |engine, _, _| read_few(engine.scan(..)),
     }
@@ -91,7 +91,7 @@ fn keys_that_are_overwritten_again_and_again() {
 #[test]
 fn a_queue_that_only_outdated_views_read() {
     // Such a view leaves a hint only after some hundred dead entries, so the cost is compared with a bound.
-    let queue = Pattern::<LsmEngine> {
+    let queue = Pattern::<AnyEngine> {
         add: |engine, number| write(engine, [number], Some(b"value")),
         remove: |engine, oldest, _| {
             let view = engine.view();
@@ -114,7 +114,7 @@ fn a_backlog_that_is_drained_beside_much_other_data() {
             import.add(key(number), "value".into()).expect("a pair is added");
         }
         engine.adopt(import).expect("the import is adopted");
-        let drain = |engine: &mut LsmEngine, rounds: u64| {
+        let drain = |engine: &mut AnyEngine, rounds: u64| {
             let before = resources.steps();
             for _ in 0..rounds {
                 let mut scan = engine.scan(..);

@@ -11,7 +11,9 @@ mod tasks;
 use std::path::Path;
 use std::sync::Once;
 
-use quorate_engine::{Engine, EngineOptions, LsmEngine, RangeLimits, Resources, Size, View};
+use quorate_engine::{
+    AnyEngine, Engine, EngineOptions, LsmEngine, RangeLimits, Resources, Size, View,
+};
 
 /// The elements of a small collection.
 const FEW: u64 = 20;
@@ -23,12 +25,12 @@ const FLUSHES: u64 = 8;
 
 /// An engine, or a store on top of one.
 trait Subject {
-    fn open(engine: LsmEngine) -> Self;
+    fn open(engine: AnyEngine) -> Self;
     /// Prepares an empty one. Returns the fewest records that it must have once it is filled.
     fn prepare(&mut self, _: Setting) -> u64 {
         0
     }
-    fn into_engine(self) -> LsmEngine;
+    fn into_engine(self) -> AnyEngine;
     fn flush(&mut self);
     /// Commits and polls, as a node does after each turn.
     fn end_turn(&mut self) -> Size;
@@ -93,10 +95,10 @@ fn print_row(setting: Setting, records: u64, costs: [f64; 4]) {
     println!("| {}{notes} | {live} | {records} | {costs} |", test.name().unwrap_or_default());
 }
 
-fn open(dir: &Path, resources: &Resources) -> LsmEngine {
+fn open(dir: &Path, resources: &Resources) -> AnyEngine {
     let resources = resources.clone();
     let options = EngineOptions { memtable_bytes: 32 << 20, resources, ..EngineOptions::default() };
-    LsmEngine::open(dir, options).expect("the engine opens")
+    LsmEngine::open(dir, options).expect("the engine opens").into()
 }
 
 /// Waits for flushes and merges, so that their steps are counted whatever the speed of the host.

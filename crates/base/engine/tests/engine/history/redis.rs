@@ -1,7 +1,7 @@
 //! What job queues and caches do with Redis commands. The full tier gives the tests named `main_…` a long history.
 
 use bytes::Bytes;
-use quorate_engine::{LsmEngine, RangeLimits, Size};
+use quorate_engine::{AnyEngine, RangeLimits, Size};
 use quorate_redis::collection::{
     AddCondition, Collection, End, HashAction, ListAction, Named, Part, SortedAction,
 };
@@ -20,12 +20,12 @@ const GROUP: Bytes = Bytes::from_static(b"workers");
 
 /// A store with its leader's evictor.
 pub(crate) struct Shard {
-    pub(crate) store: Store<LsmEngine>,
+    pub(crate) store: Store,
     evictor: Evictor,
 }
 
 impl Subject for Shard {
-    fn open(engine: LsmEngine) -> Self {
+    fn open(engine: AnyEngine) -> Self {
         let mut store = Store::open(engine).expect("the store opens");
         store.own(&[SlotRange::ALL]).expect("the disk is well");
         Shard { evictor: Evictor::new(store.now()), store }
@@ -40,7 +40,7 @@ impl Subject for Shard {
         if is_old || live > FEW { live } else { 0 }
     }
 
-    fn into_engine(mut self) -> LsmEngine {
+    fn into_engine(mut self) -> AnyEngine {
         self.store.commit();
         self.store.into_engine()
     }

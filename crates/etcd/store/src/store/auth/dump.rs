@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-
 use super::records;
 use super::table::AuthTable;
 use crate::auth::acl::Acl;

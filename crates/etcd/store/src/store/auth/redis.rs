@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-
 use super::records;
 use crate::auth::redis::{BYTES_MAX, RedisChange, RedisUser, USERS_MAX};
 use crate::error::Error;

@@ -1,6 +1,5 @@
 //! Applies a batch: the one entry of root's log that may make several revisions of writes.
 
-
 use crate::error::Error;
 use crate::ledger::{Attempt, Batch, Verdict};
 use crate::request::{Response, Revision};

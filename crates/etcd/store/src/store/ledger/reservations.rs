@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_core::CollectMap;
 use quorate_engine::{EngineError, View};
 
 use super::{Ledger, stored, table_key, table_records};
@@ -33,7 +34,7 @@ impl Reservations {
     pub(super) fn read(map: Map<'_>) -> Result<Self, EngineError> {
         let records = table_records::<Reservation>(map, TABLE)?.into_iter();
         let queue: BTreeMap<u64, Reservation> =
-            records.map(|(place, it)| (u64::from_be_bytes(place), it)).collect();
+            records.map(|(place, it)| (u64::from_be_bytes(place), it)).collect_map();
         let places = queue.iter().map(|(place, it)| (it.holder, *place)).collect();
         Ok(Reservations { queue, places, renewals: BTreeMap::new() })
     }

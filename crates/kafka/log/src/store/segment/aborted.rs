@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::{Buf, BufMut, Bytes};
+use quorate_core::CollectMap;
 use quorate_engine::EngineError;
 
 use super::{Appender, Cursor, File, Files, Segment};
@@ -84,7 +85,7 @@ impl Sieve<'_> {
             self.window_end = offset.saturating_add(WINDOW_OFFSETS);
             let found = self.aborts.within(offset..self.window_end)?.into_iter();
             self.markers =
-                found.map(|it| ((it.producer_id, it.first_offset), it.marker_offset)).collect();
+                found.map(|it| ((it.producer_id, it.first_offset), it.marker_offset)).collect_map();
         }
         let last = self.markers.range((producer, i64::MIN)..=(producer, offset)).next_back();
         Ok(last.is_some_and(|(_, marker)| offset < *marker))

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use quorate_core::CollectMap;
 use quorate_engine::EngineError;
 use quorate_rdb::Element;
 
@@ -156,8 +157,8 @@ impl Store {
         after: &Elements,
         written: &[Bytes],
     ) -> Result<Vec<Part>, EngineError> {
-        let [old, new] = [before, after]
-            .map(|it| it.pack.as_ref().map(|pack| pack.entries().collect::<BTreeMap<_, _>>()));
+        let [old, new] =
+            [before, after].map(|it| it.pack.as_ref().map(|pack| pack.entries().collect_map()));
         let mut names = BTreeSet::new();
         for (one, other) in [(&old, &new), (&new, &old)] {
             for (name, value) in one.iter().flatten() {

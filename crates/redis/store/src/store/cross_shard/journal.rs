@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
-use quorate_engine::{View, EngineError};
+use quorate_engine::{EngineError, View};
 
 use crate::command::UnixMillis;
 use crate::cross_shard::{Record, TransactionId, Verdict, WriteSet};

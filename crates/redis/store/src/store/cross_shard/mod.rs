@@ -8,7 +8,6 @@
 mod fork;
 mod journal;
 
-
 use super::Store;
 use super::elements::Outcome;
 use crate::command::Command;

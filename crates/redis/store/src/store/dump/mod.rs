@@ -5,7 +5,6 @@ mod import;
 mod restore;
 mod spans;
 
-
 use super::Store;
 use super::elements::{Elements, Outcome};
 use crate::command::UnixMillis;

@@ -97,12 +97,7 @@ impl Evictor {
 
     /// Whether a command must wait for the next census before it is [admitted](Evictor::admit). `has_waited` says that the last
     /// census began after the command arrived.
-    pub fn defers(
-        &mut self,
-        store: &Store,
-        command: &Command,
-        has_waited: bool,
-    ) -> bool {
+    pub fn defers(&mut self, store: &Store, command: &Command, has_waited: bool) -> bool {
         let Some(account) = &mut self.account else { return false };
         let expected = store.used_bytes().saturating_add(self.added_bytes);
         let first = command.parts().iter().map(growth).find(|bytes| *bytes > 0);
@@ -158,12 +153,7 @@ impl Evictor {
     }
 
     /// Judges a command for a store with a limit.
-    pub fn admit(
-        &mut self,
-        store: &mut Store,
-        now: UnixMillis,
-        mut command: Command,
-    ) -> Admission {
+    pub fn admit(&mut self, store: &mut Store, now: UnixMillis, mut command: Command) -> Admission {
         let (mut eviction, mut effect) = (None, Effect::default());
         if let Some(account) = &self.account {
             let room = account.room(store.used_bytes().saturating_add(self.added_bytes));
@@ -286,12 +276,7 @@ impl Evictor {
         }
     }
 
-    fn choose(
-        &mut self,
-        store: &mut Store,
-        now: UnixMillis,
-        keys_max: usize,
-    ) -> Victims {
+    fn choose(&mut self, store: &mut Store, now: UnixMillis, keys_max: usize) -> Victims {
         if store.meta.limit.settings.policy == Policy::NoEviction {
             return Victims { are_all: true, ..Victims::default() };
         }

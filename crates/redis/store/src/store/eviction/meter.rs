@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{View, EngineError};
+use quorate_engine::{EngineError, View};
 
 use crate::slot::Slot;
 use crate::store::databases::{DatabaseId, Partition};

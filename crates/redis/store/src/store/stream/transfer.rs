@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-
 use super::Budget;
 use super::events::LOG_MARK;
 use super::groups::OpenGroup;

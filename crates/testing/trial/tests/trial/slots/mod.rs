@@ -247,7 +247,8 @@ impl Trial {
     }
 
     fn seeds_wanted(&self) -> u64 {
-        self.variable("SEEDS").map_or(sample_of(self.seeds), |seeds| seeds.parse().expect("it is a number"))
+        self.variable("SEEDS")
+            .map_or(sample_of(self.seeds), |seeds| seeds.parse().expect("it is a number"))
     }
 
     fn variable(&self, suffix: &str) -> Option<String> {

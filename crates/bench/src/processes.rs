@@ -2,8 +2,6 @@
 
 use std::path::PathBuf;
 
-use crate::up::layout::Layout;
-
 /// What `/proc` counts CPU time in: `USER_HZ`, which is 100 on every Linux there is.
 const TICKS_PER_SECOND: f64 = 100.0;
 
@@ -36,18 +34,8 @@ pub(crate) fn own_usage() -> Option<Usage> {
 }
 
 /// The first of these processes that cannot be read.
-pub(crate) fn first_missing(pids: &[u32]) -> Option<u32> {
+pub fn first_missing(pids: &[u32]) -> Option<u32> {
     pids.iter().copied().find(|pid| usage_of(&pid.to_string()).is_none())
-}
-
-/// The processes of a local cluster that still are what `cluster.json` says.
-pub(crate) fn of_local_cluster(layout: &Layout) -> Vec<u32> {
-    let lives = |pid: u32, url: String| {
-        let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        line.split(|byte| *byte == 0).any(|argument| argument == url.as_bytes())
-    };
-    let members = layout.members.iter();
-    members.filter_map(|m| m.pid.filter(|pid| lives(*pid, m.client_url()))).collect()
 }
 
 fn usage_of(pid: &str) -> Option<Usage> {

@@ -17,10 +17,10 @@ use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::bench::keys::Keys;
-use crate::bench::load::{CONNECT_TIMEOUT, Plan, Target};
-use crate::bench::processes;
-use crate::error::CliError;
+use crate::BenchError;
+use crate::keys::Keys;
+use crate::load::{CONNECT_TIMEOUT, Plan, Target};
+use crate::processes;
 
 /// How long after they are due the leases may take to end.
 const ENDED_WITHIN: Duration = Duration::from_secs(120);
@@ -32,7 +32,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// What the round came to.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Expired {
+pub struct Expired {
     leases: u64,
     granted_in: Duration,
     /// From when the first lease was due until its key, and until all keys were gone.
@@ -45,7 +45,8 @@ pub(crate) struct Expired {
 }
 
 impl Expired {
-    pub(crate) fn as_json(&self) -> Value {
+    /// The figures under their names and units.
+    pub fn as_json(&self) -> Value {
         json!({
             "leases": self.leases,
             "granted_in_seconds": self.granted_in.as_secs_f64(),
@@ -57,7 +58,8 @@ impl Expired {
         })
     }
 
-    pub(crate) fn as_text(&self) -> String {
+    /// The figures, for people.
+    pub fn as_text(&self) -> String {
         let memory =
             self.rss_bytes.map_or("unknown; give the servers' --pids".to_owned(), |bytes| {
                 format!("{:.1} MiB with all leases", bytes as f64 / f64::from(1 << 20))
@@ -78,7 +80,7 @@ impl Expired {
 }
 
 /// Grants a lease for each of the plan's keys, all due this long from now, and looks on.
-pub(crate) fn run(plan: &Plan, due_in: Duration, target: &Target) -> Result<Expired, CliError> {
+pub fn run(plan: &Plan, due_in: Duration, target: &Target) -> Result<Expired, BenchError> {
     crate::wait_for(async {
         let keys = plan.keys.beginning_with(PREFIX);
         let began = Instant::now();
@@ -89,7 +91,7 @@ pub(crate) fn run(plan: &Plan, due_in: Duration, target: &Target) -> Result<Expi
         let held = count(&mut kv, keys).await?;
         let leases = keys.count();
         if Instant::now() > due || held != leases {
-            return Err(CliError::Bench(format!(
+            return Err(BenchError::Failed(format!(
                 "granting took {:.0} s, and {held} of {leases} keys are there; give more than --ttl {:.0}, so that no lease \
                  ends before all are granted",
                 granted_in.as_secs_f64(),
@@ -111,14 +113,16 @@ pub(crate) fn run(plan: &Plan, due_in: Duration, target: &Target) -> Result<Expi
                 break;
             }
             if due.elapsed() > ENDED_WITHIN {
-                return Err(CliError::Bench(format!("{left} of {leases} leases have not ended")));
+                return Err(BenchError::Failed(format!(
+                    "{left} of {leases} leases have not ended"
+                )));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
         let all_gone_in = due.elapsed();
         // If it is gone, it has failed, and says why.
         let _ = over.send(());
-        let written = writing.await.map_err(|_| CliError::Bench("the writer died".into()))?;
+        let written = writing.await.map_err(|_| BenchError::Failed("the writer died".into()))?;
         let (puts, longest_gap) = written.map_err(|status| failed("a put meanwhile", &status))?;
         let first_gone_in = first_gone_in.unwrap_or(all_gone_in);
         Ok(Expired { leases, granted_in, first_gone_in, all_gone_in, puts, longest_gap, rss_bytes })
@@ -126,7 +130,12 @@ pub(crate) fn run(plan: &Plan, due_in: Duration, target: &Target) -> Result<Expi
 }
 
 /// Grants a lease for each key and binds the key to it, over all connections.
-async fn grant_all(plan: &Plan, keys: Keys, due: Instant, target: &Target) -> Result<(), CliError> {
+async fn grant_all(
+    plan: &Plan,
+    keys: Keys,
+    due: Instant,
+    target: &Target,
+) -> Result<(), BenchError> {
     let next = Arc::new(AtomicU64::new(0));
     let mut connections = Vec::new();
     for number in 0..plan.connections(target.endpoints.len()) {
@@ -139,7 +148,7 @@ async fn grant_all(plan: &Plan, keys: Keys, due: Instant, target: &Target) -> Re
         clients.spawn(grant_some(channel, keys, due, next.clone()));
     }
     while let Some(ended) = clients.join_next().await {
-        let granted = ended.map_err(|_| CliError::Bench("a client died".into()))?;
+        let granted = ended.map_err(|_| BenchError::Failed("a client died".into()))?;
         granted.map_err(|status| failed("a lease", &status))?;
     }
     Ok(())
@@ -164,7 +173,7 @@ async fn grant_some(
     }
 }
 
-async fn count(kv: &mut KvClient<Channel>, keys: Keys) -> Result<u64, CliError> {
+async fn count(kv: &mut KvClient<Channel>, keys: Keys) -> Result<u64, BenchError> {
     let (key, range_end) = keys.range();
     let count = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
     let answer = kv.range(count).await.map_err(|status| failed("counting keys", &status))?;
@@ -186,6 +195,6 @@ async fn write_on(
     Ok((puts, longest))
 }
 
-fn failed(what: &str, status: &Status) -> CliError {
-    CliError::Bench(format!("{what} failed: {status}"))
+fn failed(what: &str, status: &Status) -> BenchError {
+    BenchError::Failed(format!("{what} failed: {status}"))
 }

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 /// What every key begins with. Keys of users may begin with it too.
-pub(crate) const PREFIX: u8 = b'_';
+pub const PREFIX: u8 = b'_';
 
 /// A key space: the prefix, and an index in decimal, padded with zeros to one length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Keys {
+pub struct Keys {
     count: u64,
     key_bytes: usize,
     prefix: u8,
@@ -15,7 +15,7 @@ pub(crate) struct Keys {
 
 impl Keys {
     /// So many keys of this length, if they fit.
-    pub(crate) fn new(count: u64, key_bytes: usize) -> Option<Self> {
+    pub fn new(count: u64, key_bytes: usize) -> Option<Self> {
         let digits = count.checked_sub(1)?.to_string().len();
         (digits < key_bytes).then_some(Keys { count, key_bytes, prefix: PREFIX })
     }
@@ -25,7 +25,8 @@ impl Keys {
         Keys { prefix, ..self }
     }
 
-    pub(crate) fn count(&self) -> u64 {
+    /// The number of keys.
+    pub fn count(&self) -> u64 {
         self.count
     }
 

@@ -10,9 +10,9 @@ use quorate_client::proto::etcdserverpb::{
 };
 use quorate_client::{Client, ClientError, Endpoint, Options};
 
-use crate::bench::keys::{Keys, Random, Values};
-use crate::bench::load::{Api, Plan, Target};
-use crate::error::CliError;
+use crate::BenchError;
+use crate::keys::{Keys, Random, Values};
+use crate::load::{Api, Plan, Target};
 
 /// How many transactions are under way at a time.
 const WRITERS: u64 = 16;
@@ -25,14 +25,14 @@ const TXN_BYTES: u64 = 512 << 10;
 const SAY_EVERY: Duration = Duration::from_secs(2);
 
 /// Writes every key, unless all are there. Returns how many it wrote.
-pub(crate) fn fill(plan: &Plan, target: &Target) -> Result<u64, CliError> {
+pub fn fill(plan: &Plan, target: &Target) -> Result<u64, BenchError> {
     if plan.api == Api::Etcd {
         return fill_etcd(plan.keys, plan.value_bytes, target);
     }
     let endpoint = target.endpoints.first().ok_or(ClientError::NoEndpoints)?;
     fill_redis(plan, endpoint).map_err(|error| {
         let said = error.to_string().replace(char::is_control, " ");
-        CliError::Bench(format!(
+        BenchError::Failed(format!(
             "{endpoint} did not take the keys: {said}; is it a Redis port that takes writes?"
         ))
     })
@@ -70,7 +70,7 @@ fn fill_redis(plan: &Plan, endpoint: &Endpoint) -> redis::RedisResult<u64> {
     Ok(written)
 }
 
-fn fill_etcd(keys: Keys, value_bytes: usize, target: &Target) -> Result<u64, CliError> {
+fn fill_etcd(keys: Keys, value_bytes: usize, target: &Target) -> Result<u64, BenchError> {
     crate::wait_for(async {
         let client = Client::new(&target.endpoints, Options::default())?;
         let (key, range_end) = keys.range();
@@ -89,7 +89,7 @@ fn fill_etcd(keys: Keys, value_bytes: usize, target: &Target) -> Result<u64, Cli
         let writers: Vec<_> =
             (0..WRITERS).map(|id| tokio::spawn(filling.clone().write(id))).collect();
         for writer in writers {
-            writer.await.map_err(|_| CliError::Bench("a writer died".into()))??;
+            writer.await.map_err(|_| BenchError::Failed("a writer died".into()))??;
         }
         Ok(keys.count())
     })

@@ -15,12 +15,12 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use quorate_client::Endpoint;
 
-use crate::bench::connection::Connection;
-use crate::bench::figures::{self, Figures};
-use crate::bench::keys::Keys;
-use crate::bench::lane::Lane;
-use crate::bench::processes::{self, Usage};
-use crate::error::CliError;
+use crate::BenchError;
+use crate::connection::Connection;
+use crate::figures::{self, Figures};
+use crate::keys::Keys;
+use crate::lane::Lane;
+use crate::processes::{self, Usage};
 
 /// How long a connection may take at the beginning.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,74 +29,93 @@ const LATENCY_NS_MAX: u64 = 120_000_000_000;
 
 /// What the servers speak.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Api {
+pub enum Api {
+    /// etcd's gRPC API.
     Etcd,
     /// With `wait_aof`, a write counts when `WAITAOF` says that so many replicas have synced it.
-    Redis {
-        wait_aof: Option<u32>,
-    },
+    Redis { wait_aof: Option<u32> },
 }
 
 /// What an operation is.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Operation {
+pub enum Operation {
+    /// Writes of one key.
     Put,
+    /// Reads of one key.
     Get,
+    /// Transactions.
     Txn,
-    Mixed { read_share: f64 },
+    /// Reads and writes.
+    Mixed {
+        /// The part of the operations that are reads, from 0 to 1.
+        read_share: f64,
+    },
 }
 
 /// How to load a cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
-    pub(crate) api: Api,
-    pub(crate) operation: Operation,
-    pub(crate) clients: usize,
-    pub(crate) connections: usize,
-    pub(crate) threads: usize,
+pub struct Plan {
+    /// The protocol that the clients speak.
+    pub api: Api,
+    /// What each client sends.
+    pub operation: Operation,
+    /// How many operations may be in flight.
+    pub clients: usize,
+    /// How many connections were asked for.
+    pub connections: usize,
+    /// How many threads send the load, at most.
+    pub threads: usize,
     /// Operations a second; none is as many as the clients can.
-    pub(crate) rate: Option<f64>,
+    pub rate: Option<f64>,
     /// How far a paced round may fall behind before it is cut short.
-    pub(crate) lag_max: Option<Duration>,
-    pub(crate) warmup: Duration,
-    pub(crate) measured: Duration,
+    pub lag_max: Option<Duration>,
+    /// How long the load runs before it is measured.
+    pub warmup: Duration,
+    /// How long it is measured.
+    pub measured: Duration,
     /// The length of the parts whose latency is told apart, if any is.
-    pub(crate) window: Option<Duration>,
-    pub(crate) keys: Keys,
-    pub(crate) value_bytes: usize,
-    pub(crate) is_serializable: bool,
-    pub(crate) timeout: Duration,
+    pub window: Option<Duration>,
+    /// The keys that operations choose from.
+    pub keys: Keys,
+    /// The length of a written value.
+    pub value_bytes: usize,
+    /// Whether reads may be stale.
+    pub is_serializable: bool,
+    /// After how long an unanswered operation has failed.
+    pub timeout: Duration,
 }
 
 impl Plan {
-    pub(crate) fn threads(&self) -> usize {
+    /// How many threads send the load, at most.
+    pub fn threads(&self) -> usize {
         self.threads.min(self.clients)
     }
 
     /// Every endpoint and every thread has a connection at least, and no connection is without a client.
-    pub(crate) fn connections(&self, endpoints: usize) -> usize {
+    pub fn connections(&self, endpoints: usize) -> usize {
         self.connections.min(self.clients).max(endpoints).max(self.threads())
     }
 }
 
 /// What to load.
 #[derive(Clone, Debug)]
-pub(crate) struct Target {
-    pub(crate) endpoints: Vec<Endpoint>,
+pub struct Target {
+    /// The addresses that get the load.
+    pub endpoints: Vec<Endpoint>,
     /// The processes behind the endpoints, if they are known.
-    pub(crate) pids: Vec<u32>,
+    pub pids: Vec<u32>,
 }
 
 /// What the threads share: when a round begins, and what of it is measured.
 #[derive(Debug)]
-pub(super) struct Round {
-    pub(super) start: Instant,
-    pub(super) from: Instant,
+pub(crate) struct Round {
+    pub(crate) start: Instant,
+    pub(crate) from: Instant,
     planned_end: Instant,
     early_end: OnceLock<Instant>,
     /// The thread that reads the CPU times at the end.
     observer: Thread,
-    pub(super) pulse: Pulse,
+    pub(crate) pulse: Pulse,
 }
 
 impl Round {
@@ -109,36 +128,36 @@ impl Round {
     }
 
     /// The end of the measured window.
-    pub(super) fn until(&self) -> Instant {
+    pub(crate) fn until(&self) -> Instant {
         *self.early_end.get().unwrap_or(&self.planned_end)
     }
 
-    pub(super) fn holds(&self, time: Instant) -> bool {
+    pub(crate) fn holds(&self, time: Instant) -> bool {
         self.from <= time && time < self.until()
     }
 
     /// Ends the measured window, unless it is over.
-    pub(super) fn cut_short(&self, now: Instant) {
+    pub(crate) fn cut_short(&self, now: Instant) {
         if self.holds(now) && self.early_end.set(now).is_ok() {
             self.observer.unpark();
         }
     }
 
-    pub(super) fn is_cut_short(&self) -> bool {
+    pub(crate) fn is_cut_short(&self) -> bool {
         self.early_end.get().is_some()
     }
 }
 
 /// The last success of all threads, and the longest time between two of them, in nanoseconds after the window began.
 #[derive(Debug, Default)]
-pub(super) struct Pulse {
+pub(crate) struct Pulse {
     last: AtomicU64,
     longest_gap: AtomicU64,
 }
 
 impl Pulse {
     /// Notes a success at this time.
-    pub(super) fn beat(&self, after: Duration) {
+    pub(crate) fn beat(&self, after: Duration) {
         let now = after.as_nanos() as u64;
         let before = self.last.fetch_max(now, Ordering::Relaxed);
         self.longest_gap.fetch_max(now.saturating_sub(before), Ordering::Relaxed);
@@ -153,23 +172,23 @@ impl Pulse {
 
 /// What one thread has counted.
 #[derive(Debug)]
-pub(super) struct Tally {
+pub(crate) struct Tally {
     latency_ns: Histogram<u64>,
     /// The same for each part of the round.
     windows: Vec<Histogram<u64>>,
-    pub(super) completed: u64,
-    pub(super) misses: u64,
+    pub(crate) completed: u64,
+    pub(crate) misses: u64,
     errors: BTreeMap<String, u64>,
 }
 
 impl Tally {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (latency_ns, windows) = (latencies(), Vec::new());
         Tally { latency_ns, windows, completed: 0, misses: 0, errors: BTreeMap::new() }
     }
 
     /// Counts a latency, for the whole round and for the part with this number.
-    pub(super) fn record(&mut self, latency_ns: u64, window: Option<usize>) {
+    pub(crate) fn record(&mut self, latency_ns: u64, window: Option<usize>) {
         self.latency_ns.saturating_record(latency_ns);
         if let Some(window) = window {
             self.window(window).saturating_record(latency_ns);
@@ -183,7 +202,7 @@ impl Tally {
         &mut self.windows[number]
     }
 
-    pub(super) fn errors(&mut self, said: String, count: u64) {
+    pub(crate) fn errors(&mut self, said: String, count: u64) {
         if count > 0 {
             *self.errors.entry(said).or_default() += count;
         }
@@ -209,9 +228,9 @@ fn latencies() -> Histogram<u64> {
 }
 
 /// Loads the target for one round.
-pub(crate) fn round(plan: &Plan, target: &Target) -> Result<Figures, CliError> {
+pub fn round(plan: &Plan, target: &Target) -> Result<Figures, BenchError> {
     let threads = plan.threads();
-    let (connected, ready) = mpsc::channel::<Result<(), CliError>>();
+    let (connected, ready) = mpsc::channel::<Result<(), BenchError>>();
     let mut starts = Vec::new();
     let mut running = Vec::new();
     for thread in 0..threads {
@@ -219,7 +238,7 @@ pub(crate) fn round(plan: &Plan, target: &Target) -> Result<Figures, CliError> {
         starts.push(start);
         let (plan, target) = (plan.clone(), target.clone());
         let connected = connected.clone();
-        running.push(std::thread::spawn(move || -> Option<Result<Tally, CliError>> {
+        running.push(std::thread::spawn(move || -> Option<Result<Tally, BenchError>> {
             let runtime = crate::waiting_runtime();
             let lane = runtime.and_then(|runtime| {
                 let connections = runtime.block_on(connect(&plan, &target, thread))?;
@@ -237,12 +256,12 @@ pub(crate) fn round(plan: &Plan, target: &Target) -> Result<Figures, CliError> {
             let lane = Lane::new(plan, begin.recv().ok()?, thread, connections);
             // To wake a task costs no system call, as it would to wake the future that the runtime blocks on.
             let tally = runtime.block_on(runtime.spawn(lane.run())).ok()?;
-            Some(tally.map_err(|error| CliError::Bench(format!("the timer failed: {error}"))))
+            Some(tally.map_err(|error| BenchError::Failed(format!("the timer failed: {error}"))))
         }));
     }
     drop(connected);
     for _ in 0..threads {
-        ready.recv().map_err(|_| CliError::Bench("a thread of the generator died".into()))??;
+        ready.recv().map_err(|_| BenchError::Failed("a thread of the generator died".into()))??;
     }
     let round = Arc::new(Round::new(plan));
     for begin in starts {
@@ -256,7 +275,8 @@ pub(crate) fn round(plan: &Plan, target: &Target) -> Result<Figures, CliError> {
     for thread in running {
         let counted = thread.join().ok().flatten();
         tally.add(
-            counted.ok_or_else(|| CliError::Bench("a thread of the generator died".into()))??,
+            counted
+                .ok_or_else(|| BenchError::Failed("a thread of the generator died".into()))??,
         );
     }
     let measured = round.until() - round.from;
@@ -310,7 +330,11 @@ fn figures(tally: Tally, plan: &Plan, longest_gap: Duration) -> Figures {
 }
 
 /// This thread's connections: of all, numbered from zero, every `threads`-th one. Connection i goes to endpoint i.
-async fn connect(plan: &Plan, target: &Target, thread: usize) -> Result<Vec<Connection>, CliError> {
+async fn connect(
+    plan: &Plan,
+    target: &Target,
+    thread: usize,
+) -> Result<Vec<Connection>, BenchError> {
     let endpoints = &target.endpoints;
     let all = 0..plan.connections(endpoints.len());
     let mut connections = Vec::new();

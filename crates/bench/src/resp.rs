@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use bytes::{Buf, BytesMut};
 
-use crate::bench::connection::{Answer, Call, REPLY_BYTES_MAX, Request};
+use crate::connection::{Answer, Call, REPLY_BYTES_MAX, Request};
 
 const LINE_BYTES_MAX: usize = 64 << 10;
 const MALFORMED: &str = "the answer is not RESP; is this a port of the Redis API?";
@@ -23,7 +23,7 @@ enum Expected {
 
 /// One connection's state.
 #[derive(Debug)]
-pub(super) struct Resp {
+pub(crate) struct Resp {
     /// How many replicas each `SET` waits for.
     wait_aof: Option<u32>,
     calls: VecDeque<(Call, Expected)>,
@@ -51,12 +51,12 @@ enum Fault {
 }
 
 impl Resp {
-    pub(super) fn new(wait_aof: Option<u32>) -> Self {
+    pub(crate) fn new(wait_aof: Option<u32>) -> Self {
         Resp { wait_aof, calls: VecDeque::new(), refusal: None }
     }
 
     /// Writes a request.
-    pub(super) fn send(&mut self, call: Call, request: Request, out: &mut Vec<u8>) {
+    pub(crate) fn send(&mut self, call: Call, request: Request, out: &mut Vec<u8>) {
         let expected = match request {
             Request::Get { key, .. } => {
                 put_command(&[b"GET", &key], out);
@@ -75,7 +75,7 @@ impl Resp {
     }
 
     /// Takes all whole replies from `input`. An error ends the connection.
-    pub(super) fn receive(
+    pub(crate) fn receive(
         &mut self,
         input: &mut BytesMut,
         answers: &mut Vec<Answer>,
@@ -114,12 +114,12 @@ impl Resp {
     }
 
     /// When the oldest unanswered call was handed over.
-    pub(super) fn oldest(&self) -> Option<Instant> {
+    pub(crate) fn oldest(&self) -> Option<Instant> {
         self.calls.front().map(|(call, _)| call.sent)
     }
 
     /// The unanswered calls.
-    pub(super) fn into_calls(self) -> Vec<Call> {
+    pub(crate) fn into_calls(self) -> Vec<Call> {
         self.calls.into_iter().map(|(call, _)| call).collect()
     }
 }

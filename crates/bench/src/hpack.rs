@@ -3,7 +3,7 @@
 use quorate_api_etcd::ResponseDecoder;
 
 /// The size of the dynamic table that each side begins with.
-pub(super) const TABLE_BYTES: u32 = 4096;
+pub(crate) const TABLE_BYTES: u32 = 4096;
 /// The index of the newest entry of the dynamic table. The static table has those below.
 const NEWEST: usize = 62;
 /// `:method: POST` and `:scheme: http`, from the static table.
@@ -11,7 +11,7 @@ const POST_BY_HTTP: [u8; 2] = [0x83, 0x86];
 
 /// Writes the headers of requests. Like Go's client, it puts each into the dynamic table at its first use.
 #[derive(Debug)]
-pub(super) struct Encoder {
+pub(crate) struct Encoder {
     authority: String,
     /// The entries of the server's table, oldest first: a path, or the name of a header that has only one value.
     entries: Vec<&'static str>,
@@ -20,18 +20,18 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    pub(super) fn new(authority: String) -> Self {
+    pub(crate) fn new(authority: String) -> Self {
         Encoder { authority, entries: Vec::new(), has_table: true, must_empty_table: false }
     }
 
     /// Does without the dynamic table from now on.
-    pub(super) fn give_up_table(&mut self) {
+    pub(crate) fn give_up_table(&mut self) {
         self.entries.clear();
         (self.has_table, self.must_empty_table) = (false, true);
     }
 
     /// Appends the headers of a call.
-    pub(super) fn request(&mut self, path: &'static str, out: &mut Vec<u8>) {
+    pub(crate) fn request(&mut self, path: &'static str, out: &mut Vec<u8>) {
         if std::mem::take(&mut self.must_empty_table) {
             out.push(0x20);
         }
@@ -58,15 +58,15 @@ impl Encoder {
 
 /// What the headers of a response have said so far.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Status {
-    pub(super) code: Option<i32>,
+pub(crate) struct Status {
+    pub(crate) code: Option<i32>,
     /// With gRPC's percent signs.
-    pub(super) message: String,
+    pub(crate) message: String,
 }
 
 impl Status {
     /// Takes in a block of headers. None if the block is malformed.
-    pub(super) fn read(&mut self, decoder: &mut ResponseDecoder, block: &[u8]) -> Option<()> {
+    pub(crate) fn read(&mut self, decoder: &mut ResponseDecoder, block: &[u8]) -> Option<()> {
         for (name, value) in decoder.decode(block)? {
             match name {
                 b"grpc-status" => self.code = String::from_utf8_lossy(value).parse().ok(),

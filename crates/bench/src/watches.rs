@@ -18,10 +18,10 @@ use tonic::Status;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 use tonic::transport::Channel;
 
-use crate::bench::keys::Keys;
-use crate::bench::load::{self, CONNECT_TIMEOUT, Plan, Target};
-use crate::bench::processes;
-use crate::error::CliError;
+use crate::BenchError;
+use crate::keys::Keys;
+use crate::load::{self, CONNECT_TIMEOUT, Plan, Target};
+use crate::processes;
 
 /// What every watched key begins with.
 const PREFIX: u8 = b'~';
@@ -35,7 +35,7 @@ const AFTERMATH: Duration = Duration::from_millis(500);
 
 /// What the round came to.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Watched {
+pub struct Watched {
     watches: u64,
     streams: u64,
     /// Writes a second before there was a watch, and then.
@@ -56,7 +56,8 @@ impl Watched {
         Some(after.saturating_sub(before) as f64 / self.watches as f64)
     }
 
-    pub(crate) fn as_json(&self) -> Value {
+    /// The figures under their names and units.
+    pub fn as_json(&self) -> Value {
         json!({
             "watches": self.watches,
             "streams": self.streams,
@@ -72,7 +73,8 @@ impl Watched {
         })
     }
 
-    pub(crate) fn as_text(&self) -> String {
+    /// The figures, for people.
+    pub fn as_text(&self) -> String {
         let memory = match (self.rss_bytes, self.bytes_a_watch()) {
             (Some((before, after)), Some(each)) => {
                 let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
@@ -109,7 +111,7 @@ struct Heard {
 }
 
 /// Opens a watch on each of the plan's keys, in so many streams, and measures.
-pub(crate) fn run(plan: &Plan, streams: u64, target: &Target) -> Result<Watched, CliError> {
+pub fn run(plan: &Plan, streams: u64, target: &Target) -> Result<Watched, BenchError> {
     let puts_before = load::round(plan, target)?.per_second;
     let watches = plan.keys.count();
     let streams = streams.min(watches);
@@ -129,18 +131,18 @@ pub(crate) fn run(plan: &Plan, streams: u64, target: &Target) -> Result<Watched,
                 tokio::time::sleep(LOOK_EVERY).await;
                 check(&mut listening)?;
             }
-            let puts = writing.join().map_err(|_| CliError::Bench("a writer died".into()))??;
+            let puts = writing.join().map_err(|_| BenchError::Failed("a writer died".into()))??;
             let began = Instant::now();
             let written = write_some(watched(plan), target).await?;
             wait_for(&heard.events, written, "changes were told", &mut listening).await?;
             let told_in = began.elapsed();
             tokio::time::sleep(AFTERMATH).await;
             let told = heard.events.load(Ordering::Relaxed);
-            Ok::<_, CliError>((told, written, told_in, puts.per_second))
+            Ok::<_, BenchError>((told, written, told_in, puts.per_second))
         })
     })?;
     if told != written {
-        return Err(CliError::Bench(format!(
+        return Err(BenchError::Failed(format!(
             "{told} changes were told, and only {written} concerned a watch"
         )));
     }
@@ -161,7 +163,7 @@ fn watched(plan: &Plan) -> Keys {
     plan.keys.beginning_with(PREFIX)
 }
 
-async fn connections(plan: &Plan, target: &Target) -> Result<Vec<Channel>, CliError> {
+async fn connections(plan: &Plan, target: &Target) -> Result<Vec<Channel>, BenchError> {
     let endpoints = &target.endpoints;
     let mut connections = Vec::new();
     for number in 0..plan.connections(endpoints.len()) {
@@ -177,7 +179,7 @@ async fn open(
     streams: u64,
     target: &Target,
     heard: &Arc<Heard>,
-) -> Result<JoinSet<Status>, CliError> {
+) -> Result<JoinSet<Status>, BenchError> {
     let connections = connections(plan, target).await?;
     let mut listening = JoinSet::new();
     for stream in 0..streams {
@@ -224,7 +226,7 @@ async fn listen(
 }
 
 /// Writes some of the watched keys, each once, evenly spread over all. Returns how many.
-async fn write_some(keys: Keys, target: &Target) -> Result<u64, CliError> {
+async fn write_some(keys: Keys, target: &Target) -> Result<u64, BenchError> {
     let endpoint = &target.endpoints[0];
     let mut kv = KvClient::new(endpoint.connect(CONNECT_TIMEOUT).await?);
     let written = keys.count().min(WRITTEN_MAX);
@@ -232,7 +234,9 @@ async fn write_some(keys: Keys, target: &Target) -> Result<u64, CliError> {
     for number in 0..written {
         let key = keys.key(number * step);
         let put = kv.put(PutRequest { key, ..PutRequest::default() }).await;
-        put.map_err(|status| CliError::Bench(format!("a watched key was not written: {status}")))?;
+        put.map_err(|status| {
+            BenchError::Failed(format!("a watched key was not written: {status}"))
+        })?;
     }
     Ok(written)
 }
@@ -243,7 +247,7 @@ async fn wait_for(
     wanted: u64,
     what: &str,
     listening: &mut JoinSet<Status>,
-) -> Result<(), CliError> {
+) -> Result<(), BenchError> {
     let (mut seen, mut grew) = (0, Instant::now());
     loop {
         check(listening)?;
@@ -254,17 +258,17 @@ async fn wait_for(
         if now > seen {
             (seen, grew) = (now, Instant::now());
         } else if grew.elapsed() > PATIENCE {
-            return Err(CliError::Bench(format!("{now} {what}, of {wanted}, and no more")));
+            return Err(BenchError::Failed(format!("{now} {what}, of {wanted}, and no more")));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
 /// No stream has broken.
-fn check(listening: &mut JoinSet<Status>) -> Result<(), CliError> {
+fn check(listening: &mut JoinSet<Status>) -> Result<(), BenchError> {
     match listening.try_join_next() {
         None => Ok(()),
-        Some(Ok(status)) => Err(CliError::Bench(format!("a stream of watches broke: {status}"))),
-        Some(Err(_)) => Err(CliError::Bench("a stream of watches died".into())),
+        Some(Ok(status)) => Err(BenchError::Failed(format!("a stream of watches broke: {status}"))),
+        Some(Err(_)) => Err(BenchError::Failed("a stream of watches died".into())),
     }
 }

@@ -12,9 +12,9 @@ use quorate_api_etcd::ResponseDecoder;
 use quorate_client::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, TxnResponse};
 use tonic::Code;
 
-use crate::bench::connection::{Answer, Call, REPLY_BYTES_MAX, Request};
-use crate::bench::hpack::{self, Encoder, Status};
-use crate::bench::transaction;
+use crate::connection::{Answer, Call, REPLY_BYTES_MAX, Request};
+use crate::hpack::{self, Encoder, Status};
+use crate::transaction;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEAD_BYTES: usize = 9;
@@ -76,7 +76,7 @@ struct Sending {
 
 /// One connection's state.
 #[derive(Debug)]
-pub(super) struct Grpc {
+pub(crate) struct Grpc {
     encoder: Encoder,
     decoder: ResponseDecoder,
     unsent: VecDeque<(Stream, Bytes)>,
@@ -121,7 +121,7 @@ impl Stream {
 
 impl Grpc {
     /// Writes what a connection begins with.
-    pub(super) fn new(authority: String, out: &mut Vec<u8>) -> Self {
+    pub(crate) fn new(authority: String, out: &mut Vec<u8>) -> Self {
         out.extend_from_slice(PREFACE);
         let mut settings = Vec::new();
         for (name, value) in [(ENABLE_PUSH, 0), (INITIAL_WINDOW_SIZE, OUR_WINDOW)] {
@@ -146,7 +146,7 @@ impl Grpc {
     }
 
     /// Writes a request, or keeps it until the server has room.
-    pub(super) fn send(&mut self, call: Call, request: Request, out: &mut Vec<u8>) {
+    pub(crate) fn send(&mut self, call: Call, request: Request, out: &mut Vec<u8>) {
         let (method, body) = match request {
             Request::Put { key, value } => {
                 (Method::Put, framed(&PutRequest { key, value, ..PutRequest::default() }))
@@ -163,7 +163,7 @@ impl Grpc {
     }
 
     /// Takes all whole frames from `input`. An error ends the connection.
-    pub(super) fn receive(
+    pub(crate) fn receive(
         &mut self,
         input: &mut BytesMut,
         out: &mut Vec<u8>,
@@ -193,13 +193,13 @@ impl Grpc {
     }
 
     /// When the oldest unanswered call was handed over.
-    pub(super) fn oldest(&self) -> Option<Instant> {
+    pub(crate) fn oldest(&self) -> Option<Instant> {
         let unsent = self.unsent.front().map(|(stream, _)| stream);
         Some(self.open.values().next().or(unsent)?.call.sent)
     }
 
     /// The unanswered calls.
-    pub(super) fn into_calls(self) -> Vec<Call> {
+    pub(crate) fn into_calls(self) -> Vec<Call> {
         let unsent = self.unsent.into_iter().map(|(stream, _)| stream);
         self.open.into_values().chain(unsent).map(|stream| stream.call).collect()
     }

@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use crate::bench::connection::{Answer, Call, Connection, Request};
-use crate::bench::keys::{Random, Values};
-use crate::bench::load::{Operation, Plan, Round, Tally};
-use crate::bench::pace::{Alarm, Schedule};
+use crate::connection::{Answer, Call, Connection, Request};
+use crate::keys::{Random, Values};
+use crate::load::{Operation, Plan, Round, Tally};
+use crate::pace::{Alarm, Schedule};
 
 /// How long a client that failed waits, so that a node that refuses immediately is not asked a million times.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(5);
@@ -41,7 +41,7 @@ impl Wake for Bell {
 }
 
 /// One thread's share of a round.
-pub(super) struct Lane {
+pub(crate) struct Lane {
     plan: Plan,
     round: Arc<Round>,
     values: Values,
@@ -63,7 +63,7 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    pub(super) fn new(
+    pub(crate) fn new(
         plan: Plan,
         round: Arc<Round>,
         thread: usize,
@@ -95,7 +95,7 @@ impl Lane {
     }
 
     /// Runs until the round is over and all its operations have ended. An error is of the timer.
-    pub(super) async fn run(mut self) -> io::Result<Tally> {
+    pub(crate) async fn run(mut self) -> io::Result<Tally> {
         let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let bell = |connection| Bell { connection, woken: self.woken.clone(), task: task.clone() };
         self.wakers = (0..self.connections.len()).map(|at| Arc::new(bell(at)).into()).collect();

@@ -6,49 +6,56 @@ use serde_json::{Value, json};
 
 /// The latency of the operations that were begun, or due, in one part of a round.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Window {
+pub struct Window {
     /// When it began, in seconds after the round.
-    pub(crate) from_s: f64,
-    pub(crate) p50_us: f64,
-    pub(crate) p99_us: f64,
-    pub(crate) max_us: f64,
+    pub from_s: f64,
+    /// The median latency, in microseconds.
+    pub p50_us: f64,
+    /// The 99th percentile of the latency.
+    pub p99_us: f64,
+    /// The longest latency.
+    pub max_us: f64,
 }
 
 /// The figures of one round, or the medians of several.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Figures {
+pub struct Figures {
     /// Successes a second, completed within the measured window.
-    pub(crate) per_second: f64,
+    pub per_second: f64,
     /// The latency of half of the operations is at most this, in microseconds; and so on.
-    pub(crate) p50_us: f64,
-    pub(crate) p99_us: f64,
-    pub(crate) p999_us: f64,
-    pub(crate) max_us: f64,
+    pub p50_us: f64,
+    /// The 99th percentile of the latency.
+    pub p99_us: f64,
+    /// The 99.9th percentile of the latency.
+    pub p999_us: f64,
+    /// The longest latency.
+    pub max_us: f64,
     /// CPU time of the servers for each success, in microseconds, if their processes are known.
-    pub(crate) server_cpu_us: Option<f64>,
+    pub server_cpu_us: Option<f64>,
     /// Resident memory of the largest server at the end, in bytes.
-    pub(crate) server_rss_bytes: Option<f64>,
+    pub server_rss_bytes: Option<f64>,
     /// CPU time of this generator for each success, in microseconds.
-    pub(crate) own_cpu_us: Option<f64>,
+    pub own_cpu_us: Option<f64>,
     /// The longest time within the measured window without a success, in milliseconds.
-    pub(crate) longest_gap_ms: f64,
+    pub longest_gap_ms: f64,
     /// Operations due or begun in the window that failed, by what was said.
-    pub(crate) errors: BTreeMap<String, u64>,
+    pub errors: BTreeMap<String, u64>,
     /// Reads that found no key.
-    pub(crate) misses: u64,
+    pub misses: u64,
     /// After how many seconds the round was cut short, because it had fallen too far behind. Medians have the earliest.
-    pub(crate) overloaded_after_s: Option<f64>,
+    pub overloaded_after_s: Option<f64>,
     /// The parts of the round, if they were asked for. Medians have none.
-    pub(crate) windows: Vec<Window>,
+    pub windows: Vec<Window>,
 }
 
 impl Figures {
-    pub(crate) fn error_count(&self) -> u64 {
+    /// How many operations failed.
+    pub fn error_count(&self) -> u64 {
         self.errors.values().sum()
     }
 
     /// The median of each figure, and the sum of what went wrong. There must be at least one round.
-    pub(crate) fn median(rounds: &[Figures]) -> Figures {
+    pub fn median(rounds: &[Figures]) -> Figures {
         let of = |figure: fn(&Figures) -> f64| median(rounds.iter().map(figure).collect());
         let of_known = |figure: fn(&Figures) -> Option<f64>| {
             Some(median(rounds.iter().map(figure).collect::<Option<Vec<f64>>>()?))
@@ -78,7 +85,7 @@ impl Figures {
     }
 
     /// The figures under their names and units.
-    pub(crate) fn as_json(&self) -> Value {
+    pub fn as_json(&self) -> Value {
         let round = |figure: f64| (figure * 10.0).round() / 10.0;
         let window = |window: &Window| {
             json!({

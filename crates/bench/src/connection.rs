@@ -10,17 +10,17 @@ use quorate_client::{ClientError, Endpoint};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::bench::grpc::Grpc;
-use crate::bench::load::{Api, CONNECT_TIMEOUT};
-use crate::bench::resp::Resp;
+use crate::grpc::Grpc;
+use crate::load::{Api, CONNECT_TIMEOUT};
+use crate::resp::Resp;
 
 /// More than the largest value that `--value-size` allows, with all around it.
-pub(super) const REPLY_BYTES_MAX: usize = 64 << 20;
+pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 16 << 10;
 
 /// What an operation asks for.
 #[derive(Debug)]
-pub(super) enum Request {
+pub(crate) enum Request {
     Put { key: Bytes, value: Bytes },
     Get { key: Bytes, is_serializable: bool },
     Txn { keys: [Bytes; 2], value: Bytes },
@@ -28,15 +28,15 @@ pub(super) enum Request {
 
 /// An operation in flight.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Call {
+pub(crate) struct Call {
     /// Where its latency counts from: when it was due, in a paced round.
-    pub(super) begun: Instant,
+    pub(crate) begun: Instant,
     /// When it was handed to its connection.
-    pub(super) sent: Instant,
+    pub(crate) sent: Instant,
 }
 
 /// A call that has ended: whether it found what it looked for, or why it failed.
-pub(super) type Answer = (Call, Result<bool, String>);
+pub(crate) type Answer = (Call, Result<bool, String>);
 
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
@@ -55,7 +55,7 @@ enum Codec {
 }
 
 /// After a failure it connects again for the next request.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     endpoint: String,
     api: Api,
     socket: Socket,
@@ -68,7 +68,7 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Connects now.
-    pub(super) async fn open(endpoint: &Endpoint, api: Api) -> Result<Self, ClientError> {
+    pub(crate) async fn open(endpoint: &Endpoint, api: Api) -> Result<Self, ClientError> {
         let endpoint = endpoint.to_string();
         match dial(endpoint.clone()).await {
             Ok(io) => Ok(Connection { socket: Socket::Open(io), ..Self::closed(endpoint, api) }),
@@ -91,7 +91,7 @@ impl Connection {
     }
 
     /// Queues a request. The next [`poll`](Self::poll) sends it.
-    pub(super) fn send(&mut self, call: Call, request: Request) {
+    pub(crate) fn send(&mut self, call: Call, request: Request) {
         match &mut self.codec {
             Codec::Grpc(grpc) => grpc.send(call, request, &mut self.out),
             Codec::Resp(resp) => resp.send(call, request, &mut self.out),
@@ -99,14 +99,14 @@ impl Connection {
     }
 
     /// Reads and writes what it can without waiting.
-    pub(super) fn poll(&mut self, context: &mut Context<'_>, answers: &mut Vec<Answer>) {
+    pub(crate) fn poll(&mut self, context: &mut Context<'_>, answers: &mut Vec<Answer>) {
         if let Poll::Ready(Err(said)) = self.exchange(context, answers) {
             self.close(&said, answers);
         }
     }
 
     /// Fails all calls if the oldest has waited too long: it holds up those behind it.
-    pub(super) fn expire(&mut self, now: Instant, timeout: Duration, answers: &mut Vec<Answer>) {
+    pub(crate) fn expire(&mut self, now: Instant, timeout: Duration, answers: &mut Vec<Answer>) {
         if self.oldest().is_some_and(|sent| now.saturating_duration_since(sent) >= timeout) {
             self.close("no answer in time", answers);
         }

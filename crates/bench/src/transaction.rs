@@ -6,7 +6,7 @@ use quorate_client::proto::etcdserverpb::request_op::Request;
 use quorate_client::proto::etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest};
 
 /// Writes two keys if both are there.
-pub(super) fn over(keys: [Bytes; 2], value: Bytes) -> TxnRequest {
+pub(crate) fn over(keys: [Bytes; 2], value: Bytes) -> TxnRequest {
     let mut keys = keys.to_vec();
     // A transaction must not write a key twice.
     keys.dedup();
