@@ -302,13 +302,6 @@ def test_the_java_client_gets_all_groups_from_each_broker_and_shows_them_once(sh
     assert sorted(name for name in shown if name.startswith("java-")) == groups
 
 
-def known(read_lags):
-    """The lags, once all are known. A partition has none while it changes its leader."""
-    seen = []
-    until("all leaders answer", lambda: seen.append(read_lags()) or not {"-", None} & set(seen[-1]))
-    return seen[-1]
-
-
 def test_the_command_line_shows_lag_resets_offsets_and_deletes(shared):
     quorate(shared, "topic create cli")
     quorate(shared, "topic produce cli a b c d e")
@@ -323,16 +316,13 @@ def test_the_command_line_shows_lag_resets_offsets_and_deletes(shared):
         ("--topic cli --partition 0 --to-time 99999999999999", "0"),
     ):
         quorate(shared, f"group reset-offsets cli {target}")
-        assert known(lambda: lags(shared, "cli")) == [lag], target
+        assert lags(shared, "cli") == [lag], target
     broker = connect(shared, shared.nodes[0])
     member = stable_member(broker, "cli")
     assert ["cli", "Stable", "consumer"] in quorate(shared, "group list")
     assert {"group": "cli", "state": "Stable", "type": "consumer"} in json.loads(" ".join(quorate(shared, "group list --json")[0]))
-
-    def described():
-        return json.loads(" ".join(quorate(shared, "group describe cli --json")[0]))
-
-    assert len(described()["members"]) == 1 and known(lambda: [it["lag"] for it in described()["partitions"]]) == [0]
+    described = json.loads(" ".join(quorate(shared, "group describe cli --json")[0]))
+    assert len(described["members"]) == 1 and [it["lag"] for it in described["partitions"]] == [0]
     for refused in ("reset-offsets cli --to-earliest", "delete cli"):
         assert "members;" in quorate(shared, f"group {refused}", 1)[0]
     broker.ask("LeaveGroup", 0, GroupId="cli", MemberId=member["MemberId"])

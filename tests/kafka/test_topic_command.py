@@ -4,6 +4,7 @@ import json
 import re
 import socket
 import subprocess
+import time
 from contextlib import closing
 
 import pytest
@@ -81,6 +82,21 @@ def test_a_waiting_consumer_passes_a_silent_broker_and_reads_new_partitions(clus
                 assert consumer.communicate(timeout=WITHIN_S)[0] == "new\n"
             finally:
                 consumer.kill()
+
+
+def test_a_description_waits_for_the_next_leader(cluster):
+    nodes = cluster.start_kafka(3)
+    topic(nodes[0], "create", "prices", "--partitions", "1")
+    topic(nodes[0], "produce", "prices", "a", "b")
+
+    def partition(node):
+        return json.loads(topic(node, "describe", "prices", "--json"))["partitions"][0]
+
+    address = partition(nodes[0])["leader"]["address"]
+    other, _, leader = sorted(nodes, key=lambda node: address.endswith(f":{node.kafka_port}"))
+    leader.kill()
+    began = time.monotonic()
+    assert partition(other)["end"] == 2 or time.monotonic() - began >= 5, "the command gives up only after 5 s"
 
 
 @pytest.mark.full

@@ -147,11 +147,12 @@ async fn describe(brokers: &mut Brokers, name: &str, format: Format) -> Result<(
         })
         .collect();
     let partitions: BTreeSet<_> = committed.keys().chain(owners.keys()).collect();
-    let mut ends = BTreeMap::new();
+    let (mut ends, retry) = (BTreeMap::new(), Retry::for_description());
     for topic in partitions.iter().map(|(topic, _)| topic).collect::<BTreeSet<_>>() {
         // A member may still have a topic that was deleted.
-        let leaders = brokers.topic(topic).await.map(|(_, leaders)| leaders).unwrap_or_default();
-        ends.insert(topic, brokers.offsets_at(topic, &leaders, LATEST).await);
+        if let Ok(described) = brokers.describe(topic, &retry).await {
+            ends.insert(topic, described.ends);
+        }
     }
     let row = |partition @ (topic, index): &Partition| {
         let offset = committed.get(partition).copied();

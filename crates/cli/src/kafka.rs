@@ -43,6 +43,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// How long a broker gets for Metadata while others remain to be asked.
 const NEXT_BROKER_AFTER: Duration = Duration::from_secs(5);
 const RETRY_FOR: Duration = Duration::from_secs(30);
+/// How long a description waits for leaders. It outlasts an election, and still answers soon during an outage.
+const DESCRIBE_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const REPLY_BYTES_MAX: u32 = 128 << 20;
 
@@ -111,6 +113,14 @@ enum Failure {
     Broken(io::Error),
     /// It has refused the login, as every other would.
     Refused(CliError),
+}
+
+/// A topic with its leaders and offsets, by partition. A partition whose leader does not answer has no offsets.
+pub(crate) struct Description {
+    pub(crate) topic: MetadataResponseTopic,
+    pub(crate) leaders: BTreeMap<i32, String>,
+    pub(crate) starts: BTreeMap<i32, i64>,
+    pub(crate) ends: BTreeMap<i32, i64>,
 }
 
 /// Paces the attempts of a request that may be repeated.
@@ -228,6 +238,26 @@ impl Brokers {
         check(topic.error_code, &format!("topic {name}"))?;
         let leaders = leaders(&cluster, &topic);
         Ok((topic, leaders))
+    }
+
+    /// Describes a topic. While a partition has no leader that answers, it asks again until `retry` is over.
+    pub(crate) async fn describe(
+        &mut self,
+        name: &str,
+        retry: &Retry,
+    ) -> Result<Description, CliError> {
+        loop {
+            let (topic, leaders) = self.topic(name).await?;
+            let starts = self.offsets_at(name, &leaders, EARLIEST).await;
+            // A broker that hangs costs one timeout, not two.
+            let mut answering = leaders.clone();
+            answering.retain(|partition, _| starts.contains_key(partition));
+            let ends = self.offsets_at(name, &answering, LATEST).await;
+            if ends.len() == topic.partitions.len() || retry.is_over() {
+                return Ok(Description { topic, leaders, starts, ends });
+            }
+            sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Each partition of a topic or `only` one, with its first offset from a time on, or at [`EARLIEST`] or [`LATEST`].
@@ -374,9 +404,18 @@ impl Retry {
         Retry(Instant::now() + RETRY_FOR)
     }
 
+    /// For [`Brokers::describe`].
+    pub(crate) fn for_description() -> Self {
+        Retry(Instant::now() + DESCRIBE_WITHIN)
+    }
+
+    fn is_over(&self) -> bool {
+        Instant::now() >= self.0
+    }
+
     /// Pauses before the next attempt, or returns the error of the last one if the time is over.
     pub(crate) async fn after(&self, error: CliError) -> Result<(), CliError> {
-        if Instant::now() >= self.0 {
+        if self.is_over() {
             return Err(error);
         }
         sleep(RETRY_PAUSE).await;

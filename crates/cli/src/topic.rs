@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::error::CliError;
 use crate::kafka::rows::{self, Format};
-use crate::kafka::{Brokers, EARLIEST, KafkaArgs, LATEST, TIMEOUT_MS, check_message};
+use crate::kafka::{Brokers, Description, KafkaArgs, Retry, TIMEOUT_MS, check_message};
 use crate::table::{self, Align};
 use crate::{print, wait_for};
 
@@ -172,9 +172,8 @@ async fn describe(
     all: bool,
     format: Format,
 ) -> Result<(), CliError> {
-    let (topic, leaders) = brokers.topic(name).await?;
-    let starts = brokers.offsets_at(name, &leaders, EARLIEST).await;
-    let ends = brokers.offsets_at(name, &leaders, LATEST).await;
+    let Description { topic, leaders, starts, ends } =
+        brokers.describe(name, &Retry::for_description()).await?;
     let partitions = topic.partitions.iter().map(|partition| {
         let (index, id) = (partition.partition_index, partition.leader_id);
         let leader = leaders.get(&index).map(|at| match format.json {
