@@ -27,9 +27,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
-sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/redis")]
-from local_cluster import free_base_port, is_healthy, stop_when_terminated
-from nodes import PORTS_PER_NODE, WITHIN_S, Node, PatientConnection, await_leaders, wait_until
+sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/harness")]
+from clusters import Cluster, node_ports
+from local_cluster import is_healthy, stop_when_terminated
+from nodes import WITHIN_S, Node, PatientConnection, await_leaders, wait_until
 from resharding import Json, Refused, ask, wait_for_rest
 from wire import Status
 
@@ -121,17 +122,14 @@ def measure(command: list[str], node: Node | None = None) -> Usage:
 
 @contextmanager
 def running(binary: str, directory: Path, ports: list[int]) -> Iterator[list[Node]]:
-    nodes: list[Node] = []
-    arguments = ["--redis", "--shards", str(SHARDS), "--quota-backend-bytes", str(1 << 40)]
-    try:
-        nodes.extend(Node(binary, number, ports, directory, SHARDS, arguments) for number in range(len(ports)))
+    cluster = Cluster(binary, directory)
+    arguments = ["--redis", "--redis-shards", str(SHARDS), "--shards", str(SHARDS), "--quota-backend-bytes", str(1 << 40)]
+    with cluster.cleanup:
+        nodes = cluster.launch(ports, arguments)
         wait_until(nodes, "the nodes are healthy", lambda: all(is_healthy(endpoint(node)) for node in nodes))
         await_leaders(nodes, SHARDS)
         wait_for_rest(endpoint(nodes[0]))
         yield nodes
-    finally:
-        for node in nodes:
-            node.kill()
 
 
 def fill(node: Node, data: Data) -> None:
@@ -180,8 +178,7 @@ def main() -> None:
         parser.error("all numbers must be positive, and a value has at most 500,000 bytes")
     stop_when_terminated()
     data = Data(options.megabytes * 10**6 // 2 // options.value_bytes, options.value_bytes)
-    base = free_base_port(options.nodes)
-    ports = [base + PORTS_PER_NODE * number for number in range(options.nodes)]
+    ports = node_ports(options.nodes)
     with tempfile.TemporaryDirectory(prefix="quorate-backup-", dir=options.dir) as folder:
         directory, backup = Path(folder), Path(folder) / "backup"
         with running(options.binary, directory, ports) as nodes:

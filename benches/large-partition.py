@@ -18,7 +18,6 @@ import os
 import shutil
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Iterator
@@ -28,12 +27,13 @@ from importlib import import_module
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/redis", "tests/kafka")]
+sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tests/harness", "tests/kafka")]
 from backup import MIB, Data, endpoint, memory_bytes
+from clusters import node_ports, temporary_cluster
 from kafka_programs import python_clients
 from large import occupied
-from local_cluster import free_base_port, is_healthy, stop_when_terminated
-from nodes import KAFKA_PORT_OFFSET, PORTS_PER_NODE, WITHIN_S, Node, wait_until
+from local_cluster import is_healthy
+from nodes import KAFKA_PORT_OFFSET, WITHIN_S, Node, wait_until
 
 sys.path.extend(map(str, python_clients().parents[1].glob("lib/*/site-packages")))
 kafka, kafka_admin = import_module("confluent_kafka"), import_module("confluent_kafka.admin")
@@ -216,16 +216,9 @@ def main() -> None:
     options = parser.parse_args()
     if min(options.megabytes, options.value_bytes, options.load) <= 0 or options.value_bytes > 500_000:
         parser.error("all numbers must be positive, and a value has at most 500,000 bytes")
-    stop_when_terminated()
-    base = free_base_port(3)
-    ports, nodes = [base + PORTS_PER_NODE * number for number in range(3)], list[Node]()
-    with tempfile.TemporaryDirectory(prefix="quorate-partition-", dir=options.dir) as folder:
-        try:
-            nodes.extend(Node(options.binary, number, ports, Path(folder), None, ARGUMENTS) for number in range(3))
-            run(nodes, Data(options.megabytes * 10**6 // options.value_bytes, options.value_bytes), options.load)
-        finally:
-            for node in nodes:
-                node.kill()
+    with temporary_cluster(options.binary, options.dir) as cluster:
+        nodes = cluster.launch(node_ports(3), ARGUMENTS)
+        run(nodes, Data(options.megabytes * 10**6 // options.value_bytes, options.value_bytes), options.load)
 
 
 if __name__ == "__main__":

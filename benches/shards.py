@@ -13,13 +13,13 @@ from __future__ import annotations
 
 import argparse
 import sys
-import tempfile
 import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "redis"))
-from nodes import Node, ask, await_leaders, cluster, wait_until
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "harness"))
+from clusters import temporary_cluster
+from nodes import Node, ask, await_leaders, wait_until
 from wire import Status
 
 NODES = 5
@@ -73,9 +73,10 @@ def restart(nodes: list[Node], shards: int) -> dict[str, float]:
     }
 
 
-def measure(binary: str, port: int, shards: int, seconds: float) -> dict[str, float]:
+def measure(binary: str, shards: int, seconds: float) -> dict[str, float]:
     began = time.monotonic()
-    with tempfile.TemporaryDirectory() as name, cluster(binary, port, Path(name), NODES, shards) as nodes:
+    with temporary_cluster(binary) as cluster:
+        nodes = cluster.start_shards(NODES, shards)
         row = {"founding until all are led, s": time.monotonic() - began}
         words = [word for number in range(KEYS) for word in (f"key:{number}", "value")]
         wait_until(nodes, "keys are stored", lambda: ask(nodes[0], "MSET", *words) == Status("OK"))
@@ -89,9 +90,8 @@ def main() -> None:
     parser.add_argument("binary")
     parser.add_argument("--shards", type=int, nargs="+", default=[1, 1000])
     parser.add_argument("--seconds", type=float, default=75, help="for how long the idle nodes are measured")
-    parser.add_argument("--port", type=int, default=23_500, help="the first of fifty ports")
     options = parser.parse_args()
-    columns = [measure(options.binary, options.port, shards, options.seconds) for shards in options.shards]
+    columns = [measure(options.binary, shards, options.seconds) for shards in options.shards]
     print(f"{'shards':32}" + "".join(f"{shards:12,}" for shards in options.shards))
     for name in columns[0]:
         print(f"{name:32}" + "".join(f"{column[name]:12,.1f}" for column in columns))

@@ -22,7 +22,6 @@ import selectors
 import socket
 import statistics
 import sys
-import tempfile
 import time
 from binascii import crc_hqx
 from collections.abc import Iterator
@@ -32,8 +31,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "redis"))
-from nodes import WITHIN_S, Node, PatientConnection, cluster, wait_until
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests" / "harness"))
+from clusters import temporary_cluster
+from nodes import WITHIN_S, Node, PatientConnection, wait_until
 from wire import Error, encode
 
 SHARDS = 8
@@ -145,8 +145,9 @@ def measure(nodes: list[Node], case: Case, seconds: float) -> Round:
 
 
 @contextmanager
-def settled_cluster(binary: str, port: int, count: int) -> Iterator[list[Node]]:
-    with tempfile.TemporaryDirectory() as name, cluster(binary, port, Path(name), count, SHARDS) as nodes:
+def settled_cluster(binary: str, count: int) -> Iterator[list[Node]]:
+    with temporary_cluster(binary) as cluster:
+        nodes = cluster.start_shards(count, SHARDS)
 
         def is_settled() -> bool:
             shards = nodes[0].shards()
@@ -218,22 +219,21 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=3, choices=[1, 3, 5])
     parser.add_argument("--seconds", type=float, default=0.9, help="the length of one measurement")
     parser.add_argument("--rounds", type=int, default=3, help="how often --beside and --eventual measure each case")
-    parser.add_argument("--port", type=int, default=23_500, help="the first of a hundred ports")
     options = parser.parse_args()
     print(f"{options.nodes} nodes and the generator on {os.cpu_count()} cores; load before the start {os.getloadavg()[0]:.2f}\n")
     if options.shards:
-        with settled_cluster(options.binary, options.port, options.nodes) as ours:
+        with settled_cluster(options.binary, options.nodes) as ours:
             across_shards(ours, options.shards, options.seconds)
     if options.eventual:
         with (
-            settled_cluster(options.binary, options.port, options.nodes) as plain,
-            settled_cluster(options.binary, options.port + 50, options.nodes) as mixed,
+            settled_cluster(options.binary, options.nodes) as plain,
+            settled_cluster(options.binary, options.nodes) as mixed,
         ):
             beside_eventual(plain, mixed, options.eventual, options.seconds, options.rounds)
     if options.beside:
         with (
-            settled_cluster(options.binary, options.port, options.nodes) as ours,
-            settled_cluster(options.beside, options.port + 50, options.nodes) as theirs,
+            settled_cluster(options.binary, options.nodes) as ours,
+            settled_cluster(options.beside, options.nodes) as theirs,
         ):
             beside(ours, theirs, options.seconds, options.rounds)
 

@@ -1,17 +1,24 @@
-"""The cluster behind the `cluster` fixture. It owns the ports, processes, connections and logs of one test."""
+"""The one way to start nodes. A `Cluster` owns the ports, processes, connections and logs of one test or benchmark.
+
+pytest gives it as the fixture `cluster`. A script puts this folder on `sys.path`, and enters `temporary_cluster`.
+"""
 
 from __future__ import annotations
 
 import socket
 import struct
+import sys
+import tempfile
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-from local_cluster import free_base_port
-from nodes import KAFKA_PORT_OFFSET, PORTS_PER_NODE, WITHIN_S, Node, ask, wait_until
+sys.path.extend(str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/redis"))
+
+from local_cluster import free_base_port, stop_when_terminated
+from nodes import KAFKA_PORT_OFFSET, PORTS_PER_NODE, WITHIN_S, Node, ask, await_leaders, wait_until
 from servers import redis_8, running, valkey
 from wire import Connection
 
@@ -34,17 +41,18 @@ class Cluster:
         environment: Callable[[int], Mapping[str, str]] = lambda _: {},
     ) -> list[Node]:
         """Bootstraps `count` nodes and waits until they serve. `environment` gives a node's variables by its index."""
-        base = free_base_port(count)
-        ports = [base + PORTS_PER_NODE * index for index in range(count)]
-        for index in range(count):
-            node = Node(self.binary, index, ports, self.directory, None, arguments, environment(index))
-            self.cleanup.callback(node.kill)
-            self.nodes.append(node)
+        self.launch(node_ports(count), arguments, environment)
         for node in self.nodes:
             self.await_ready(node)
         if "--redis" in arguments:
             self.until("all shards answer", lambda: all(isinstance(ask(node, "DBSIZE"), int) for node in self.nodes))
         return self.nodes
+
+    def start_shards(self, count: int, shards: int, arguments: Sequence[str] = ()) -> list[Node]:
+        """Bootstraps `count` nodes with so many Redis shards, and waits until each node knows all leaders. No shard gets a request."""
+        nodes = self.launch(node_ports(count), ("--redis", "--redis-shards", str(shards), *arguments))
+        await_leaders(nodes, shards)
+        return nodes
 
     def start_kafka(
         self, count: int = 1, arguments: Sequence[str] = (), environment: Callable[[int], Mapping[str, str]] = lambda _: {}
@@ -65,10 +73,19 @@ class Cluster:
 
         self.until("a data node is added", is_added)
         arguments = [*first.arguments, "--initial-cluster-state", "existing"]
-        node = Node(self.binary, len(self.nodes), ports, self.directory, None, arguments, environment)
-        self.cleanup.callback(node.kill)
-        self.nodes.append(node)
-        return node
+        return self._launch_node(len(self.nodes), ports, self.directory, arguments, environment or {})
+
+    def launch(
+        self,
+        ports: Sequence[int],
+        arguments: Sequence[str],
+        environment: Callable[[int], Mapping[str, str]] = lambda _: {},
+        directory: Path | None = None,
+    ) -> list[Node]:
+        """Starts a node at each of these `node_ports`, and does not wait. `directory` may hold their data, in n1, n2 and so on."""
+        for index in range(len(ports)):
+            self._launch_node(index, ports, directory or self.directory, arguments, environment(index))
+        return self.nodes
 
     def await_ready(self, node: Node) -> None:
         """Waits until the node's `/readyz` answers 200."""
@@ -98,6 +115,34 @@ class Cluster:
         self.cleanup.close()
         for log in sorted(self.directory.glob("*.log")):
             print(f"--- {log}\n{log.read_text(errors='replace')[-LOG_TAIL_CHARACTERS:]}")
+
+    def _launch_node(
+        self, index: int, ports: Sequence[int], directory: Path, arguments: Sequence[str], environment: Mapping[str, str]
+    ) -> Node:
+        node = Node(self.binary, index, ports, directory, None, arguments, environment)
+        self.cleanup.callback(node.kill)
+        self.nodes.append(node)
+        return node
+
+
+@contextmanager
+def temporary_cluster(binary: str, parent: str | Path | None = None) -> Iterator[Cluster]:
+    """A cluster without pytest, in a temporary directory below `parent`. It prints its logs after an error. SIGTERM ends it too."""
+    stop_when_terminated()
+    with tempfile.TemporaryDirectory(prefix="quorate-", dir=parent) as directory:
+        cluster = Cluster(binary, Path(directory))
+        with cluster.cleanup:
+            try:
+                yield cluster
+            except Exception:
+                cluster.close()
+                raise
+
+
+def node_ports(count: int) -> list[int]:
+    """Claims free ports for so many nodes, and returns the first port of each."""
+    base = free_base_port(count)
+    return [base + PORTS_PER_NODE * index for index in range(count)]
 
 
 def broker_count(node: Node) -> int:

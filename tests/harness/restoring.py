@@ -12,9 +12,8 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from clusters import Cluster, http
-from local_cluster import free_base_port
-from nodes import PORTS_PER_NODE, WITHIN_S, Node, PatientConnection, ask
+from clusters import Cluster, http, node_ports
+from nodes import WITHIN_S, Node, PatientConnection, ask
 from wire import Connection
 
 ACCOUNTS = [f"account:{number}" for number in range(24)]
@@ -63,18 +62,15 @@ def restore(
     for node in cluster.nodes:
         node.kill()
     directory = cluster.directory / f"from-{backup.name}"
-    base = free_base_port(count)
-    ports = [base + PORTS_PER_NODE * index for index in range(count)]
+    ports = node_ports(count)
     urls = {f"n{index + 1}": f"http://127.0.0.1:{port + 1}" for index, port in enumerate(ports)}
     members = ",".join(f"{name}={url}" for name, url in urls.items())
     for name, url in urls.items():
         identity = [f"--name={name}", f"--initial-cluster={members}", f"--initial-advertise-peer-urls={url}"]
         done = run(cluster, "snapshot", "restore", backup, f"--data-dir={directory / name}", "--json", *identity, *flags)
         inspect(json.loads(done.stdout))
-    cluster.nodes = [Node(cluster.binary, index, ports, directory, None, arguments) for index in range(count)]
-    for node in cluster.nodes:
-        cluster.cleanup.callback(node.kill)
-    for node in cluster.nodes:
+    cluster.nodes = []
+    for node in cluster.launch(ports, arguments, directory=directory):
         cluster.await_ready(node)
     return cluster.nodes
 

@@ -8,19 +8,17 @@ from __future__ import annotations
 
 import argparse
 import sys
-import tempfile
 import time
 from contextlib import closing
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from servers import quorate
+from clusters import temporary_cluster
 from wire import Connection, Error, Status
 
 CLIENTS = 30
-# Between the ports of one node and those of the next: see `quorate up --help`.
-PORTS_EACH = 10
 # How long a client may take to be told of an element that is there.
 TOLD_WITHIN_S = 10
 # In so many rounds the first client must be served first. If the order were random, that would happen in 4 of 1,000 runs.
@@ -30,13 +28,9 @@ FAIR_ROUNDS, ROUNDS_MAX = 3, 10
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the server")
-    parser.add_argument("--port", type=int, default=23_200, help="the first of thirty ports")
     options = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory() as name,
-        quorate(options.program, options.port, Path(name), nodes=3) as (port, _),
-    ):
-        ports = [port, port + PORTS_EACH, port + 2 * PORTS_EACH]
+    with temporary_cluster(options.program) as cluster:
+        ports = [node.redis_port for node in cluster.start(3)]
         each_element_comes_to_one_client(ports)
         a_client_that_has_gone_gets_nothing(ports)
         commands_behind_wait_too(ports)

@@ -25,7 +25,6 @@ import os
 import re
 import shlex
 import sys
-import tempfile
 import time
 from ast import literal_eval
 from collections import Counter
@@ -36,12 +35,13 @@ from pathlib import Path
 from types import ModuleType
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
 from batches import Batch, draw_batch
+from clusters import Cluster, temporary_cluster
 from differences import reason
 from grammar import KEYS, PRICES, Grammar, Words
-from nodes import cluster
-from servers import ELECTION_TIMEOUT, VALKEY, await_ready, running, valkey
+from servers import ELECTION_TIMEOUT, VALKEY, await_ready
 from waiters import Scenario, first_difference
 from wire import Connection, Error, Reply, Unordered
 
@@ -67,7 +67,6 @@ WALKS = {"WALK": "SCAN", "HWALK": "HSCAN", "SWALK": "SSCAN", "ZWALK": "ZSCAN"}
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the server that is compared with Valkey")
-    parser.add_argument("--port", type=int, default=23_100, help="the first port; each node takes ten")
     parser.add_argument("--commands", type=int, default=10_000, help="how many random commands to send")
     parser.add_argument("--seed", type=int, default=1, help="chooses the random commands")
     names = sorted(path.stem for path in Path(__file__).with_name("families").glob("*.py"))
@@ -79,12 +78,8 @@ def main() -> None:
     options = parser.parse_args()
     families = [importlib.import_module(f"families.{name}") for name in names if options.family in (None, name)]
     os.environ.update(ELECTION_TIMEOUT)
-    with (
-        tempfile.TemporaryDirectory() as name,
-        running(valkey(options.port, Path(name)), options.port, Path(name) / "valkey.log") as valkey_port,
-        candidate(options, Path(name) / "candidate") as port,
-    ):
-        comparison = Comparison(valkey_port, port, families)
+    with temporary_cluster(options.program) as cluster:
+        comparison = Comparison(cluster.start_valkey(), start_candidate(cluster, options), families)
         try:
             for part in options.parts or (PARTS[:2] if options.family else PARTS):
                 before = len(comparison.differences)
@@ -95,18 +90,13 @@ def main() -> None:
     sys.exit(status)
 
 
-@contextmanager
-def candidate(options: argparse.Namespace, directory: Path) -> Iterator[int]:
-    """The port of the server that is compared with Valkey."""
-    directory.mkdir()
-    port = options.port + 1
+def start_candidate(cluster: Cluster, options: argparse.Namespace) -> int:
+    """Starts the server that is compared with Valkey, and returns its port."""
     if Path(options.program).name == VALKEY:
-        with running(valkey(port, directory), port, directory / "valkey.log"):
-            yield port
-    else:
-        with cluster(options.program, port, directory, options.nodes, options.shards) as nodes:
-            await_ready(nodes[0].process, nodes[0].redis_port, nodes[0].log)
-            yield nodes[0].redis_port
+        return cluster.cleanup.enter_context(temporary_cluster(options.program)).start_valkey()
+    first = cluster.start_shards(options.nodes, options.shards)[0]
+    await_ready(first.process, first.redis_port, first.log)
+    return first.redis_port
 
 
 def run_part(comparison: Comparison, part: str, options: argparse.Namespace) -> None:

@@ -10,12 +10,13 @@ from __future__ import annotations
 
 import argparse
 import sys
-import tempfile
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import Node, ask, cluster, wait_until
+from clusters import temporary_cluster
+from nodes import Node, ask, wait_until
 from wire import Status
 
 NODES = 4
@@ -25,9 +26,9 @@ REPLICAS = 3
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=23_900, help="the first of forty ports")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), NODES, 1) as nodes:
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(NODES, 1)
         by_id = {node.member_id(): node for node in nodes}
         words = ("shards", "placement", "--replicas", str(REPLICAS))
         wait_until(nodes, "the number of replicas is set", lambda: nodes[0].command(*words) is not None)

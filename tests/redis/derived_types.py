@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import argparse
 import sys
-import tempfile
 from contextlib import closing
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import Node, ask, cluster, leader_of, wait_until
+from clusters import temporary_cluster
+from nodes import Node, ask, leader_of, wait_until
 from wire import Connection, Error, Reply
 
 BITS = range(0, 1 << 23, 99_991)
@@ -40,9 +41,9 @@ READS = [
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the server")
-    parser.add_argument("--port", type=int, default=24_300, help="the first of thirty ports")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), 3, 1) as nodes:
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(3, 1)
         # These commands are refused until all members have said that they know them.
         wait_until(nodes, "bits can be set", lambda: ask(nodes[0], "SETBIT", "ready", 0, 0) == 0)
         send(nodes[0], WRITES)

@@ -13,15 +13,16 @@ import os
 import shutil
 import signal
 import sys
-import tempfile
 import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import WITHIN_S, Node, ask, await_leaders, cluster, wait_until
+from clusters import temporary_cluster
+from nodes import WITHIN_S, Node, ask, await_leaders, wait_until
 from wire import Status
 
 NODES = 3
@@ -129,11 +130,11 @@ def check(nodes: list[Node], node: Node, values: dict[str, bytes]) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=23_600, help="the first of thirty ports")
     options = parser.parse_args()
     os.environ["QUORATE_EVENT_LOOPS"] = str(LOOPS)
     values: dict[str, bytes] = {}
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), NODES, LOOPS) as nodes:
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(NODES, LOOPS)
         for number, step in enumerate(STEPS):
             write(nodes, values, number)
             step(nodes)

@@ -13,15 +13,16 @@ import os
 import shutil
 import subprocess
 import sys
-import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
+from clusters import temporary_cluster
 from local_cluster import python_with
-from nodes import WITHIN_S, cluster, wait_until
+from nodes import WITHIN_S, wait_until
 from other_clients import HERE, NODES, SHARDS, install_from_npm, is_settled
 from servers import ELECTION_TIMEOUT, install_from_debian
 
@@ -80,7 +81,6 @@ def use_lock(ports: list[int]) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=23_830, help="the first of thirty ports")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     environment = install_libraries()
@@ -88,10 +88,8 @@ def main() -> None:
         sys.exit(subprocess.run(["python", __file__, *sys.argv[1:], "--inside"], env=environment, check=False).returncode)
 
     os.environ.update(ELECTION_TIMEOUT)
-    with (
-        tempfile.TemporaryDirectory() as name,
-        cluster(options.program, options.port, Path(name), NODES, SHARDS) as nodes,
-    ):
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(NODES, SHARDS)
         wait_until(nodes, "the leaders are spread", lambda: all(map(is_settled, nodes)))
         ports = [node.redis_port for node in nodes]
         use_lock(ports)

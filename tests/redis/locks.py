@@ -15,7 +15,6 @@ import resource
 import select
 import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -23,11 +22,13 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 sys.path.insert(0, str(ROOT / "tools"))
 
 from clients import PACKAGE
+from clusters import temporary_cluster
 from local_cluster import python_with
-from nodes import WITHIN_S, Node, ask, cluster, leader_of, wait_until
+from nodes import WITHIN_S, Node, ask, leader_of, wait_until
 from servers import ELECTION_TIMEOUT
 from wire import Connection, Error, Reply, Status, encode
 
@@ -42,14 +43,14 @@ HIT, LOAD, BUSY = Status("hit"), Status("load"), Status("busy")
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the server")
-    parser.add_argument("--port", type=int, default=23_940, help="the first of thirty ports")
     parser.add_argument("--clients", type=int, default=10_000, help="how many clients miss one key")
     options = parser.parse_args()
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     python = python_with("redis-py", PACKAGE)
     os.environ.update(ELECTION_TIMEOUT)
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), 3, 1) as nodes:
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(3, 1)
         wait_until(nodes, "all nodes know locks", lambda: all(ask(it, "LOCK.RELEASE", "none", 1) == 0 for it in nodes))
         wrong_commands_are_refused(nodes[0])
         the_loader_runs_once(nodes, options.clients)

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import argparse
 import sys
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -20,8 +19,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import WITHIN_S, Node, cluster, has_timed_out, wait_until
+from clusters import temporary_cluster
+from nodes import WITHIN_S, Node, has_timed_out, wait_until
 from wire import Connection, Error, Reply, Status
 
 NODES = 3
@@ -94,9 +95,9 @@ class Workload:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=24_500, help="the first of thirty ports")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), NODES, 1) as nodes:
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(NODES, 1)
         for check in CHECKS:
             check(nodes)
             print(check.__doc__)

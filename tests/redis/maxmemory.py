@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import argparse
 import sys
-import tempfile
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -17,9 +16,10 @@ from pathlib import Path
 from random import Random
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import Node, PatientConnection, ask, await_leaders, cluster, has_timed_out, leader_of, wait_until
-from servers import running, valkey
+from clusters import temporary_cluster
+from nodes import Node, PatientConnection, ask, await_leaders, has_timed_out, leader_of, wait_until
 from wire import Error, Reply, Status
 
 OK = Status("OK")
@@ -42,15 +42,13 @@ Words = Sequence[str | int]
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the server")
-    parser.add_argument("--port", type=int, default=24_400, help="the first of forty ports")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), 3, SHARDS) as nodes:
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(3, SHARDS)
         wait_until(nodes, "all nodes know the limit", lambda: all(isinstance(setting(node), bytes) for node in nodes))
         old_data_counts_and_writes_are_refused(nodes)
         sustained_writes_stay_near_the_limit(nodes)
-        port = options.port + 30
-        with running(valkey(port, Path(name)), port, Path(name) / "valkey.log"):
-            compare_hit_rates(nodes[0].redis_port, port)
+        compare_hit_rates(nodes[0].redis_port, cluster.start_valkey())
         the_limit_outlives_leaders_splits_and_restarts(nodes)
     print("the limit held")
 

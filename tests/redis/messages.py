@@ -13,17 +13,17 @@ import os
 import shlex
 import subprocess
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
 from clients import PACKAGE
-from nodes import Node, PatientConnection, ask, await_leaders, cluster, leader_of, wait_until
-from servers import running, valkey
+from clusters import temporary_cluster
+from nodes import Node, PatientConnection, ask, await_leaders, leader_of, wait_until
 from wire import Connection, Push, Reply, Status, encode
 
 SHARDS = 3
@@ -34,7 +34,6 @@ FLUSH = Push([b"invalidate", None])
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the server")
-    parser.add_argument("--port", type=int, default=24_200, help="the first of forty ports")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if not options.inside:
@@ -44,10 +43,8 @@ def main() -> None:
         sys.exit(subprocess.run([python, __file__, *sys.argv[1:], "--inside"], check=False).returncode)
     # An election flushes caches, so a busy machine must not cause one. A killed leader is still replaced quickly.
     os.environ["QUORATE_ELECTION_TIMEOUT"] = "3000"
-    with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
-        directory, port = Path(name), options.port + 30
-        stack.enter_context(running(valkey(port, directory), port, directory / "valkey.log"))
-        nodes = stack.enter_context(cluster(options.program, options.port, directory, 3, SHARDS))
+    with temporary_cluster(options.program) as cluster:
+        port, nodes = cluster.start_valkey(), cluster.start_shards(3, SHARDS)
         wait_until(nodes, "all nodes take messages", lambda: all(ask(node, "PUBLISH", "a", "b") == 0 for node in nodes))
         # A handover flushes caches, which Valkey would not do.
         assert nodes[0].command("shards", "placement", "--balancer", "off") is not None

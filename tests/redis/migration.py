@@ -14,7 +14,6 @@ import os
 import signal
 import subprocess
 import sys
-import tempfile
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -24,8 +23,11 @@ from random import Random
 from typing import Any
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import WITHIN_S, Node, PatientConnection, ask, await_leaders, cluster, wait_until
+from clusters import temporary_cluster
+from local_cluster import free_base_port
+from nodes import WITHIN_S, Node, PatientConnection, ask, await_leaders, wait_until
 from servers import ELECTION_TIMEOUT, running, valkey_program
 from wire import Connection, Error, Status, encode
 
@@ -73,11 +75,11 @@ class Setup:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary of Quorate")
-    parser.add_argument("--port", type=int, default=23_900, help="the first of forty ports")
     options = parser.parse_args()
     os.environ.update(ELECTION_TIMEOUT)
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port + 10, Path(name), 3, SHARDS) as nodes:
-        setup = Setup(options.program, valkey_program(), options.port, Path(name), nodes)
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(3, SHARDS)
+        setup = Setup(options.program, valkey_program(), free_base_port(1), cluster.directory, nodes)
         for check in (
             payloads_are_exchanged,
             restore_sends_the_same_events,

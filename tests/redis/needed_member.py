@@ -12,12 +12,13 @@ import argparse
 import os
 import shutil
 import sys
-import tempfile
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import Node, ask, cluster, wait_until
+from clusters import temporary_cluster
+from nodes import Node, ask, wait_until
 from operators import await_refusal, await_shards, insist, remove
 from wire import Status
 
@@ -39,9 +40,9 @@ def empty_the_disk(running: list[Node], node: Node) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=23_900, help="the first of fifty ports")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), NODES, 1) as nodes:
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(NODES, 1)
         by_id = {node.member_id(): node for node in nodes}
         insist(nodes, "shards", "placement", "--replicas", str(REPLICAS))
         await_shards(nodes, "two replicas have left", lambda shard: len(shard["members"]) == REPLICAS)

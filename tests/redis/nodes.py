@@ -7,8 +7,8 @@ import os
 import subprocess
 import time
 import urllib.request
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -99,20 +99,6 @@ class Node:
         with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/metrics", timeout=WITHIN_S) as answer:
             lines = answer.read().decode().splitlines()
         return sum(float(line.split()[-1]) for line in lines if line.startswith(name))
-
-
-@contextmanager
-def cluster(program: str, port: int, directory: Path, count: int, shards: int) -> Iterator[list[Node]]:
-    """So many nodes, whose hash keyspace begins with so many shards. Each of the shards has a leader."""
-    ports = [port + PORTS_PER_NODE * number for number in range(count)]
-    nodes: list[Node] = []
-    try:
-        nodes.extend(Node(program, number, ports, directory, shards) for number in range(count))
-        await_leaders(nodes, shards)
-        yield nodes
-    finally:
-        for node in nodes:
-            node.kill()
 
 
 def await_leaders(nodes: Sequence[Node], shards: int) -> None:

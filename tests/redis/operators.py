@@ -13,7 +13,6 @@ import os
 import shutil
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
@@ -21,8 +20,10 @@ from pathlib import Path
 from typing import Any
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import PORTS_PER_NODE, WITHIN_S, Node, ask, cluster, wait_until
+from clusters import node_ports, temporary_cluster
+from nodes import PORTS_PER_NODE, WITHIN_S, Node, ask, await_leaders, wait_until
 from wire import Connection, Error, Reply
 
 LOOPS = 2
@@ -76,6 +77,11 @@ def join(nodes: list[Node]) -> None:
     add = ("member", "add", name, "--peer-urls", f"http://127.0.0.1:{ports[-1] + 1}")
     wait_until(nodes, f"{name} is added", lambda: bool(first.command(*add)) or is_member(first, ports[-1]))
     nodes.append(Node(first.program, len(nodes), ports, first.log.parent, SHARDS))
+
+
+def kill_all(nodes: list[Node]) -> None:
+    for node in nodes:
+        node.kill()
 
 
 def is_member(asked: Node, port: int) -> bool:
@@ -235,11 +241,14 @@ def answers_all(node: Node, expected: dict[Words, Reply]) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=23_700, help="the first of forty ports")
     options = parser.parse_args()
     os.environ["QUORATE_EVENT_LOOPS"] = str(LOOPS)
     expected: dict[Words, Reply] = {}
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), 1, SHARDS) as nodes:
+    with temporary_cluster(options.program) as cluster:
+        # The ports after the first node's are claimed for the members that join.
+        nodes = cluster.launch(node_ports(4)[:1], ["--redis", "--redis-shards", str(SHARDS)])
+        cluster.cleanup.callback(kill_all, nodes)
+        await_leaders(nodes, SHARDS)
         for number, step in enumerate(STEPS):
             write(nodes, expected, number)
             step(nodes)

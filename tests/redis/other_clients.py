@@ -13,14 +13,15 @@ import os
 import shutil
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
+from clusters import temporary_cluster
 from local_cluster import TARGET, node_modules_with
-from nodes import WITHIN_S, Node, ask, cluster, wait_until
+from nodes import WITHIN_S, Node, ask, wait_until
 from servers import ELECTION_TIMEOUT, install_from_debian
 from wire import Status
 
@@ -65,17 +66,14 @@ def is_settled(node: Node) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=23_800, help="the first of thirty ports")
     options = parser.parse_args()
     home = (TARGET / "redis-clients").resolve()
     environment = install_from_npm("redis-clients-npm", PACKAGES)
     install_phpredis()
     commands = [["node", str(HERE / "node_clients.cjs")], [build_rust_client(home)], ["php", str(HERE / "php_client.php")]]
     os.environ.update(ELECTION_TIMEOUT)
-    with (
-        tempfile.TemporaryDirectory() as name,
-        cluster(options.program, options.port, Path(name), NODES, SHARDS) as nodes,
-    ):
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(NODES, SHARDS)
         wait_until(nodes, "the leaders are spread", lambda: all(map(is_settled, nodes)))
         ports = [str(nodes[0].redis_port), str(nodes[0].redis_port + 1)]
         for command in commands:

@@ -9,14 +9,15 @@ from __future__ import annotations
 import argparse
 import select
 import sys
-import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import Node, PatientConnection, ask, await_leaders, cluster, leader_of, wait_until
+from clusters import temporary_cluster
+from nodes import Node, PatientConnection, ask, await_leaders, leader_of, wait_until
 from wire import Connection, Error, Reply, Status
 
 # It loses a token unless nothing comes between its read and its write.
@@ -59,9 +60,9 @@ REFUSED = [
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the server")
-    parser.add_argument("--port", type=int, default=24_000, help="the first of thirty ports")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), 3, 1) as nodes:
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(3, 1)
         for node in nodes:
             await_scripts(node)
         digest = ask(nodes[0], "SCRIPT", "LOAD", APPEND)

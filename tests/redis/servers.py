@@ -35,14 +35,14 @@ class ServerError(Exception):
 
 
 @contextmanager
-def quorate(program: str, port: int, directory: Path, nodes: int = 1) -> Iterator[tuple[int, int]]:
+def quorate(program: str, port: int, directory: Path) -> Iterator[tuple[int, int]]:
     """The ports for any client and for cluster clients of a node of Quorate, or of the program `standalone`, which is only the
-    API. `port` and those behind it must be free: ten for each node."""
+    API. Ten ports from `port` on must be free."""
     if Path(program).name != "quorate":
         with running([program, str(port), str(port + 1)], port, directory / "quorate.log"):
             yield port, port + 1
         return
-    command = [program, "up", "--nodes", str(nodes), "--base-port", str(port), "--dir", str(directory / "quorate")]
+    command = [program, "up", "--nodes", "1", "--base-port", str(port), "--dir", str(directory / "quorate")]
     # The client and the peer port come first.
     environment = {"QUORATE_REDIS": "true", "QUORATE_REDIS_PORT_OFFSET": "2"}
     with running(command, port + 2, directory / "quorate.log", environment):

@@ -12,14 +12,15 @@ from __future__ import annotations
 import argparse
 import signal
 import sys
-import tempfile
 import time
 from collections import Counter
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import Node, ask, await_leaders, cluster, wait_until
+from clusters import temporary_cluster
+from nodes import Node, ask, await_leaders, wait_until
 from wire import Status
 
 NODES = 3
@@ -34,12 +35,9 @@ BYTES_PER_MESSAGE_ASLEEP = 64
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=23_400, help="the first of thirty ports")
     options = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory() as name,
-        cluster(options.program, options.port, Path(name), NODES, SHARDS) as nodes,
-    ):
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(NODES, SHARDS)
         words = [word for number in range(KEYS) for word in (f"key:{number}", "value")]
         write(nodes, "MSET", *words)
         write(nodes, "SET", "brief", "value", "EX", EXPIRES_AFTER_S)

@@ -14,7 +14,6 @@ from __future__ import annotations
 import argparse
 import random
 import sys
-import tempfile
 import threading
 import time
 from dataclasses import dataclass
@@ -22,8 +21,10 @@ from functools import partial
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import Node, ask, await_leaders, cluster, wait_until
+from clusters import temporary_cluster
+from nodes import Node, ask, await_leaders, wait_until
 from wire import Connection, Reply, Status
 
 NODES = 5
@@ -83,9 +84,9 @@ class Client(threading.Thread):
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=23_300, help="the first of fifty ports")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), NODES, 1) as nodes:
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(NODES, 1)
         stored = {f"stored:{number}": f"{number:0100}" for number in range(STORED)}
         words = [word for pair in stored.items() for word in pair]
         wait_until(nodes, "keys are stored", lambda: ask(nodes[0], "MSET", *words) == Status("OK"))

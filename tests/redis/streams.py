@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import argparse
 import sys
-import tempfile
 from pathlib import Path
 from typing import Any
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from nodes import Node, ask, cluster, leader_of, wait_until
+from clusters import temporary_cluster
+from nodes import Node, ask, leader_of, wait_until
 from wire import Connection, Error, Status
 
 CLIENTS = 8
@@ -23,9 +24,9 @@ CLIENTS = 8
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=24_100, help="the first of thirty ports")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), 3, 1) as nodes:
+    with temporary_cluster(options.program) as cluster:
+        nodes = cluster.start_shards(3, 1)
         # Streams are refused until all members are known to have them.
         for node in nodes:
             await_streams(nodes, node)

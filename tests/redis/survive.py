@@ -10,19 +10,16 @@ were acknowledged, and at most the number that were sent.
 from __future__ import annotations
 
 import argparse
-import os
 import random
-import signal
-import subprocess
 import sys
-import tempfile
 import threading
 import time
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from servers import quorate
+from clusters import temporary_cluster
 from wire import Connection
 
 NODES = 5
@@ -65,21 +62,17 @@ class Client(threading.Thread):
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the binary quorate")
-    parser.add_argument("--port", type=int, default=23_200, help="the first of fifty ports")
     options = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory() as name,
-        quorate(options.program, options.port, Path(name), NODES) as (port, _),
-    ):
-        ports = [port + 10 * node for node in range(NODES)]
+    with temporary_cluster(options.program) as cluster:
+        ports = [node.redis_port for node in cluster.start(NODES)]
         stop = threading.Event()
         clients = [Client(number, ports, stop) for number in range(CLIENTS)]
         for client in clients:
             client.start()
         time.sleep(BEFORE_S)
-        killed = leaders_first(Connection(port + 1), port + 1)[:KILLED]
+        killed = leaders_first(Connection(ports[0] + 1), ports[0] + 1)[:KILLED]
         for node in killed:
-            kill(Path(name) / "quorate" / f"n{node + 1}")
+            cluster.nodes[node].kill()
         # By then the answers to what was under way have come, or have timed out.
         time.sleep(ANSWER_WITHIN_S)
         for client in clients:
@@ -115,13 +108,6 @@ def judge(clients: list[Client], connection: Connection, killed: list[int]) -> i
     names = " and ".join(f"n{node + 1}" for node in killed)
     print(f"killed {names}; {acknowledged} additions acknowledged, {wrong} counters wrong; longest gap {gap:.1f} s")
     return 1 if wrong else 0
-
-
-def kill(directory: Path) -> None:
-    """Kills the node whose data is in a directory."""
-    found = subprocess.run(["pgrep", "-f", f"serve.*{directory}/"], capture_output=True, text=True, check=True)
-    for process in found.stdout.split():
-        os.kill(int(process), signal.SIGKILL)
 
 
 if __name__ == "__main__":

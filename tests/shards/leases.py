@@ -6,20 +6,17 @@
 
 from __future__ import annotations
 
-import os
 import re
-import signal
 import sys
-import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "harness"))
+from clusters import Cluster, temporary_cluster
 from informers import EVERYTHING, b64, put, until
-from local_cluster import QuorateCluster, stop_when_terminated
 from resharding import OPENER, Json, Refused, ask, wait_for_rest
 
 # More than one page of a shard has.
@@ -168,12 +165,11 @@ def one_large_key(endpoint: str) -> None:
     print("old versions of one key split no shard, and a second large key does")
 
 
-def lost_majority(cluster: QuorateCluster, token: str) -> None:
-    endpoint = cluster.endpoints()[0]
+def lost_majority(cluster: Cluster, endpoint: str, token: str) -> None:
     ask(endpoint, "shards/configure", token, replicas=1)
     wait_for_rest(endpoint, token, replicas=1)
-    os.kill(cluster.pids()[2], signal.SIGKILL)
-    log = cluster.directory / "cluster" / "n1" / "log"
+    cluster.nodes[2].kill()
+    log = cluster.nodes[0].log
     until("the log says so", lambda: "shards have no leader" in log.read_text())
     with OPENER.open(f"http://{endpoint}/metrics") as answer:
         assert re.search("^quorate_etcd_shards_leaderless [1-9]", answer.read().decode(), re.MULTILINE)
@@ -187,18 +183,15 @@ def lost_majority(cluster: QuorateCluster, token: str) -> None:
 
 
 def main() -> None:
-    stop_when_terminated()
-    with (
-        tempfile.TemporaryDirectory(prefix="quorate-shards-") as folder,
-        QuorateCluster(sys.argv[1], Path(folder) / "c", 3, ["--shards", "4"]) as cluster,
-    ):
-        wait_for_rest(cluster.endpoints()[0])
-        busy_keys(cluster.endpoints())
-        large_lease(cluster.endpoints()[1])
-        one_large_key(cluster.endpoints()[0])
-        permissions(cluster.endpoints()[2])
-        changing_users(cluster.endpoints())
-        lost_majority(cluster, ask(cluster.endpoints()[0], "auth/authenticate", name="root", password="root")["token"])
+    with temporary_cluster(sys.argv[1]) as cluster:
+        endpoints = [f"127.0.0.1:{node.port}" for node in cluster.start(3, ["--shards", "4"])]
+        wait_for_rest(endpoints[0])
+        busy_keys(endpoints)
+        large_lease(endpoints[1])
+        one_large_key(endpoints[0])
+        permissions(endpoints[2])
+        changing_users(endpoints)
+        lost_majority(cluster, endpoints[0], ask(endpoints[0], "auth/authenticate", name="root", password="root")["token"])
 
 
 if __name__ == "__main__":
