@@ -12,7 +12,6 @@ mod pool;
 mod received;
 mod segment;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
 

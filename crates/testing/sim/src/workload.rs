@@ -82,6 +82,76 @@ pub trait Workload<P: Protocol> {
     fn verdict(&mut self, cluster: &Cluster<'_, P>) -> Result<(), String>;
 }
 
+/// With a borrowed workload, the simulator is compiled once for a protocol, and not once for each type of workload.
+impl<P: Protocol> Workload<P> for &mut (dyn Workload<P> + '_) {
+    fn start(&mut self, clients: &mut Clients<'_, P>) {
+        (**self).start(clients);
+    }
+
+    fn wake(&mut self, token: u64, clients: &mut Clients<'_, P>) {
+        (**self).wake(token, clients);
+    }
+
+    fn reply(
+        &mut self,
+        node: NodeId,
+        id: RequestId,
+        response: P::Response,
+        clients: &mut Clients<'_, P>,
+    ) {
+        (**self).reply(node, id, response, clients);
+    }
+
+    fn crashed(
+        &mut self,
+        node: NodeId,
+        orphans: &BTreeSet<RequestId>,
+        clients: &mut Clients<'_, P>,
+    ) {
+        (**self).crashed(node, orphans, clients);
+    }
+
+    fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, P>) {
+        (**self).booted(node, clients);
+    }
+
+    fn lost_memory(&mut self, node: NodeId, loss: Loss, clients: &mut Clients<'_, P>) {
+        (**self).lost_memory(node, loss, clients);
+    }
+
+    fn delivers(&mut self, message: &P::Message) {
+        (**self).delivers(message);
+    }
+
+    fn reaches_damaged(&mut self, from: NodeId, message: &P::Message, cluster: &Cluster<'_, P>) {
+        (**self).reaches_damaged(from, message, cluster);
+    }
+
+    fn stepped(&mut self, node: NodeId, clients: &mut Clients<'_, P>) {
+        (**self).stepped(node, clients);
+    }
+
+    fn healed(&mut self, clients: &mut Clients<'_, P>) {
+        (**self).healed(clients);
+    }
+
+    fn keeps_down(&self, node: NodeId) -> bool {
+        (**self).keeps_down(node)
+    }
+
+    fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, P>) -> Result<(), String> {
+        (**self).invariant(stepped, cluster)
+    }
+
+    fn is_done(&self) -> bool {
+        (**self).is_done()
+    }
+
+    fn verdict(&mut self, cluster: &Cluster<'_, P>) -> Result<(), String> {
+        (**self).verdict(cluster)
+    }
+}
+
 /// The nodes, to look at.
 pub struct Cluster<'a, P: Protocol> {
     pub(crate) now: Time,

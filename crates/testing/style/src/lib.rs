@@ -129,3 +129,15 @@ pub fn replaced_names(replaced: &str, file: &str, text: &str) -> Vec<String> {
     }
     found
 }
+
+/// The unit tests and examples in a source file that the manifest of its crate keeps from running.
+pub fn switched_off_tests(manifest: &str, file: &str, text: &str) -> Vec<String> {
+    let lines = || text.lines().map(str::trim_start);
+    let has_test = lines().any(|line| line == "#[test]" || line.starts_with("#[tokio::test"));
+    let docs = lines().filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
+    let mut languages = docs.filter_map(|line| line.trim().strip_prefix("```")).step_by(2);
+    let has_example = languages.any(|language| !matches!(language, "text" | "sh"));
+    let switches = [("test = false", has_test), ("doctest = false", has_example)];
+    let wrong = switches.iter().filter(|(off, has)| *has && manifest.lines().any(|it| it == *off));
+    wrong.map(|(off, _)| format!("{file}: remove `{off}` from its Cargo.toml")).collect()
+}

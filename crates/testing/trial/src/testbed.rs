@@ -96,9 +96,18 @@ impl Testbed {
     /// Runs one workload. A node of the next version knows a later feature level than its configuration says.
     pub(crate) fn simulate<W: Workload<Node>>(
         &self,
-        workload: W,
+        mut workload: W,
         configure: &dyn Fn(&mut Config),
     ) -> Outcome<W> {
+        let Outcome { result, trace, .. } = self.simulate_borrowed(&mut workload, configure);
+        Outcome { result, trace, workload }
+    }
+
+    fn simulate_borrowed<'a>(
+        &self,
+        workload: &'a mut dyn Workload<Node>,
+        configure: &dyn Fn(&mut Config),
+    ) -> Outcome<&'a mut dyn Workload<Node>> {
         let mut configs: Vec<Config> = self.disks.keys().map(|node| self.config(*node)).collect();
         configs.iter_mut().for_each(configure);
         let upgrade = |config: &Config| {

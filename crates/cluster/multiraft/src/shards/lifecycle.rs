@@ -13,7 +13,7 @@
 //! *Old directories.* After a restart, the node's replica of root may be behind, and show a directory from before a replica came
 //! here. So the node keeps the version of the newest directory that it has followed, and creates or removes by no older one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::Poll;
 

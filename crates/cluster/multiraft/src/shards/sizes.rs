@@ -3,8 +3,6 @@
 //! Each report is an entry of root's log, and the size of a store swings with its flushes and merges. So only a large change
 //! that lasts is reported.
 
-use std::collections::BTreeMap;
-
 use crate::directory::{Directory, ShardEntry};
 use crate::{Host, Model, Shards};
 use quorate_core::CollectMap;

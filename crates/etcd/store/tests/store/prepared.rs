@@ -52,7 +52,7 @@ proptest! {
             };
             while read.read(|kv| take_some(&mut kvs, kv)).unwrap() {}
             prop_assert_eq!(&kvs, &whole);
-            prop_assert_eq!(measure.bytes, expected.kvs.iter().map(size).sum::<u64>());
+            prop_assert_eq!(measure.bytes, expected.kvs.iter().map(size).sum::<usize>());
             prop_assert_eq!(measure.kvs, kvs.len());
             let RangeResponse { revision, count, more, kvs: expected } = expected;
             prop_assert_eq!((measure.revision, measure.count, measure.more), (revision, count, more));

@@ -4,6 +4,7 @@ mod by_hand;
 mod compared;
 mod pictures;
 mod rings_and_snapshots;
+mod sample;
 mod shown;
 mod system;
 mod told;

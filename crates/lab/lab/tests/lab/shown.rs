@@ -2,7 +2,7 @@
 //!
 //! What they find is compared with what was recorded in each row's `status.txt`, which the command line and the page show;
 //! so each claim that they show was tested. `QUORATE_RECORD=1` writes it again, and `QUORATE_RECORD=traces` the traces alone,
-//! within seconds.
+//! within seconds. Unless that variable or `QUORATE_SEEDS=all` is set, only a [sample](crate::sample) of the searches runs.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -15,6 +15,8 @@ use quorate_lab::{
     Verdicts, catalogue,
 };
 use quorate_trace::story::{Story, folded};
+
+use crate::sample;
 
 /// The seeds with which the claims of a row are tried.
 const SEEDS: u64 = 200;
@@ -145,6 +147,10 @@ fn everything(row: &dyn Row) {
         about.scenarios.iter().for_each(|scenario| drop(played(row, scenario)));
         return;
     }
+    every_claim_is_broken_by_something(row);
+    if !sample::runs_all_seeds() {
+        return sample::check(row);
+    }
     let mut found = String::new();
     let mut note = |line: String| writeln!(found, "{line}").expect("a string takes all");
     let mut tally = Tally::new(about.claims);
@@ -180,7 +186,6 @@ fn everything(row: &dyn Row) {
     for curve in about.curves {
         note(drawn(row, curve));
     }
-    every_claim_is_broken_by_something(row);
     every_promise_holds_somewhere(row, &tally);
     compare(&folder(row).join("status.txt"), &found);
 }
@@ -287,13 +292,13 @@ fn hold(row: &dyn Row, setup: &Setup, tally: &mut Tally) {
 }
 
 /// Demands that no claim breaks in one run, and counts its verdicts.
-fn count(row: &dyn Row, setup: &Setup, tally: &mut Tally) {
+pub(crate) fn count(row: &dyn Row, setup: &Setup, tally: &mut Tally) {
     if let Some(broken) = row.count(setup, tally, TO_THE_END).expect("the setup is sound") {
         panic!("{broken}\nsee it again: quorate lab run {} '{setup}'", row.about().name);
     }
 }
 
-fn explored(row: &dyn Row, scope: usize) -> String {
+pub(crate) fn explored(row: &dyn Row, scope: usize) -> String {
     let limits = Limits { threads: 1, states_max: None };
     let found = row.explore(scope, None, limits, &mut |_| true).expect("the scope is sound");
     let name = row.about().name;
@@ -336,17 +341,7 @@ fn caught(row: &dyn Row, mutant: &Mutant) -> String {
     ways.extend(by_seed.map(|(seed, _)| format!("seed {seed}")));
     let by_drawn = first_drawn(row, MUTANT_DRAWN, Some(mutant.name), Some(mutant.breaks));
     ways.extend(by_drawn.map(|(setup, _)| format!("drawn setting {}", setup.seed)));
-    // What breaks without the mutant shows nothing of it.
-    let scopes = row.boundaries().into_iter().zip(1..).filter(|(breaks, _)| breaks.is_none());
-    for (_, scope) in scopes {
-        let limits = Limits { threads: 1, states_max: Some(MUTANT_STATES) };
-        let found = row.explore(scope, Some(mutant.name), limits, &mut |_| true);
-        let shortest = found.expect("the scope is sound").broken;
-        if let Some(shortest) = shortest.filter(|it| it.broken.claim == mutant.breaks) {
-            ways.push(format!("{} steps", shortest.steps));
-            break;
-        }
-    }
+    ways.extend(shortest_catch(row, mutant));
     assert!(
         !ways.is_empty(),
         "{} is not caught, neither by {MUTANT_SEEDS} seeds, nor by {MUTANT_DRAWN} drawn settings, nor by exploration",
@@ -355,7 +350,22 @@ fn caught(row: &dyn Row, mutant: &Mutant) -> String {
     format!("mutant {} breaks {}: {}", mutant.name, mutant.breaks, ways.join(", "))
 }
 
-fn played(row: &dyn Row, scenario: &Scenario) -> String {
+/// The steps in which an exploration catches a mutant, if one does.
+pub(crate) fn shortest_catch(row: &dyn Row, mutant: &Mutant) -> Option<String> {
+    // What breaks without the mutant shows nothing of it.
+    let scopes = row.boundaries().into_iter().zip(1..).filter(|(breaks, _)| breaks.is_none());
+    for (_, scope) in scopes {
+        let limits = Limits { threads: 1, states_max: Some(MUTANT_STATES) };
+        let found = row.explore(scope, Some(mutant.name), limits, &mut |_| true);
+        let shortest = found.expect("the scope is sound").broken;
+        if let Some(shortest) = shortest.filter(|it| it.broken.claim == mutant.breaks) {
+            return Some(format!("{} steps", shortest.steps));
+        }
+    }
+    None
+}
+
+pub(crate) fn played(row: &dyn Row, scenario: &Scenario) -> String {
     let setup = row.calm_setup_with(scenario.setup).expect("the setup of a scenario is sound");
     let ran = row.run(&setup, true, TO_THE_END).expect("the setup of a scenario is sound");
     let outcome = match (&ran.result, scenario.expected) {
@@ -389,7 +399,7 @@ fn played(row: &dyn Row, scenario: &Scenario) -> String {
 /// How long a message takes while costs are measured.
 const HOP_MS: u64 = 10;
 
-fn cost(row: &dyn Row) -> Option<String> {
+pub(crate) fn cost(row: &dyn Row) -> Option<String> {
     let mut lines = Vec::new();
     for nodes in [3, 5] {
         let (delays, messages) = row.cost(nodes)?;
@@ -427,7 +437,7 @@ fn drawn(row: &dyn Row, curve: &Curve) -> String {
 }
 
 /// Where a row keeps its harness, its traces, and what its tests found.
-fn folder(row: &dyn Row) -> PathBuf {
+pub(crate) fn folder(row: &dyn Row) -> PathBuf {
     let About { name, family, .. } = row.about();
     home().join("src/rows").join(family.name()).join(name)
 }
@@ -449,7 +459,7 @@ pub(crate) fn compare(file: &Path, found: &str) {
     assert!(
         recorded == found,
         "{} is not what was recorded; the first difference is {differs:?}. If it is right, record it: QUORATE_RECORD=1 \
-         cargo test -p quorate-lab\n{found}",
+         cargo test --release -p quorate-lab\n{found}",
         file.display()
     );
 }

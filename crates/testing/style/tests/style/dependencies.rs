@@ -8,7 +8,7 @@ const WITHOUT_LAB: &str = "--package quorate --no-default-features";
 const WITH_LAB: &str = "--package quorate";
 
 /// A line for each package of a build: `NAME VERSION (FOLDER) FEATURES`. The folders of our crates begin with `crates`.
-fn packages(selection: &str, edges: &str) -> BTreeSet<String> {
+pub(crate) fn packages(selection: &str, edges: &str) -> BTreeSet<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("the workspace");
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--locked", edges, "--prefix=none", "--color=never", "--format={p} {f}"])

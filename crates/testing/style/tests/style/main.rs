@@ -1,12 +1,14 @@
 //! The whole workspace keeps to the checks, and each check finds what it is for.
 
 mod dependencies;
+mod profiles;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_style::{
     long_comments, long_functions, missing_paths, repeated_passages, replaced_names,
+    switched_off_tests,
 };
 
 const REPLACED: &str = include_str!("../../replaced.txt");
@@ -78,6 +80,20 @@ fn no_passage_stands_in_three_rows_of_the_lab() {
     let text = |name: &str| fs::read_to_string(root().join(name)).expect("the file can be read");
     let rows: Vec<_> = names.iter().map(|name| (name.clone(), text(name))).collect();
     assert_none(&repeated_passages(&rows));
+}
+
+/// A crate without unit tests or examples builds no program for them. Cargo would then skip a new one without a word.
+#[test]
+fn no_test_is_switched_off() {
+    assert_none(&violations(".rs", |file, text| {
+        let Some((folder, _)) = file.split_once("/src/") else { return Vec::new() };
+        let manifest = fs::read_to_string(root().join(folder).join("Cargo.toml"));
+        switched_off_tests(&manifest.unwrap_or_default(), file, text)
+    }));
+    let (off, example) = ("test = false\ndoctest = false\n", "/// ```\n/// run();\n/// ```\n");
+    assert_eq!(switched_off_tests(off, "a.rs", &format!("{example}    #[test]\n")).len(), 2);
+    assert_eq!(switched_off_tests(off, "a.rs", "//! ```text\n//! ```\n").len(), 0);
+    assert_eq!(switched_off_tests("test = false\n", "a.rs", example).len(), 0);
 }
 
 /// `Cargo.toml` turns debug assertions off for our crates, so no test would evaluate one.

@@ -2,7 +2,7 @@
 //!
 //! It shows what is stored, expired fields included. Their removal is a later change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::Bytes;
