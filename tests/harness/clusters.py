@@ -24,6 +24,8 @@ from wire import Connection
 
 LOG_TAIL_CHARACTERS = 4000
 FOUR_SHARDS = ("--redis", "--redis-shards", "4")
+# For tests whose claim an election would rightly break. A stall of the host must not cause one.
+NO_ELECTIONS = ("--election-timeout", "5000")
 
 
 class Cluster:
@@ -90,6 +92,16 @@ class Cluster:
     def await_ready(self, node: Node) -> None:
         """Waits until the node's `/readyz` answers 200."""
         wait_until([node], f"{node.name} is ready", lambda: http(node, "/readyz")[0] == 200)
+
+    def settle_leaders(self) -> None:
+        """Waits until each Redis shard has its preferred leader, and turns the balancer off. See also `NO_ELECTIONS`."""
+
+        def is_settled(node: Node) -> bool:
+            shards = node.shards()
+            return bool(shards) and all(it["leader"] and it["preferred_leader"] in (0, it["leader"]) for it in shards)
+
+        self.until("the leaders are in place", lambda: all(map(is_settled, self.nodes)))
+        self.until("the balancer is off", lambda: self.nodes[0].command("shards", "placement", "--balancer", "off") is not None)
 
     def until(self, what: str, condition: Callable[[], bool]) -> None:
         """Waits for a condition. Fails early if a running node exits."""

@@ -1,10 +1,9 @@
 """SIGTERM is invisible to the clients of other nodes."""
 
 import signal
-from contextlib import closing, suppress
 
 import pytest
-from clusters import FOUR_SHARDS
+from clusters import FOUR_SHARDS, NO_ELECTIONS
 from eventual_keys import declare
 from steady_load import TAGS, etcd_client, eventual_client, load, redis_client, task_client
 
@@ -36,15 +35,7 @@ def test_a_rolling_restart_gives_no_error_on_either_api(cluster, arguments):
 
 
 def test_subscribers_stay_connected_and_miss_nothing(cluster):
-    cluster.start(3, FOUR_SHARDS)
-    # A stall of the machine can cause an election, which rightly disconnects subscribers. A faulty transfer does so every time.
-    for _ in range(4):
-        with suppress(ConnectionError):
-            return restart_under_subscribers(cluster)
-    return restart_under_subscribers(cluster)
-
-
-def restart_under_subscribers(cluster):
+    cluster.start(3, [*FOUR_SHARDS, *NO_ELECTIONS])
     publisher, subscriber, writer, notified = (cluster.connect() for _ in range(4))
     writer.ask("CONFIG", "SET", "notify-keyspace-events", "E$")
     subscriber.ask("SUBSCRIBE", "news")
@@ -59,7 +50,7 @@ def restart_under_subscribers(cluster):
         writer.ask("SET", number, "value")
         assert notified.read()[2] == b"%d" % number
 
-    with closing(subscriber), closing(notified), load(cluster, [publish, write]) as await_progress:
+    with load(cluster, [publish, write]) as await_progress:
         restart_in_turn(cluster, cluster.nodes[1:], await_progress)
 
 

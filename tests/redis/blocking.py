@@ -15,14 +15,13 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from clusters import temporary_cluster
+from clusters import FOUR_SHARDS, NO_ELECTIONS, temporary_cluster
+from nodes import WITHIN_S
 from wire import Connection, Error, Status
 
 CLIENTS = 30
-# How long a client may take to be told of an element that is there.
+# A wait of half a second ends within this time.
 TOLD_WITHIN_S = 10
-# In so many rounds the first client must be served first. If the order were random, that would happen in 4 of 1,000 runs.
-FAIR_ROUNDS, ROUNDS_MAX = 3, 10
 
 
 def main() -> None:
@@ -30,7 +29,8 @@ def main() -> None:
     parser.add_argument("program", help="the server")
     options = parser.parse_args()
     with temporary_cluster(options.program) as cluster:
-        ports = [node.redis_port for node in cluster.start(3)]
+        ports = [node.redis_port for node in cluster.start(3, [*FOUR_SHARDS, *NO_ELECTIONS])]
+        cluster.settle_leaders()
         each_element_comes_to_one_client(ports)
         a_client_that_has_gone_gets_nothing(ports)
         commands_behind_wait_too(ports)
@@ -39,40 +39,20 @@ def main() -> None:
 
 
 def each_element_comes_to_one_client(ports: list[int]) -> None:
-    """On a busy machine, a client that asks a moment later may block first."""
-    fair = 0
-    for _ in range(ROUNDS_MAX):
-        fair += is_first_served_first(ports)
-        if fair == FAIR_ROUNDS:
-            return
-    raise AssertionError(f"the first client was served first in {fair} of {ROUNDS_MAX} rounds")
-
-
-def is_first_served_first(ports: list[int]) -> bool:
-    """Gives each of many waiting clients one element. Returns whether the one that has waited longest got the first."""
+    """The clients are served in the order in which they have blocked."""
     waiting = [Connection(ports[number % len(ports)]) for number in range(CLIENTS)]
-    for client in waiting:
-        # A node may not serve its clients yet.
-        client.ask("LLEN", "jobs")
-    for client in waiting:
+    for number, client in enumerate(waiting):
         client.send("BLPOP", "none", "jobs", 0)
-        # Those who come later wait behind.
-        time.sleep(0.01)
-    time.sleep(0.1)
+        # A client counts as blocked once it has its place in the queues of all its shards.
+        await_blocked(ports[number % len(ports)], number // len(ports) + 1)
     producer = Connection(ports[0])
-    producer.ask("RPUSH", "jobs", 0)
-    began = time.monotonic()
-    while producer.ask("LLEN", "jobs") != 0:
-        assert time.monotonic() - began < TOLD_WITHIN_S, "no client takes the element"
-    print(f"the first element was taken after {(time.monotonic() - began) * 1000:.0f} ms")
-    for job in range(1, CLIENTS):
+    for job in range(CLIENTS):
         producer.ask("RPUSH", "jobs", job)
-    found = [int(reply[1]) for reply in map(Connection.read, waiting) if isinstance(reply, list)]  # type: ignore[arg-type]
-    assert sorted(found) == list(range(CLIENTS)), found
+    found = [client.read() for client in waiting]
+    assert found == [[b"jobs", b"%d" % job] for job in range(CLIENTS)], found
     assert producer.ask("LLEN", "jobs") == 0
     for client in (*waiting, producer):
         client.close()
-    return found[0] == 0
 
 
 def a_client_that_has_gone_gets_nothing(ports: list[int]) -> None:
@@ -89,7 +69,7 @@ def a_client_that_has_gone_gets_nothing(ports: list[int]) -> None:
 
 def await_blocked(port: int, count: int) -> None:
     """Waits until a node has so many blocked clients."""
-    deadline = time.monotonic() + TOLD_WITHIN_S
+    deadline = time.monotonic() + WITHIN_S
     with closing(Connection(port)) as connection:
         while f"blocked_clients:{count}\r\n".encode() not in connection.ask("INFO", "clients"):  # type: ignore[operator]
             assert time.monotonic() < deadline, f"the node does not come to {count} blocked clients"

@@ -79,6 +79,7 @@ def main() -> None:
     os.environ.update(ELECTION_TIMEOUT)
     with temporary_cluster(options.program) as cluster:
         nodes = cluster.start_shards(3, SHARDS)
+        cluster.settle_leaders()
         setup = Setup(options.program, valkey_program(), free_base_port(1), cluster.directory, nodes)
         for check in (
             payloads_are_exchanged,
@@ -110,9 +111,8 @@ def restore_sends_the_same_events(setup: Setup) -> None:
         source.ask("RPUSH", "list", 1)
         payload: Any = source.ask("DUMP", "list")
         expected = restore_events(source, setup.port, payload)
-    # A command that is repeated after a timeout sends its events again.
-    tries = (restore_events(setup.cluster(), setup.nodes[0].redis_port, payload) for _ in range(3))
-    assert expected in tries, expected
+    found = restore_events(setup.cluster(), setup.nodes[0].redis_port, payload)
+    assert found == expected, (found, expected)
 
 
 def restore_events(server: Connection, port: int, payload: bytes) -> list[bytes]:

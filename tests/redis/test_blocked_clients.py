@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 
 import pytest
-from clusters import FOUR_SHARDS
+from clusters import FOUR_SHARDS, NO_ELECTIONS
 from nodes import ask
 from scripts import has_reply, kill_until_reply
 
@@ -90,16 +90,13 @@ def test_a_chain_of_moves_ends_before_the_next_command(cluster):
 
 
 def test_waiters_of_all_nodes_are_served_in_their_order(cluster):
-    nodes = cluster.start(3, FOUR_SHARDS)
+    nodes = cluster.start(3, [*FOUR_SHARDS, *NO_ELECTIONS])
+    # A new leader serves the waiters that have found it first.
+    cluster.settle_leaders()
     waits = ["BLPOP b 0", "BLPOP a b c d 0", "BLMOVE b f LEFT LEFT 0", "BLMOVE b {a}done LEFT LEFT 0"] * 3
-
-    def is_in_order():
-        waiters = [block(cluster, nodes[place % 3], wait) for place, wait in enumerate(waits)]
-        ask(nodes[0], "RPUSH", "b", *range(len(waits)))
-        return [int(text(waiter.read()).split()[-1]) for waiter in waiters] == list(range(len(waits)))
-
-    # A change of leader can disturb a round. By chance, no round would be in order.
-    assert any(is_in_order() for _ in range(3))
+    waiters = [block(cluster, nodes[place % 3], wait) for place, wait in enumerate(waits)]
+    ask(nodes[0], "RPUSH", "b", *range(len(waits)))
+    assert [int(text(waiter.read()).split()[-1]) for waiter in waiters] == list(range(len(waits)))
 
 
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "frozen"])
