@@ -3,15 +3,15 @@
 import json
 import signal
 import subprocess
-import time
 
 import pytest
 from clusters import http
 from nodes import PatientConnection, ask
+from sleeping import await_sleep
 
 KEYS = [f"key{number}" for number in range(60)]
-# Shards sleep after ten election timeouts. Nothing shows that from outside, and the test also passes if they are late.
-ASLEEP_AFTER_S = 13
+# With three shards, a message between the nodes has about 36 bytes while they are awake, and 22 while they sleep.
+BYTES_PER_MESSAGE_ASLEEP = 30
 
 
 def run(node, *words):
@@ -104,7 +104,7 @@ def check_tools(cluster, node, victim, unavailable):
 def test_sleeping_shards_are_well_until_their_nodes_hang(cluster):
     first, second, third = cluster.start(3, ["--redis", "--redis-shards", "3"])
     ids = [shard["id"] for shard in first.shards()]
-    time.sleep(ASLEEP_AFTER_S)
+    await_sleep(cluster.nodes, BYTES_PER_MESSAGE_ASLEEP)
     cluster.until("all is well", lambda: is_well(first, ["redis"]))
 
     # A stopped process closes no connection.

@@ -9,10 +9,12 @@ import time
 from base64 import b64decode
 from pathlib import Path
 
-from clusters import FOUR_SHARDS
-from nodes import WITHIN_S, ask, await_leaders, leader_of
+from clusters import FOUR_SHARDS, NO_ELECTIONS
+from nodes import WITHIN_S, ask, leader_of
 from restoring import ACCOUNTS, BALANCE, at, b64, balances, etcd, etcd_keys, redis, restore, run
 from wire import Status
+
+SYNCS = "etcd_disk_wal_fsync_duration_seconds_count"
 
 
 def ranges(node):
@@ -42,6 +44,17 @@ def start_without_copies(cluster):
 def put_all(cluster, keys, value):
     etcd(cluster, cluster.nodes[0], "kv/txn", success=[{"request_put": {"key": b64(key), "value": b64(value)}} for key in keys])
     assert etcd_keys(cluster, cluster.nodes[0]) == dict.fromkeys(keys, value)
+
+
+def await_empty_ledger(cluster, node):
+    """Root logs an entry twice a second until it has forgotten all commits. Recovery must also be right before that."""
+    first_seen = {}
+
+    def is_quiet():
+        applied, now = node.metric("etcd_server_proposals_applied_total"), time.monotonic()
+        return now - first_seen.setdefault(applied, now) > 1
+
+    cluster.until("root's log is quiet", is_quiet)
 
 
 def data_dir(node):
@@ -79,8 +92,7 @@ def test_recovery_joins_the_replicas_of_several_directories_and_tears_no_transac
     stale = shutil.copytree(data_dir(third), cluster.directory / "stale")
     third.start()
     put_all(cluster, keys.values(), "new")
-    # Root forgets the commit in this time, which no client can see. The recovery must be right either way.
-    time.sleep(3)
+    await_empty_ledger(cluster, first)
     third.stop()
     said = run(cluster, "defrag", "--cluster", *at(first), code=1)
     assert (said.stdout.count("Finished"), said.stderr.count("Failed to defragment")) == (2, 1)
@@ -104,8 +116,9 @@ def test_recovery_joins_the_replicas_of_several_directories_and_tears_no_transac
 
 
 def test_recovery_prefers_committed_writes_to_the_longer_log_of_a_deposed_leader(cluster):
-    nodes = cluster.start(3)
-    await_leaders(nodes, 1)
+    # The leader must go on for a while without its followers.
+    nodes = cluster.start_shards(3, 1, NO_ELECTIONS)
+    cluster.settle_leaders()
     deposed = leader_of(nodes)
     others = [node for node in nodes if node is not deposed]
     assert redis(cluster, deposed).ask("SET", "key", "old") == Status("OK")
@@ -113,10 +126,16 @@ def test_recovery_prefers_committed_writes_to_the_longer_log_of_a_deposed_leader
     for node in others:
         node.kill()
     for client in clients:
-        client.send("INCR", "unacknowledged")
         # Writes that come together would share an entry.
-        time.sleep(0.015)
+        before = deposed.metric(SYNCS)
+        client.send("INCR", "unacknowledged")
+        cluster.until(
+            "the write is logged, or the leader has stepped down",
+            lambda before=before: deposed.metric(SYNCS) > before or not deposed.metric("quorate_shards_led"),
+        )
     deposed.kill()
+    for node in nodes:
+        del node.arguments[-len(NO_ELECTIONS) :]
     for node in others:
         node.start()
     cluster.until("the others take a write", lambda: ask(others[0], "SET", "key", "new") == Status("OK"))

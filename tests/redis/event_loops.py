@@ -13,7 +13,6 @@ import os
 import shutil
 import signal
 import sys
-import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -21,7 +20,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from clusters import temporary_cluster
+from clusters import http, temporary_cluster
 from nodes import WITHIN_S, Node, ask, await_leaders, wait_until
 from wire import Status
 
@@ -74,17 +73,10 @@ def a_log_is_damaged(nodes: list[Node]) -> None:
     nodes[1].start()
     wait_until(nodes, "the log is set aside", (data_of(nodes[1]) / "loop-2" / "corrupt-1").exists)
     # Until then, the loss of another disk would leave these shards without a majority.
-    wait_until(nodes, "n1 and n2 are a majority", lambda: have_majority(nodes[0], without=nodes[2]))
-
-
-def have_majority(node: Node, without: Node) -> bool:
-    """Whether all shards answer while a node stands still. It is given time to work first, since it may be needed for that."""
-    time.sleep(1)
-    without.process.send_signal(signal.SIGSTOP)
-    try:
-        return any(isinstance(ask(node, "DBSIZE"), int) for _ in range(2))
-    finally:
-        without.process.send_signal(signal.SIGCONT)
+    wait_until(nodes, "n2 has its votes", lambda: http(nodes[1], "/readyz")[0] == 200)
+    nodes[2].process.send_signal(signal.SIGSTOP)
+    wait_until(nodes, "n1 and n2 are a majority", lambda: isinstance(ask(nodes[0], "DBSIZE"), int))
+    nodes[2].process.send_signal(signal.SIGCONT)
 
 
 def a_loop_is_lost(nodes: list[Node]) -> None:

@@ -59,7 +59,7 @@ def write(nodes: list[Node], *words: str | int) -> None:
     wait_until(nodes, f"{words[0]} succeeds", lambda: ask(nodes[0], *words) == Status("OK"))
 
 
-def await_sleep(nodes: list[Node]) -> None:
+def await_sleep(nodes: list[Node], bytes_per_message: int = BYTES_PER_MESSAGE_ASLEEP) -> None:
     def sent() -> tuple[float, float]:
         names = ("quorate_peer_sent_bytes", "quorate_peer_messages_sent")
         size, count = (sum(node.metric(name) for node in nodes) for name in names)
@@ -69,7 +69,7 @@ def await_sleep(nodes: list[Node]) -> None:
         size, count = sent()
         time.sleep(0.3)
         size_after, count_after = sent()
-        return size_after - size < (count_after - count) * BYTES_PER_MESSAGE_ASLEEP
+        return size_after - size < (count_after - count) * bytes_per_message
 
     wait_until(nodes, "the shards sleep", is_quiet)
 

@@ -19,13 +19,15 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 
-from clusters import temporary_cluster
+from clusters import FOUR_SHARDS, Cluster, temporary_cluster
+from nodes import PatientConnection
 from wire import Connection
 
 NODES = 5
 KILLED = 2
 CLIENTS = 8
-BEFORE_S, AFTER_S = 3, 12
+# How many additions of each client are acknowledged before the kills, and again after them.
+ADDITIONS = 300
 ANSWER_WITHIN_S = 3
 
 
@@ -33,9 +35,9 @@ class Client(threading.Thread):
     """Adds to its counter until it is told to stop."""
 
     def __init__(self, number: int, ports: list[int], stop: threading.Event) -> None:
-        super().__init__()
+        super().__init__(daemon=True)
         self.key, self.ports, self.stop = f"counter:{number}", ports, stop
-        self.sent = self.acknowledged = self.acknowledged_before = 0
+        self.sent = self.acknowledged = 0
         self.longest_gap = 0.0
 
     def run(self) -> None:
@@ -64,25 +66,26 @@ def main() -> None:
     parser.add_argument("program", help="the binary quorate")
     options = parser.parse_args()
     with temporary_cluster(options.program) as cluster:
-        ports = [node.redis_port for node in cluster.start(NODES)]
+        ports = [node.redis_port for node in cluster.start(NODES, FOUR_SHARDS)]
         stop = threading.Event()
         clients = [Client(number, ports, stop) for number in range(CLIENTS)]
         for client in clients:
             client.start()
-        time.sleep(BEFORE_S)
+        await_additions(cluster, clients)
         killed = leaders_first(Connection(ports[0] + 1), ports[0] + 1)[:KILLED]
         for node in killed:
             cluster.nodes[node].kill()
-        # By then the answers to what was under way have come, or have timed out.
-        time.sleep(ANSWER_WITHIN_S)
-        for client in clients:
-            client.acknowledged_before = client.acknowledged
-        time.sleep(AFTER_S - ANSWER_WITHIN_S)
+        await_additions(cluster, clients)
         stop.set()
         for client in clients:
             client.join()
         left = next(port for node, port in enumerate(ports) if node not in killed)
-        sys.exit(judge(clients, Connection(left), killed))
+        sys.exit(judge(clients, PatientConnection(left), killed))
+
+
+def await_additions(cluster: Cluster, clients: list[Client]) -> None:
+    goals = [(client, client.acknowledged + ADDITIONS) for client in clients]
+    cluster.until("all clients count", lambda: all(client.acknowledged >= goal for client, goal in goals))
 
 
 def leaders_first(connection: Connection, first_port: int) -> list[int]:
@@ -99,9 +102,8 @@ def judge(clients: list[Client], connection: Connection, killed: list[int]) -> i
     for client in clients:
         value = connection.ask("GET", client.key)
         count = int(value) if isinstance(value, bytes) else -1
-        if not client.acknowledged <= count <= client.sent or client.acknowledged == client.acknowledged_before:
-            print(f"{client.key} is {value!r}; sent {client.sent}, acknowledged {client.acknowledged}, "
-                  f"{client.acknowledged - client.acknowledged_before} of them after the kills")
+        if not client.acknowledged <= count <= client.sent:
+            print(f"{client.key} is {value!r}; sent {client.sent}, acknowledged {client.acknowledged}")
             wrong += 1
     acknowledged = sum(client.acknowledged for client in clients)
     gap = max(client.longest_gap for client in clients)

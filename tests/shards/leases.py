@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import sys
 import threading
-import time
+from base64 import b64decode
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -153,14 +153,26 @@ def changing_users(endpoints: list[str]) -> None:
 
 def one_large_key(endpoint: str) -> None:
     """Its old versions make a shard large, and a split would not help."""
-    before = [shard["id"] for shard in wait_for_rest(endpoint)]
-    ask(endpoint, "shards/configure", split_bytes=1 << 20)
+
+    def shard_of(key: bytes) -> Json:
+        return [it for it in wait_for_rest(endpoint) if b64decode(it.get("start", "")) <= key][-1]
+
+    def size_at(key: bytes) -> int:
+        return int(shard_of(key).get("bytes", 0))
+
+    count, large = len(wait_for_rest(endpoint)), shard_of(b"large")
     for _ in range(8):
         ask(endpoint, "kv/put", key=b64("large"), value=b64(" " * 200_000))
-    time.sleep(2)
-    assert [shard["id"] for shard in wait_for_rest(endpoint)] == before
+    # The largest shard is examined first. So the split of a smaller one shows that the large one was declined.
+    for number in range(6):
+        ask(endpoint, "kv/put", key=b64(f"!{number}"), value=b64(" " * 200_000))
+    until("both shards are large", lambda: size_at(b"large") > size_at(b"!") > 1 << 20)
+    ask(endpoint, "shards/configure", split_bytes=1 << 20)
+    until("the smaller shard splits", lambda: shard_of(b"!0")["id"] != shard_of(b"!5")["id"])
+    assert shard_of(b"large")["id"] == large["id"] and len(wait_for_rest(endpoint)) == count + 1
     ask(endpoint, "kv/put", key=b64("larger"), value=b64(" " * 300_000))
-    until("the shard splits", lambda: len(wait_for_rest(endpoint)) == len(before) + 1)
+    until("the shard splits", lambda: len(wait_for_rest(endpoint)) == count + 2)
+    ask(endpoint, "kv/deleterange", key=b64("!"), range_end=b64("!~"))
     ask(endpoint, "kv/deleterange", key=b64("large"), range_end=b64("largf"))
     print("old versions of one key split no shard, and a second large key does")
 
