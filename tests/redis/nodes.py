@@ -126,14 +126,15 @@ def leader_of(nodes: Sequence[Node]) -> Node:
 
 def wait_until(nodes: Sequence[Node], what: str, is_so: Callable[[], bool]) -> None:
     """Waits for something, while these nodes run."""
-    deadline = time.monotonic() + WITHIN_S
+    deadline, pause_s = time.monotonic() + WITHIN_S, 0.005
     while not is_so():
         for node in nodes:
             if node.process.poll() is not None:
                 raise ServerError(f"{node.name} ended by itself: {node.log.read_text(errors='replace')[-2000:]}")
         if time.monotonic() > deadline:
             raise ServerError(f"waited {WITHIN_S} s in vain until {what}")
-        time.sleep(0.1)
+        time.sleep(pause_s)
+        pause_s = min(2 * pause_s, 0.1)
 
 
 def ask(node: Node, *words: str | int) -> Reply:
