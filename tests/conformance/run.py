@@ -110,11 +110,8 @@ def ask(servers, chosen, methods, known, recorded, args):
     """Runs the cases. Returns what is wrong with those that failed, and the rows that each covered on both.
 
     `servers` has Quorate, and etcd if it runs. With --record, etcd's answers go into `recorded`.
-
-    A case that fails is run once more. If it holds then, what was wrong is printed at the end and doesn't stop a change that
-    need have nothing to do with it; it is to be looked into all the same.
     """
-    failed, unsteady, ours, theirs = {}, {}, {}, {}
+    failed, ours, theirs = {}, {}, {}
 
     def attempt(name, case):
         quorate, *live = on_all(servers, case, methods)
@@ -132,20 +129,15 @@ def ask(servers, chosen, methods, known, recorded, args):
     for name, case in chosen.items():
         began = time.monotonic()
         etcd, wrong = attempt(name, case)
-        if wrong:
-            unsteady[name] = wrong
-            etcd, wrong = attempt(name, case)
         if args.show:
             print("\n".join(etcd))
         verdict = "FAILED" if wrong else "differs" if name in known else "same"
         print(f"{verdict:7} {name}  ({len(etcd)} lines, {time.monotonic() - began:.1f} s)")
         if wrong:
             failed[name] = wrong
-            del unsteady[name]
     # Last, because a long log is read from its end.
-    for verdict, cases in (("HELD ONLY WHEN RUN AGAIN", unsteady), ("FAILED ", failed)):
-        for name, wrong in cases.items():
-            print(f"{verdict} {name}\n    " + wrong.replace("\n", "\n    "))
+    for name, wrong in failed.items():
+        print(f"FAILED  {name}\n    " + wrong.replace("\n", "\n    "))
     return failed, ours, theirs
 
 

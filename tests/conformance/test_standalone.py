@@ -1,16 +1,11 @@
 """Quorate answers as a real etcd does. Only the `full` tier runs one; the others compare with its recorded answers."""
 
-import warnings
-
 import pytest
 
 
 @pytest.mark.parametrize("flags", [pytest.param([], id="recorded"), pytest.param(["--live"], id="live", marks=pytest.mark.full)])
-def test_without_shards(script, capfd, flags):
+def test_without_shards(script, flags):
     script("run.py", *flags)
-    _, marker, cases = capfd.readouterr().out.partition("HELD ONLY WHEN RUN AGAIN")
-    if marker:
-        warnings.warn(marker + cases, stacklevel=1)
 
 
 @pytest.mark.full

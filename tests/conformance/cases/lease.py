@@ -294,8 +294,8 @@ def kept_alive_beyond_its_time(s):
     watch = s.watch()
     watch.create(b"let go", start_revision=s.base + 3)
     stream = s.stream("Lease.LeaseKeepAlive")
-    deadline = time.monotonic() + 2
-    while time.monotonic() < deadline:
+    deadline = time.monotonic() + 60
+    while s.quietly("KV.Range", key=b"let go").kvs and time.monotonic() < deadline:
         stream.outbound.put(stream.method.request(ID=538))
         stream.next()
         time.sleep(0.2)
