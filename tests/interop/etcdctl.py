@@ -285,7 +285,7 @@ def ask(cluster, tally, kind, etcdctl):
     visibility(nodes)
     leadership(every, nodes)
     users.ask(every, nodes)
-    check.ask(nodes[0])
+    check.ask(nodes[0], "datascale")
 
 
 def main():
@@ -293,6 +293,7 @@ def main():
     target = parser.add_mutually_exclusive_group(required=True)
     target.add_argument("binary", nargs="?", help="the binary `quorate` whose `up` is asked")
     target.add_argument("--against-etcd", action="store_true", help="ask five etcds instead")
+    parser.add_argument("--perf", action="store_true", help="only `check perf`, which needs a minute and 150 puts a second")
     args = parse(parser)
     stop_when_terminated()
     sys.stdout.reconfigure(line_buffering=True)
@@ -304,7 +305,10 @@ def main():
         cluster = EtcdCluster(directory) if args.against_etcd else QuorateCluster(args.binary, directory)
         kind, etcdctl = commands(args, temporary)
         with cluster:
-            ask(cluster, tally, kind, etcdctl)
+            if args.perf:
+                check.ask(kind(etcdctl, cluster.endpoints()[0], "n1", tally), "perf")
+            else:
+                ask(cluster, tally, kind, etcdctl)
     print(f"{tally.passed} passed, {tally.failed} failed")
     return 1 if tally.failed or not tally.passed else 0
 

@@ -32,6 +32,14 @@ def test_node_client(script):
 
 
 @pytest.mark.full
+@pytest.mark.parametrize(
+    ("flags", "shards"), [([], ""), (["--own-commands"], ""), ([], "1")], ids=["etcdctl", "own-commands", "one-shard"]
+)
+def test_check_perf(script, flags, shards):
+    script("etcdctl.py", "--perf", *flags, RESHARD=shards)
+
+
+@pytest.mark.full
 def test_etcdctl_on_one_shard(script):
     script("etcdctl.py", RESHARD="1")
 
