@@ -13,7 +13,7 @@ const SEEDS: u64 = 4;
 const STATES_MAX: u64 = 1_000;
 
 const RECORD: &str =
-    "if that is right, record it: QUORATE_RECORD=1 cargo test --release -p quorate-lab";
+    "if that is right, record it: QUORATE_RECORD=1 cargo test --profile full -p quorate-lab";
 
 /// Whether the long searches run whole.
 pub(crate) fn runs_all_seeds() -> bool {
