@@ -1,7 +1,8 @@
-# docker build -f deploy/docker/Dockerfile -t quorate .
+# docker build -f deploy/docker/Dockerfile --build-arg QUORATE_COMMIT="$(git rev-parse HEAD)" -t quorate .
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
+ARG QUORATE_COMMIT=unknown
 RUN cargo build --profile dist --locked --bin quorate
 
 # With --target redis: an image for the compose files of Redis and Valkey, whose health checks run redis-cli.

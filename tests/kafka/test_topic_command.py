@@ -97,6 +97,7 @@ def test_a_description_waits_for_the_next_leader(cluster):
     leader.kill()
     began = time.monotonic()
     assert partition(other)["end"] == 2 or time.monotonic() - began >= 5, "the command gives up only after 5 s"
+    cluster.until("the next leader is described", lambda: partition(other)["end"] == 2)
 
 
 @pytest.mark.full

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
-from local_cluster import free_base_port
 from wire import Connection, Error, Status
 
 CROSSSLOT = Error("CROSSSLOT Keys in request don't hash to the same slot")
@@ -25,7 +24,7 @@ def pipeline(client, commands):
 
 @pytest.mark.parametrize(("shards", "nodes"), [(1, 1), pytest.param(8, 3, marks=pytest.mark.full)])
 def test_other_layouts_answer_as_valkey_does(script, shards, nodes):
-    script("compare.py", f"--port={free_base_port(nodes)}", f"--shards={shards}", f"--nodes={nodes}", "--commands=3000")
+    script("compare.py", f"--shards={shards}", f"--nodes={nodes}", "--commands=3000")
 
 
 def test_scripts_and_transactions_reach_all_shards_from_every_node(cluster):

@@ -1,6 +1,6 @@
 //! The clients, and one round of measuring.
 //!
-//! A thread of the generator is a [`Lane`], with a runtime, connections, clients and tallies of its own. Threads share nothing
+//! A thread of the generator is a `Lane`, with a runtime, connections, clients and tallies of its own. Threads share nothing
 //! that is written for each operation but the pulse.
 //!
 //! An operation belongs to the round if it was begun (paced: due) in the measured window: its latency counts even if
@@ -33,7 +33,10 @@ pub enum Api {
     /// etcd's gRPC API.
     Etcd,
     /// With `wait_aof`, a write counts when `WAITAOF` says that so many replicas have synced it.
-    Redis { wait_aof: Option<u32> },
+    Redis {
+        /// How many replicas a `WAITAOF` after each write waits for.
+        wait_aof: Option<u32>,
+    },
 }
 
 /// What an operation is.

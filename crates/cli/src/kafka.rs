@@ -246,8 +246,8 @@ impl Brokers {
         name: &str,
         retry: &Retry,
     ) -> Result<Description, CliError> {
+        let (mut topic, mut leaders) = self.topic(name).await?;
         loop {
-            let (topic, leaders) = self.topic(name).await?;
             let starts = self.offsets_at(name, &leaders, EARLIEST).await;
             // A broker that hangs costs one timeout, not two.
             let mut answering = leaders.clone();
@@ -257,6 +257,10 @@ impl Brokers {
                 return Ok(Description { topic, leaders, starts, ends });
             }
             sleep(RETRY_PAUSE).await;
+            match self.topic(name).await {
+                Ok(newer) => (topic, leaders) = newer,
+                Err(_) => return Ok(Description { topic, leaders, starts, ends }),
+            }
         }
     }
 

@@ -85,8 +85,8 @@
 //!
 //! Open first: [`protocol`], [`out`], [`host`].
 
-pub mod collect;
-mod host;
+mod collect;
+pub mod host;
 pub mod id;
 pub mod mutant;
 pub mod out;

@@ -238,7 +238,7 @@ fn of_variables<'a>(
 fn is_for_others(command: &Command, variable: &str) -> bool {
     const PREFIXES: [&str; 3] = ["QUORATE_SERVICE_", "QUORATE_PORT", "QUORATE_LOCK_"];
     let mut args = command.get_subcommands().flat_map(Command::get_arguments);
-    matches!(variable, "QUORATE_RECORD" | "QUORATE_COMMIT")
+    matches!(variable, "QUORATE_RECORD" | "QUORATE_SEEDS" | "QUORATE_COMMIT")
         || PREFIXES.iter().any(|prefix| variable.starts_with(prefix))
         || args.any(|arg| arg.get_env() == Some(OsStr::new(variable)))
 }

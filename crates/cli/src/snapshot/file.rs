@@ -12,13 +12,15 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use quorate_api_etcd::backend::{Backend, BackendError, appendix_offset};
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_kv::request::Revision;
 use quorate_kv::store::snapshot::{CHUNK_HEAD_BYTES, SnapshotWriter, chunk_bytes};
 use quorate_server::Config;
 use quorate_server::backup::{Appendix, Manifest};
 use quorate_server::config::Beginning;
-use quorate_server::restore::{RestoreError, Restored, ShardStates, restore, restore_backend};
+use quorate_server::restore::{
+    RestoreError, Restored, ShardStates, restore, restore_backend, summarize_backend,
+};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -295,7 +297,7 @@ fn digests(path: &Path, content_bytes: u64) -> io::Result<([u8; 32], [u8; 32])> 
 /// Reads the summary of a file in etcd's format.
 fn summary(path: &Path, content_bytes: u64) -> Result<Summary, BackendError> {
     let file = File::open(path).map_err(quorate_bolt::BoltError::from)?;
-    let found = Backend::open(file, content_bytes)?.summarize()?;
+    let found = summarize_backend(&Backend::open(file, content_bytes)?)?;
     Ok(Summary {
         hash: Some(found.hash),
         revision: found.revision,

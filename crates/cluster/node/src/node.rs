@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId, UnixMillis};
-use quorate_engine::{AnyEngine, Engine, EngineError};
+use quorate_engine::{AnyEngine, EngineError};
 use quorate_etcd_keyspace::{Progress, RangeShard, Ranges};
 use quorate_kafka_groups::{self as groups, Coordinators};
 use quorate_kafka_log::{Partitions, Volume};

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_engine::Engine;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::member::holders;
 use quorate_placement::balancer::{self, Health, Member, Rules};

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use quorate_core::Mutants;
-use quorate_engine::{AnyEngine, Engine};
+use quorate_engine::AnyEngine;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, CompactRequest, Level, RaiseLevelRequest};
 use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo, SnapshotWriter};
@@ -52,7 +52,7 @@ impl Restore {
     /// Begins to fill an engine, whose own content is to go.
     ///
     /// # Errors
-    /// As [`Engine::import`].
+    /// As [`Engine::import`](quorate_engine::Engine::import).
     pub fn begin(engine: AnyEngine) -> Result<Self, RestoreError> {
         let (mut store, _) = Store::open_anyway(engine, Mutants::NONE);
         let writer = store.import()?;

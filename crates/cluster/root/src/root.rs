@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, RequestId};
-use quorate_engine::{AnyEngine, Engine, EngineError};
+use quorate_engine::{AnyEngine, EngineError};
 use quorate_kv::store::Store;
 use quorate_kv::watch::{History, Known};
 use quorate_multiraft::host::Signal;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use quorate_core::RequestId;
-use quorate_engine::{BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size};
+use quorate_engine::{BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, CompactResponse, Query, Response, Revision};

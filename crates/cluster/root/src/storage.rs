@@ -1,7 +1,7 @@
 //! The parts of [`Storage`](quorate_multiraft::model::Storage) that root and the etcd shards share.
 
 use bytes::Bytes;
-use quorate_engine::{AnyEngine, Engine, EngineError};
+use quorate_engine::{AnyEngine, EngineError};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Level;
 use quorate_kv::store::Store;

@@ -12,8 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_api_etcd::backend::{Backend, BackendError};
-use quorate_bolt::ReadAt;
+use quorate_api_etcd::backend::{Backend, BackendError, Summary};
 use quorate_core::GroupId;
 use quorate_engine::{AnyEngine, EngineError, EngineOptions, Limits, LsmEngine, Resources};
 use quorate_kv::error::Error as StoreError;
@@ -181,6 +180,15 @@ pub fn restore(
     fill(config, beginning, |engines, config| take_in(engines, config, beginning, chunks))
 }
 
+/// Reads all of a file in etcd's format. This is not generic, so its loop is compiled here and not in the unoptimised command line.
+///
+/// # Errors
+/// If the file is damaged, or cannot be read.
+#[inline(never)]
+pub fn summarize_backend(backend: &Backend<fs::File>) -> Result<Summary, BackendError> {
+    backend.summarize()
+}
+
 /// As [`restore`], from a file in etcd's format. Quorate's own backups have that format too.
 ///
 /// # Errors
@@ -188,7 +196,7 @@ pub fn restore(
 pub fn restore_backend(
     config: Config,
     beginning: &Beginning,
-    backend: &Backend<impl ReadAt>,
+    backend: &Backend<fs::File>,
     shards: Option<&ShardStates<'_>>,
 ) -> Result<Restored, RestoreError> {
     fill(config, beginning, |engines, config| {

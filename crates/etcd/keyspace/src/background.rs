@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{CollectMap, GroupId, NodeId};
-use quorate_engine::Engine;
 use quorate_kv::ledger::{BATCHES, Forget, LedgerCommand, Position};
 use quorate_kv::request::{Command, KeyRange, LeaseId, Revision};
 use quorate_kv::store::{Ledger, Store};

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{LeaseId, Query, Response, Revision};
 use quorate_kv::store::{Ledger, Store};

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId};
-use quorate_engine::Engine;
 use quorate_kv::store::PreparedPart;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::{Context, EventLoop, Failure};
@@ -180,7 +179,7 @@ impl Ranges {
         mut root: Option<&mut Root>,
         cx: &mut Context<'_>,
     ) {
-        let mail = mail.downcast::<Vec<Mail>>().expect("all loops have one type of engine");
+        let mail = mail.downcast::<Vec<Mail>>().expect("the loops send each other only mail");
         for mail in Arc::unwrap_or_clone(mail) {
             match mail {
                 Mail::Question(mailed) => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::{Message, Oneof};
 use quorate_core::GroupId;
-use quorate_engine::{AnyEngine, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size};
+use quorate_engine::{AnyEngine, BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
 use quorate_kv::ledger::{Advance, Stage};
 use quorate_kv::request::{LeaseId, Revision};
 use quorate_kv::store::{Binding, Store};

@@ -12,7 +12,7 @@
 //! answer of this shard (`endings.rs`).
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{Advance, Due};
 use quorate_kv::request::{Command, DeleteRangeRequest, KeyRange, RangeEnd, Revision, after};

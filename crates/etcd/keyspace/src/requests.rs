@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId, RequestId};
-use quorate_engine::Engine;
 use quorate_kv::auth::{Access, AuthAnswer, AuthQuery, AuthResponse, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::Commit;

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use quorate_core::{GroupId, RequestId, UnixMillis};
-use quorate_engine::Engine;
 use quorate_multiraft::router::{Access, Origin};
 use quorate_multiraft::{Context, Failure};
 use quorate_redis::blocking::{Block, fed_by, question};

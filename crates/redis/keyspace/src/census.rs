@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 
 use quorate_core::{GroupId, RequestId};
-use quorate_engine::Engine;
 use quorate_multiraft::router::{Access, Origin};
 use quorate_multiraft::{Context, Failure, Host, SURVEY_TICKS};
 use quorate_raft::Term;

@@ -16,7 +16,6 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use quorate_core::{CollectMap, GroupId, Mutants, NodeId, RequestId};
-use quorate_engine::Engine;
 use quorate_multiraft::Context;
 use quorate_multiraft::host::Peers;
 use quorate_raft::Index;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::task::Poll;
 
 use quorate_core::{GroupId, RequestId, UnixMillis};
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 use quorate_multiraft::{Context, Failure};
 use quorate_raft::{Raft, Term};
 use quorate_redis::footprint::Footprint;

@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use quorate_engine::Engine;
 use quorate_multiraft::directory::{Directory, ShardEntry};
 use quorate_multiraft::{Host, SURVEY_TICKS};
 use quorate_redis::{Slot, SlotRange};

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use prost::Message as _;
 use quorate_core::{GroupId, NodeId};
-use quorate_engine::{AnyEngine, Engine, EngineError, View};
+use quorate_engine::{AnyEngine, EngineError};
 use quorate_multiraft::directory::{Directory, InitialMember, membership_of};
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::wire::{decode_snapshot, encode_snapshot};

@@ -26,7 +26,6 @@ use quorate_check::history::{ClientId, History, OpId};
 use quorate_check::register::PerKey;
 use quorate_check::{Verdict, check_within};
 use quorate_core::{GroupId, Mutants, NodeId, Protocol, RequestId};
-use quorate_engine::Engine;
 use quorate_node::directory::ShardEntry;
 use quorate_node::error::Error;
 use quorate_node::levels::LEVEL;

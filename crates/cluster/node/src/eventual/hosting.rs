@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use quorate_core::{Effect, GroupId, Input, NodeId, Out, Protocol, RequestId, Sink};
-use quorate_engine::{AnyEngine, Engine};
+use quorate_engine::AnyEngine;
 use quorate_eventual::{
     self as eventual, Durable, Eventual, Log, Member, Message, Prefix, PrefixId, Quorums, Record,
     Request, Response, Topology,

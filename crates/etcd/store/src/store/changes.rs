@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use quorate_engine::{AnyView, Engine, EngineError, View};
+use quorate_engine::{AnyView, Engine, EngineError};
 
 use super::layout::{Place, at_or_before, damaged, history_prefix, index_bounds, place_of_index};
 use super::map::Map;

@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_engine::View;
 
 use super::answer::State;
 use super::layout::{Place, index_bounds, place_of_index};

@@ -1,7 +1,7 @@
 //! A digest of everything that can be read from a store, to compare replicas.
 
 use bytes::Bytes;
-use quorate_engine::{AnyView, Engine, EngineError, View};
+use quorate_engine::{AnyView, Engine, EngineError};
 
 use super::Store;
 use super::layout::{all_keys, history_bounds, history_prefix, split_history};

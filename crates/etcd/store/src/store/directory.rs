@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::{Buf, Bytes};
-use quorate_engine::{EngineError, View};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::layout::damaged;

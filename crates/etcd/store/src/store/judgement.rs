@@ -23,7 +23,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_engine::View;
 
 use super::Store;
 use super::answer::{FrozenState, State};

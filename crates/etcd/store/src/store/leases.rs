@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_engine::{EngineError, View};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::layout::{Bounds, damaged};

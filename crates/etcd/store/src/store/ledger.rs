@@ -27,7 +27,7 @@ use std::ops::Bound;
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use quorate_core::CollectMap;
-use quorate_engine::{EngineError, View};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::arena::Arena;

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{AnyEngine, Engine};
+use quorate_engine::AnyEngine;
 
 use super::layout::{Place, live_key};
 use super::version::Version;

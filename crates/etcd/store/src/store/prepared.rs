@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use quorate_engine::{AnyView, EngineError, View};
+use quorate_engine::{AnyView, EngineError};
 
 use super::map::Map;
 use super::range_tombstones::RangeTombstone;

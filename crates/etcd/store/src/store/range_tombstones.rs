@@ -24,7 +24,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_engine::{EngineError, View};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::layout::{Place, damaged, live_key, place_of_index};

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 use bytes::Bytes;
-use quorate_engine::{EngineError, View};
+use quorate_engine::EngineError;
 
 use super::layout::{Place, damaged};
 use super::map::Map;

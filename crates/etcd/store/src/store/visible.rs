@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_engine::{EngineError, View};
+use quorate_engine::EngineError;
 
 use super::emptied::{LONG_PASS, Leap};
 use super::layout::{

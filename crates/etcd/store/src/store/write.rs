@@ -1,7 +1,7 @@
 //! Writes: one key, or the deletion of a range.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::answer::{Applied, Blank};

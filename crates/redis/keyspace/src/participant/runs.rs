@@ -3,7 +3,7 @@
 use std::task::Poll;
 
 use quorate_core::{GroupId, NodeId};
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 use quorate_multiraft::clock::TOLERANCE_MS;
 use quorate_multiraft::{Context, Failure};
 use quorate_redis::blocking::fed_by;

@@ -4,7 +4,6 @@
 //! hold, so only live keys count.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::budget::Purpose;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::Outcome;

@@ -1,7 +1,6 @@
 //! Carries out commands on HyperLogLogs.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::elements::Outcome;
 use super::value::Value;

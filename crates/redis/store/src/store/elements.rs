@@ -31,7 +31,7 @@
 //! | 8, 1, 8, 8 | hash, only if fields have deadlines: how many, and the same of their order |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::budget::cost;
 use super::layout::{self, Bounds, damaged};

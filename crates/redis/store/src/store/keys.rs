@@ -1,7 +1,7 @@
 //! Commands on keys, whatever the type of their values.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::databases::DatabaseId;
 use super::elements::{Elements, Outcome};

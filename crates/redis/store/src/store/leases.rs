@@ -5,7 +5,7 @@
 //! knowing of leases. The string holds the token and the end of the lease, in 8 bytes each.
 
 use bytes::{Buf, Bytes};
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::Store;
 use super::elements::Outcome;

@@ -5,7 +5,6 @@
 //! from it.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::Outcome;

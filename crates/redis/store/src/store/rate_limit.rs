@@ -8,7 +8,6 @@
 //! A request that is denied changes nothing.
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::{Elements, Outcome};

@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 
 use super::elements::Outcome;
 use super::pages::StoredString;

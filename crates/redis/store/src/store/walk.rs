@@ -1,7 +1,7 @@
 //! Commands on all keys of a shard, a part at a time.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::budget::STEP_BYTES;
 use super::layout::{self, RecordKind, damaged};

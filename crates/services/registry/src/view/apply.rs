@@ -1,6 +1,6 @@
 //! Brings a view up to date. Any etcd client may write under the prefix, so no key or value is trusted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;

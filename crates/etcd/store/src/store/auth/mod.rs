@@ -36,7 +36,7 @@ mod table;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_engine::{EngineError, KEY_BYTES_MAX, View};
+use quorate_engine::{EngineError, KEY_BYTES_MAX};
 
 use super::Store;
 use super::map::Map;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use quorate_engine::{EngineError, View};
+use quorate_engine::EngineError;
 
 use super::{stored, table_key, table_records};
 use crate::ledger::{BATCHES, Commit, Cover, Span, Survey};

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_core::CollectMap;
-use quorate_engine::{EngineError, View};
+use quorate_engine::EngineError;
 
 use super::{Ledger, stored, table_key, table_records};
 use crate::ledger::{Commit, Cover, Holder, RESERVATIONS_MAX, Reservation};

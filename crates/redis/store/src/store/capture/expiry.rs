@@ -5,7 +5,7 @@
 //! a replica remembers of the earliest deadlines may be too early. That costs it reads, and changes nothing else.
 
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use crate::command::{Command, UnixMillis};
 use crate::store::databases::Partition;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_engine::Engine;
 use quorate_rdb::read::Payload;
 use quorate_rdb::{self as rdb, Element};
 

@@ -25,7 +25,7 @@ mod meter;
 mod victims;
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::EngineError;
 
 use super::elements::{Outcome, told};
 use super::value::Value;
