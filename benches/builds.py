@@ -30,7 +30,7 @@ def measure(binary: str, generator: str, seconds: float) -> tuple[float, float, 
         def write_us(api: str, ports: list[int]) -> float:
             endpoints = [f"127.0.0.1:{port}" for port in ports]
             figures = bench(generator, endpoints, "put", "--api", api, "--seconds", seconds, "--pids", commas(pids))
-            return float(figures["server_cpu_us_per_op"])
+            return float(figures["figures"]["server_cpu_us_per_op"])
 
         def produce_ms(megabytes: int) -> float:
             records = "".join(f"{os.urandom(500).hex()}\n" for _ in range(1000)).encode() * megabytes
