@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{Engine, EngineOptions, LsmEngine};
+use quorate_engine::{EngineOptions, LsmEngine};
 use quorate_kv::request::*;
 use quorate_kv::store::Store;
 use rustix::time::{ClockId, clock_gettime};

@@ -7,7 +7,7 @@ use quorate_api_etcd::backend::{Backend, BackendError};
 use quorate_api_etcd::proto::mvccpb::KeyValue;
 use quorate_bolt::{Extent, Writer};
 use quorate_core::{Mutants, NodeId};
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_kv::request::{Command, LeaseId, PutRequest};
 use quorate_kv::store::Store;
 use quorate_kv::store::load::Load;

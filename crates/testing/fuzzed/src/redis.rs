@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_api_redis::keyspace::{Member, MemberId};
 use quorate_api_redis::memory::MemoryKeyspace;
 use quorate_api_redis::{Config, Port, Service, serve};
-use quorate_engine::{AnyEngine, MemoryEngine};
+use quorate_engine::AnyEngine;
 use quorate_frontend::listener::ClientListener;
 use quorate_redis::command::{Expiry, Set, SetCondition, UnixMillis};
 use quorate_redis::wire::{decode_command, decode_reply, encode_command, encode_reply};

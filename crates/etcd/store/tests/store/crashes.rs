@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quorate_core::Mutants;
 use quorate_engine::memory::MemoryDisk;
-use quorate_engine::{Engine, EngineError, MemoryEngine, View};
+use quorate_engine::{EngineError, MemoryEngine, View};
 use quorate_kv::error::Error;
 use quorate_kv::request::*;
 use quorate_kv::store::{Allowance, Store};

@@ -1,11 +1,9 @@
 //! Snapshots: there and back, and everything that may be wrong with one on the way.
 
-use std::ops::RangeBounds;
-
 use bytes::Bytes;
 use quorate_core::Mutants;
 use quorate_engine::memory::MemoryDisk;
-use quorate_engine::{AnyEngine, Engine, MemoryEngine};
+use quorate_engine::{AnyEngine, MemoryEngine};
 use quorate_kv::error::Error;
 use quorate_kv::request::*;
 use quorate_kv::store::Store;
