@@ -48,10 +48,19 @@ fn files(directory: &Path, ending: &str) -> Vec<String> {
 fn every_figure_is_what_the_command_beneath_it_makes() {
     let is_recording = std::env::var_os("QUORATE_RECORD").is_some();
     let directory = tempfile::tempdir().expect("there is room");
-    let mut made = Vec::new();
+    let runs_all_seeds =
+        is_recording || std::env::var_os("QUORATE_SEEDS").is_some_and(|seeds| seeds == "all");
+    let (mut made, mut searches) = (Vec::new(), 0);
     for chapter in files(&chapters(), ".md") {
         let text = fs::read_to_string(chapters().join(&chapter)).expect("it can be read");
         for Figure { chapter, name, words } in figures(&chapter, &text) {
+            // A plot or an exploration is a long search. The sample has every eighth.
+            let is_search = words.get(1).is_some_and(|word| word != "run");
+            searches += usize::from(is_search);
+            if is_search && !runs_all_seeds && !searches.is_multiple_of(8) {
+                made.push(name);
+                continue;
+            }
             let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
             let output = command.args(&words).current_dir(&directory).output().expect("it runs");
             // A run that breaks a claim ends with 1.

@@ -246,8 +246,11 @@ fn a_hunt_with_a_mutant_needs_its_protocol() {
 fn a_run_is_given_up_when_it_takes_too_long_or_grows_too_large() {
     for (arguments, why) in [
         ("raft --seconds 0.000001", "the run took too long"),
-        ("reliable_broadcast nodes=2000", "messages were under way"),
-        ("reliable_broadcast nodes=200 requests=100 --trace", "its trace had more than"),
+        ("reliable_broadcast nodes=2000 --seconds 3600", "messages were under way"),
+        (
+            "reliable_broadcast nodes=200 requests=100 --trace --seconds 3600",
+            "its trace had more than",
+        ),
     ] {
         let output = lab(&["run"].into_iter().chain(arguments.split(' ')).collect::<Vec<_>>());
         assert_eq!(output.status.code(), Some(1), "{arguments}");

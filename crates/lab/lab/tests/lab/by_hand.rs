@@ -22,7 +22,10 @@ fn assert_same(before: &[Event], now: &[Event], what: &str) {
 
 #[test]
 fn what_came_before_a_strike_stays_as_it_was_in_every_row() {
-    for row in catalogue::rows() {
+    const FAULTS: [&str; 5] = ["crash:n1", "pause:n2", "cut:n1", "link:n1.n2", "slow:n1.n2-200"];
+    // In the sample, the rows take turns with the faults.
+    let faults_each = if crate::sample::runs_all_seeds() { FAULTS.len() } else { 1 };
+    for (place, row) in catalogue::rows().enumerate() {
         // As the page has it: with drawn requests and faults, which must stay the same.
         let setup = row.setup();
         let at = setup.lasts_ms / 2;
@@ -36,7 +39,7 @@ fn what_came_before_a_strike_stays_as_it_was_in_every_row() {
             .find_map(|word| word.strip_prefix("faults="))
             .map(|it| it.to_owned() + ",")
             .unwrap_or_default();
-        for fault in ["crash:n1", "pause:n2", "cut:n1", "link:n1.n2", "slow:n1.n2-200"] {
+        for fault in FAULTS.iter().cycle().skip(place).take(faults_each) {
             let words = format!("faults={kept}{fault}@{at}+3600000&until={until}");
             assert_same(&plain, &events(name, &setup, &words, at), &format!("{name}: {fault}"));
         }

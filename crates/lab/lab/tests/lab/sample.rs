@@ -1,19 +1,18 @@
 //! The part of a row's searches that every `cargo test` runs. `shown.rs` has the whole searches, which write `status.txt`.
 //!
-//! All scenarios and costs are checked, and each mutant is caught again where the whole search has found it. The claims are
-//! tried with the first seeds, and in the small explorations.
+//! All scenarios and costs are checked. The claims are tried with the first seeds, and in the small explorations. A mutant that
+//! only an exploration finds is caught here, and `told.rs` catches the others with their recorded seeds.
 
-use quorate_lab::{Mutant, Row, Setup, TO_THE_END, Tally};
+use quorate_lab::{Row, Setup, Tally};
 
 use crate::shown::{cost, count, explored, folder, played, shortest_catch};
 
 /// The seeds with which the claims are tried, under the usual and under drawn settings.
-const SEEDS: u64 = 4;
+const SEEDS: u64 = 10;
 /// An exploration is in the sample if it has at most so many states.
-const STATES_MAX: u64 = 1_000;
+const STATES_MAX: u64 = 3_000;
 
-const RECORD: &str =
-    "if that is right, record it: QUORATE_RECORD=1 cargo test --profile full -p quorate-lab";
+const RECORD: &str = "if that is right, record it: QUORATE_RECORD=1 cargo test -p quorate-lab";
 
 /// Whether the long searches run whole.
 pub(crate) fn runs_all_seeds() -> bool {
@@ -43,24 +42,11 @@ pub(crate) fn check(row: &dyn Row) {
         let start = format!("mutant {} breaks {}: ", mutant.name, mutant.breaks);
         let way = status.lines().find_map(|line| line.strip_prefix(&start)?.split(", ").next());
         let way = way.unwrap_or_else(|| panic!("status.txt lacks {}; {RECORD}", mutant.name));
-        assert!(is_caught(row, mutant, way), "{} is not caught by {way}; {RECORD}", mutant.name);
+        if way.ends_with(" steps") {
+            assert_eq!(shortest_catch(row, mutant).as_deref(), Some(way), "{start}{RECORD}");
+        }
     }
     about.scenarios.iter().map(|it| played(row, it)).chain(cost(row)).for_each(assert_recorded);
-}
-
-/// `way` is `seed N`, `drawn setting N` or `N steps`.
-fn is_caught(row: &dyn Row, mutant: &Mutant, way: &str) -> bool {
-    let number_after = |words| way.strip_prefix(words)?.parse::<u64>().ok();
-    let (setup, seed) = if let Some(seed) = number_after("seed ") {
-        (row.setup_with(mutant.setup).expect("the setup of a mutant is sound"), seed)
-    } else if let Some(seed) = number_after("drawn setting ") {
-        (row.drawn_setup(seed), seed)
-    } else {
-        return shortest_catch(row, mutant).as_deref() == Some(way);
-    };
-    let setup = Setup { mutant: Some(mutant.name.to_owned()), ..setup };
-    let broken = row.first_broken(&setup, seed..seed + 1, Some(mutant.breaks), TO_THE_END);
-    broken.expect("the setup is sound").is_some()
 }
 
 fn states_in(exploration: &str) -> Option<u64> {

@@ -459,7 +459,7 @@ pub(crate) fn compare(file: &Path, found: &str) {
     assert!(
         recorded == found,
         "{} is not what was recorded; the first difference is {differs:?}. If it is right, record it: QUORATE_RECORD=1 \
-         cargo test --profile full -p quorate-lab\n{found}",
+         cargo test -p quorate-lab\n{found}",
         file.display()
     );
 }

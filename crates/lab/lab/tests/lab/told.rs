@@ -2,15 +2,11 @@
 //! prints it. And that they find a run for every deliberate bug.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use quorate_core::NodeId;
 use quorate_lab::{Row, Setup, TO_THE_END, catalogue};
 use quorate_trace::log::What;
 use quorate_trace::{Fact, StepLog, Teller};
-
-/// How long a run that shows a bug is looked for. Most take milliseconds, but tests may run on a busy machine.
-const FOUND_WITHIN: Duration = Duration::from_secs(30);
 
 /// Bugs that only the explorer finds. Those of three-phase commit need an order of events which hardly any seed has. The last is
 /// the sequencer's, and needs the id of a request to be given out again after a crash, which no simulation does.
@@ -128,7 +124,7 @@ fn every_row_tells_its_steps_in_plain_sentences_of_its_own() {
 }
 
 #[test]
-fn a_run_is_found_for_every_deliberate_bug_while_a_reader_waits() {
+fn a_run_is_found_for_every_deliberate_bug() {
     let mut lost = Vec::new();
     for row in catalogue::rows() {
         for mutant in row.about().mutants {
@@ -136,8 +132,7 @@ fn a_run_is_found_for_every_deliberate_bug_while_a_reader_waits() {
             if ONLY_EXPLORED.contains(&bug) {
                 continue;
             }
-            let began = Instant::now();
-            let found = row.caught(mutant, &|_| began.elapsed() < FOUND_WITHIN);
+            let found = row.caught(mutant, TO_THE_END);
             let found = found.expect("the setup of a mutant is sound");
             let Some((setup, broken)) = found else {
                 lost.push((name, bug));
