@@ -180,7 +180,7 @@ pub fn restore(
     fill(config, beginning, |engines, config| take_in(engines, config, beginning, chunks))
 }
 
-/// Reads all of a file in etcd's format. This is not generic, so its loop is compiled here and not in the unoptimised command line.
+/// Reads all of a file in etcd's format. This is not generic, so its loop is compiled here and not in the command line.
 ///
 /// # Errors
 /// If the file is damaged, or cannot be read.

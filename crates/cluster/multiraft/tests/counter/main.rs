@@ -122,7 +122,7 @@ fn a_lone_replica_that_comes_back_is_not_taken_for_the_one_that_left() {
     };
     // Few seeds have such a late answer. The search begins at the one that last had it.
     let caught =
-        (297..2_000).find(|seed| run(*seed, Mutants::only("promotes_a_former_replica")).is_err());
+        (1_434..3_000).find(|seed| run(*seed, Mutants::only("promotes_a_former_replica")).is_err());
     let caught = caught.expect("the mutant is caught");
     println!("promotes_a_former_replica: seed {caught}");
     sum((0..20).chain([caught]).map(|seed| run(seed, Mutants::NONE)));

@@ -165,7 +165,7 @@ const DATABASE: Trial = Trial {
 
 impl Trial {
     /// Runs the seeds, of which none may break a rule, and adds up their tallies. If the environment names
-    /// a replay, only that is run, and there are no tallies. A sample returns none either: it is too small to meet every rare event.
+    /// a replay, only that is run, and there are no tallies. A sample returns none either: it misses rare events.
     fn stand(&self) -> Option<Tallies> {
         if let Some(replay) = self.variable("REPLAY") {
             let replay: Replay = replay.parse().expect("it is a replay");
