@@ -58,6 +58,11 @@ def unoptimised(table, prefix):
             yield f"--config={prefix}.{key}={json.dumps(0 if key == 'opt-level' else value)}"
 
 
+def assert_names_the_commit(program):
+    commit = os.environ.get("QUORATE_COMMIT") or run("git", "rev-parse", "HEAD", cwd=ROOT)
+    assert f"(commit {commit[:12]}" in run(program, "--version")
+
+
 def cargo_install(root, *source):
     """Installs an unoptimised binary, and returns its path."""
     # Our crates come from another folder or commit each time, so their old builds would only pile up.
@@ -66,6 +71,7 @@ def cargo_install(root, *source):
     # A clone has the workspace's profiles and a package has none. The two builds share work only under equal settings.
     profile = unoptimised(WORKSPACE["profile"].get("dev", {}) | {"debug": False, "incremental": False}, "profile.dev")
     run("cargo", "install", "--locked", "--debug", "--root", root, "--target-dir", BUILD, *profile, *source)
+    assert_names_the_commit(root / "bin" / "quorate")
     return root / "bin" / "quorate"
 
 

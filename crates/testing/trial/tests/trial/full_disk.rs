@@ -202,7 +202,7 @@ fn run(seed: u64, mutants: Mutants) -> Result<u64, String> {
 
 #[test]
 fn a_leader_whose_disk_is_full_hands_over_and_everybody_is_answered() {
-    for seed in 0..10 {
+    for seed in 0..crate::sample_of(10) {
         let waiting = run(seed, Mutants::NONE).unwrap_or_else(|broken| panic!("{seed}: {broken}"));
         assert!(waiting > 10, "seed {seed}: the disk was hardly full");
     }
