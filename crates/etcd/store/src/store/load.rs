@@ -87,7 +87,7 @@ impl Load {
         Ok(is_batch)
     }
 
-    /// [Polls](Engine::poll) the engines, so that they flush. Call it after each batch.
+    /// [Polls](quorate_engine::Engine::poll) the engines, so that they flush. Call it after each batch.
     ///
     /// # Errors
     /// What an engine could not write.
