@@ -31,6 +31,21 @@ fn an_exploration_that_ran_out_of_room_says_that_there_is_more() {
 }
 
 #[test]
+fn the_default_bounds_catch_a_forgotten_vote_and_figure_8() {
+    for (mutant, bound) in
+        [("forgets_its_vote", "--crashes 1"), ("counts_older_term", "--diverged")]
+    {
+        let output = explore(&["raft", "--mutant", mutant]);
+        let printed = text(&output.stdout);
+        assert_eq!(output.status.code(), Some(1), "{printed}");
+        assert!(
+            printed.contains(&format!("{mutant}, caught")) && printed.contains(bound),
+            "{printed}"
+        );
+    }
+}
+
+#[test]
 fn a_goal_that_no_state_reached_is_pointed_out() {
     let output = explore(&["raft", "--elections", "0"]);
     assert!(text(&output.stdout).contains("NOT REACHED"), "{}", text(&output.stdout));
@@ -41,6 +56,7 @@ fn misuse_ends_with_2_and_says_what_is_right() {
     for (arguments, hint) in [
         (&["paxos"][..], "raft"),
         (&["raft", "--nodes", "0"], "from 1 to 5"),
+        (&["raft", "--diverged"], "--terms 3"),
         (&["raft", "--mutant", "forgets"], "forgets_its_vote"),
     ] {
         let output = explore(arguments);

@@ -1,6 +1,6 @@
 //! `quorate explore`: the model checker on the command line.
 //!
-//! *Follow one exploration*: the flags become bounds ([`ExploreArgs::bounds`]), the explorer (crate `quorate-explore`)
+//! *Follow one exploration*: the flags become bounds ([`BoundFlags::bounds`]), the explorer (crate `quorate-explore`)
 //! visits every state within them, level by level, and what it found is printed: how many states, or the shortest run
 //! that breaks a promise.
 //!
@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum, value_parser};
 use quorate_core::{LabMutants, Protocol};
-use quorate_explore::raft::{MUTANTS, RaftBounds, RaftModel, mutant};
+use quorate_explore::raft::{MUTANTS, RaftBounds, RaftModel, Start, mutant};
 use quorate_explore::{Explored, Options, Progress, Report, Stop, Syncs, Verdict};
 use quorate_terminal::{CommandError, positive_seconds, print};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::simulate::report::{counted, grouped};
 use crate::simulate::{say, stop_at_interrupt};
@@ -33,7 +33,9 @@ enum Subject {
 /// Visit every state that a small cluster may reach: every order of messages, timers and crashes
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Bounds are for the whole cluster and one run. Any message may arrive late or never: loss \
+    after_help = "Without bounds, three explorations run: elections with a crash, logs that differ, and a write with a crash.\n\
+With any flag from --nodes to --late-syncs, one exploration runs, with the defaults above.\n\
+Bounds are for the whole cluster and one run. Any message may arrive late or never: loss \
 needs no bound.\nA counterexample is a shortest one. States that differ only in the names of nodes count once.\n\
 Exit codes: 0 every promise held in what was explored, 1 one was broken, 2 misuse.\n\n\
 Examples:\n  quorate explore raft\n  quorate explore raft --led --proposals 1 --crashes 1\n  \
@@ -43,6 +45,37 @@ pub struct ExploreArgs {
     /// What to explore
     subject: Subject,
 
+    #[command(flatten)]
+    bounds: Option<BoundFlags>,
+
+    /// Tell states apart that differ only in the names of nodes
+    #[arg(long)]
+    no_symmetry: bool,
+
+    /// Switch on a deliberate bug
+    #[arg(long, value_name = "NAME")]
+    mutant: Option<String>,
+
+    /// Stop after this long
+    #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
+    seconds: Option<f64>,
+
+    /// Stop at about so many states; a million take some 100 MB
+    #[arg(long, value_name = "N", default_value_t = 50_000_000, value_parser = value_parser!(u64).range(1..=2_000_000_000))]
+    states: u64,
+
+    /// Run on so many threads [default: one for each processor]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=1024))]
+    threads: Option<u16>,
+
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// The flags that replace the usual explorations with one other.
+#[derive(Debug, Args)]
+struct BoundFlags {
     /// The members of the cluster
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u64).range(1..=5))]
     nodes: u64,
@@ -50,6 +83,10 @@ pub struct ExploreArgs {
     /// Begin with a leader at work, and not with the first start of all members
     #[arg(long)]
     led: bool,
+
+    /// Begin with three members whose logs differ, as in figure 8 of Raft's paper; they are in term 3, so give --terms 4, and --steps
+    #[arg(long, conflicts_with_all = ["led", "nodes"])]
+    diverged: bool,
 
     /// Leave states of later terms alone
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = value_parser!(u64).range(1..=100))]
@@ -87,6 +124,10 @@ pub struct ExploreArgs {
     #[arg(long, value_name = "N", default_value_t = 0)]
     hints: u8,
 
+    /// Try runs of at most so many steps [default: no limit]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    steps: Option<u32>,
+
     /// Let a member that starts be heard when it asks what the others know of it, which they also tell it with all that
     /// they say about votes and copies: very many more states
     #[arg(long)]
@@ -95,37 +136,30 @@ pub struct ExploreArgs {
     /// Let members go on while their disks sync, which production doesn't: many more states
     #[arg(long)]
     late_syncs: bool,
-
-    /// Tell states apart that differ only in the names of nodes
-    #[arg(long)]
-    no_symmetry: bool,
-
-    /// Switch on a deliberate bug
-    #[arg(long, value_name = "NAME")]
-    mutant: Option<String>,
-
-    /// Stop after this long
-    #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
-    seconds: Option<f64>,
-
-    /// Stop at about so many states; a million take some 100 MB
-    #[arg(long, value_name = "N", default_value_t = 50_000_000, value_parser = value_parser!(u64).range(1..=2_000_000_000))]
-    states: u64,
-
-    /// Run on so many threads [default: one for each processor]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..=1024))]
-    threads: Option<u16>,
-
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
 }
 
-impl ExploreArgs {
-    fn bounds(&self) -> RaftBounds {
-        RaftBounds {
+/// One finished exploration.
+struct Exploration<P: Protocol> {
+    bounds: RaftBounds,
+    report: Report<P>,
+    took: Duration,
+}
+
+impl BoundFlags {
+    fn bounds(&self) -> Result<RaftBounds, CommandError> {
+        let start = match (self.led, self.diverged) {
+            (_, true) if self.terms < 3 => {
+                return Err(CommandError::Misuse(
+                    "--diverged begins in term 3; give --terms 3 or more".into(),
+                ));
+            }
+            (_, true) => Start::Diverged,
+            (true, _) => Start::Led,
+            _ => Start::New,
+        };
+        Ok(RaftBounds {
             nodes: self.nodes,
-            is_led: self.led,
+            start,
             terms: self.terms,
             elections: self.elections,
             heartbeats: self.heartbeats,
@@ -136,10 +170,13 @@ impl ExploreArgs {
             repeats: self.repeats,
             hints: self.hints,
             hellos: self.hellos,
+            steps: self.steps,
             syncs: if self.late_syncs { Syncs::Anytime } else { Syncs::EachTurn },
-        }
+        })
     }
+}
 
+impl ExploreArgs {
     fn mutants(&self) -> Result<LabMutants, CommandError> {
         let Some(name) = &self.mutant else { return Ok(LabMutants::NONE) };
         mutant(name).ok_or_else(|| {
@@ -154,7 +191,11 @@ impl ExploreArgs {
 /// `quorate explore`
 pub fn run(args: ExploreArgs) -> Result<(), CommandError> {
     let Subject::Raft = args.subject;
-    let model = RaftModel::new(args.bounds(), args.mutants()?);
+    let mutants = args.mutants()?;
+    let all_bounds = match &args.bounds {
+        Some(flags) => vec![flags.bounds()?],
+        None => RaftBounds::USUAL.to_vec(),
+    };
     let threads = args
         .threads
         .map_or_else(|| std::thread::available_parallelism().map_or(1, usize::from), usize::from);
@@ -166,22 +207,71 @@ pub fn run(args: ExploreArgs) -> Result<(), CommandError> {
     };
     let is_stopped = stop_at_interrupt()?;
     let limit = args.seconds.map(Duration::from_secs_f64);
-    let began = Instant::now();
-    let mut said = began;
-    let report = model.explore(&options, &mut |progress| {
-        if said.elapsed() >= PROGRESS_INTERVAL {
-            said = Instant::now();
-            say(&progress_line(progress, began.elapsed()));
+    let (first_began, mut done) = (Instant::now(), Vec::new());
+    for bounds in all_bounds {
+        let (began, mut said) = (Instant::now(), Instant::now());
+        let report = RaftModel::new(bounds, mutants).explore(&options, &mut |progress| {
+            if said.elapsed() >= PROGRESS_INTERVAL {
+                said = Instant::now();
+                say(&progress_line(progress, began.elapsed()));
+            }
+            limit.is_none_or(|limit| first_began.elapsed() < limit)
+                && !is_stopped.load(Ordering::Relaxed)
+        });
+        let is_finished =
+            matches!(report.verdict, Verdict::Exhausted | Verdict::Bounded(Stop::Depth));
+        let took = began.elapsed();
+        let exploration = Exploration { bounds, report, took };
+        say("");
+        if !args.json {
+            let separator = if done.is_empty() { "" } else { "\n" };
+            print(&format!("{separator}{}", as_text(&args, &exploration)))?;
         }
-        limit.is_none_or(|limit| began.elapsed() < limit) && !is_stopped.load(Ordering::Relaxed)
-    });
-    let took = began.elapsed();
-    say("");
-    print(&if args.json { as_json(&args, &report, took) } else { as_text(&report, took) })?;
-    match report.counterexample() {
+        done.push(exploration);
+        if !is_finished {
+            break;
+        }
+    }
+    let last = done.last().expect("there is at least one exploration");
+    if args.json {
+        // The weakest verdict stands for all.
+        let weakest = done.iter().rfind(|it| !it.report.is_exhausted()).unwrap_or(last);
+        let mut object = as_json(&args, weakest);
+        object["explorations"] = done.iter().map(|it| as_json(&args, it)).collect();
+        print(&format!("{object:#}\n"))?;
+    }
+    match last.report.counterexample() {
         None => Ok(()),
         Some(counterexample) => Err(crate::violation("explore", counterexample.broken.clone())),
     }
+}
+
+/// The flags that give these bounds.
+fn flags_of(bounds: &RaftBounds) -> String {
+    let mut flags = format!("--terms {} --elections {}", bounds.terms, bounds.elections);
+    let nodes = if bounds.start == Start::Diverged { 0 } else { bounds.nodes };
+    let counts = [
+        ("nodes", nodes),
+        ("heartbeats", bounds.heartbeats.into()),
+        ("quorum-checks", bounds.quorum_checks.into()),
+        ("retries", bounds.retries.into()),
+        ("proposals", bounds.proposals.into()),
+        ("crashes", bounds.crashes.into()),
+        ("repeats", bounds.repeats.into()),
+        ("hints", bounds.hints.into()),
+        ("steps", bounds.steps.unwrap_or(0).into()),
+    ];
+    flags.extend(
+        counts.iter().filter(|it| it.1 > 0).map(|(name, count)| format!(" --{name} {count}")),
+    );
+    let switches = [
+        (" --led", bounds.start == Start::Led),
+        (" --diverged", bounds.start == Start::Diverged),
+        (" --hellos", bounds.hellos),
+        (" --late-syncs", bounds.syncs == Syncs::Anytime),
+    ];
+    flags.extend(switches.iter().filter(|it| it.1).map(|it| it.0));
+    flags
 }
 
 fn progress_line(progress: &Progress, took: Duration) -> String {
@@ -199,7 +289,8 @@ fn speed<P: Protocol>(report: &Report<P>, took: Duration) -> f64 {
 }
 
 /// An exploration, for people.
-fn as_text<P: Explored>(report: &Report<P>, took: Duration) -> String {
+fn as_text<P: Explored>(args: &ExploreArgs, exploration: &Exploration<P>) -> String {
+    let Exploration { ref bounds, ref report, took } = *exploration;
     let states = counted(report.states, "state");
     let mut text = match &report.verdict {
         Verdict::Exhausted => format!("Every promise held in all {states} within the bounds.\n\n"),
@@ -219,6 +310,13 @@ fn as_text<P: Explored>(report: &Report<P>, took: Duration) -> String {
     let mut line = |name: &str, value: String| {
         writeln!(text, "{name:32} {value}").expect("a string takes all");
     };
+    line("bounds", flags_of(bounds));
+    let mutant = match (&args.mutant, report.counterexample()) {
+        (None, _) => "none".into(),
+        (Some(name), Some(_)) => format!("{name}, caught"),
+        (Some(name), None) => format!("{name}, NOT CAUGHT within these bounds"),
+    };
+    line("mutant", mutant);
     line("states", grouped(report.states));
     line("states outside the bounds", grouped(report.outside));
     line("changes tried", grouped(report.changes));
@@ -237,7 +335,8 @@ fn as_text<P: Explored>(report: &Report<P>, took: Duration) -> String {
 }
 
 /// An exploration, for programs.
-fn as_json<P: Explored>(args: &ExploreArgs, report: &Report<P>, took: Duration) -> String {
+fn as_json<P: Explored>(args: &ExploreArgs, exploration: &Exploration<P>) -> Value {
+    let Exploration { ref bounds, ref report, took } = *exploration;
     let verdict = match report.verdict {
         Verdict::Exhausted => "exhausted",
         Verdict::Bounded(_) => "bounded",
@@ -249,22 +348,24 @@ fn as_json<P: Explored>(args: &ExploreArgs, report: &Report<P>, took: Duration) 
         let steps: Vec<String> = counterexample.steps.iter().map(ToString::to_string).collect();
         json!({ "broken": counterexample.broken, "steps": steps })
     });
-    let object = json!({
+    json!({
         "subject": "raft",
         "bounds": {
-            "nodes": args.nodes,
-            "led": args.led,
-            "terms": args.terms,
-            "elections": args.elections,
-            "heartbeats": args.heartbeats,
-            "quorum_checks": args.quorum_checks,
-            "retries": args.retries,
-            "proposals": args.proposals,
-            "crashes": args.crashes,
-            "repeats": args.repeats,
-            "hints": args.hints,
-            "hellos": args.hellos,
-            "late_syncs": args.late_syncs,
+            "nodes": bounds.nodes,
+            "led": bounds.start == Start::Led,
+            "diverged": bounds.start == Start::Diverged,
+            "terms": bounds.terms,
+            "elections": bounds.elections,
+            "heartbeats": bounds.heartbeats,
+            "quorum_checks": bounds.quorum_checks,
+            "retries": bounds.retries,
+            "proposals": bounds.proposals,
+            "crashes": bounds.crashes,
+            "repeats": bounds.repeats,
+            "hints": bounds.hints,
+            "steps": bounds.steps,
+            "hellos": bounds.hellos,
+            "late_syncs": bounds.syncs == Syncs::Anytime,
         },
         "mutant": args.mutant,
         "symmetry": !args.no_symmetry,
@@ -280,6 +381,5 @@ fn as_json<P: Explored>(args: &ExploreArgs, report: &Report<P>, took: Duration) 
         "collision_probability": report.collision_probability(),
         "seconds": took.as_secs_f64(),
         "states_per_second": speed(report, took),
-    });
-    format!("{object:#}\n")
+    })
 }

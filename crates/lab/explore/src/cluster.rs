@@ -144,7 +144,9 @@ impl<'a, M: Model> Explorer<'a, M> {
         Explorer {
             model,
             bounds,
-            requests: (0..bounds.requests).map(requests).collect(),
+            requests: (0..bounds.requests.max(model.asks_in_prelude().into()))
+                .map(requests)
+                .collect(),
             ids,
             renamings,
             words: Words::default(),
@@ -350,7 +352,10 @@ impl<'a, M: Model> Explorer<'a, M> {
         let prints = node.prints.iter_mut().zip(self.renamings);
         prints.for_each(|(print, renaming)| *print = renaming.put(at, *print));
         let Deeds { mut sent, answered, chosen, interruption, touched, passed } = deeds;
-        sent.retain(|(_, message)| !self.has_begun || self.model.may_arrive(message));
+        sent.retain(|(_, message)| match self.has_begun {
+            true => self.model.may_arrive(message),
+            false => self.model.may_arrive_in_prelude(message),
+        });
         let id = self.ids[at];
         Turned {
             node: Arc::new(node),

@@ -112,6 +112,17 @@ pub trait Model: Sync {
         &[]
     }
 
+    /// Whether a client puts the first of [`Model::requests`] to the node of the prelude's first timer, before the second timer
+    /// fires.
+    fn asks_in_prelude(&self) -> bool {
+        false
+    }
+
+    /// Whether a message may arrive before the exploration has begun. One that may not is lost as soon as it is sent.
+    fn may_arrive_in_prelude(&self, _: &<Self::Protocol as Protocol>::Message) -> bool {
+        true
+    }
+
     /// Whether the exploration begins only when what was sent at the start has arrived, as [`Model::prelude`] has it. If not,
     /// all that is still under way, and there is no prelude.
     fn begins_settled(&self) -> bool {

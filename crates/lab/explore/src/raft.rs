@@ -20,8 +20,8 @@ use crate::search::Options;
 pub struct RaftBounds {
     /// The members.
     pub nodes: u64,
-    /// Whether the exploration begins when the first of them leads, and not when they start.
-    pub is_led: bool,
+    /// Where the exploration begins.
+    pub start: Start,
     /// States of a later term are judged, and left alone.
     pub terms: u64,
     /// How often an election timer fires. It must fire twice before a member that has heard a leader campaigns.
@@ -45,13 +45,55 @@ pub struct RaftBounds {
     pub hellos: bool,
     /// When disks sync.
     pub syncs: Syncs,
+    /// The most steps of a run that [`RaftModel::explore`] tries, if that is limited.
+    pub steps: Option<u32>,
 }
 
+/// The state in which an exploration begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// All members start for the first time.
+    New,
+    /// The first member leads.
+    Led,
+    /// As in figure 8 of the paper, two of three members have led a term each, and no other member has their entries. The first
+    /// leads again in term 3, and sends one proposal at a time. No search from a new cluster gets this far.
+    Diverged,
+}
+
+/// How [`Start::Diverged`] comes about while all appends are lost. Each leader steps down at its second check for a majority.
+const DIVERGENCE: &[(usize, Timer)] = &[
+    (0, Timer::Election),
+    (0, Timer::Quorum),
+    (0, Timer::Quorum),
+    (2, Timer::Election),
+    (2, Timer::Quorum),
+    (2, Timer::Quorum),
+    (0, Timer::Election),
+];
+
 impl RaftBounds {
+    /// What `quorate explore raft` explores by default: elections with a crash, old entries under a new leader, and a write with a
+    /// crash and a change of leader.
+    pub const USUAL: [RaftBounds; 3] = {
+        let two_campaigns = RaftBounds { terms: 2, elections: 2, ..RaftBounds::CALM };
+        [
+            RaftBounds { crashes: 1, ..two_campaigns },
+            RaftBounds {
+                start: Start::Diverged,
+                terms: 4,
+                heartbeats: 1,
+                steps: Some(15),
+                ..two_campaigns
+            },
+            RaftBounds { start: Start::Led, proposals: 1, crashes: 1, ..two_campaigns },
+        ]
+    };
+
     /// Three members that elect a leader once, and nothing goes wrong.
     pub const CALM: RaftBounds = RaftBounds {
         nodes: 3,
-        is_led: false,
+        start: Start::New,
         terms: 1,
         elections: 1,
         heartbeats: 0,
@@ -63,6 +105,7 @@ impl RaftBounds {
         hints: 0,
         hellos: false,
         syncs: Syncs::EachTurn,
+        steps: None,
     };
 }
 
@@ -91,7 +134,13 @@ impl RaftModel {
     pub fn new(bounds: RaftBounds, mutants: LabMutants) -> Self {
         assert!(bounds.nodes > 0, "a cluster needs nodes");
         let ids: Vec<NodeId> = (1..=bounds.nodes).map(NodeId).collect();
-        let member = |me: &NodeId| (*me, Config { mutants, ..Config::new(*me, ids.clone()) });
+        let member = |me: &NodeId| {
+            let mut config = Config { mutants, ..Config::new(*me, ids.clone()) };
+            if bounds.start == Start::Diverged {
+                config.append_bytes_max = 0;
+            }
+            (*me, config)
+        };
         RaftModel {
             bounds,
             nodes: ids.iter().map(member).collect(),
@@ -112,7 +161,8 @@ impl RaftModel {
         options: &Options,
         go_on: &mut dyn FnMut(&Progress) -> bool,
     ) -> Report<Raft> {
-        crate::explore(self, options, go_on)
+        let depth_max = self.bounds.steps.or(options.depth_max);
+        crate::explore(self, &Options { depth_max, ..*options }, go_on)
     }
 }
 
@@ -145,8 +195,20 @@ impl Model for RaftModel {
     }
 
     fn prelude(&self) -> &[(usize, Timer)] {
-        // With a heartbeat, all followers know that the leader's first entry is committed, and are alike.
-        if self.bounds.is_led { &[(0, Timer::Election), (0, Timer::Heartbeat)] } else { &[] }
+        match self.bounds.start {
+            Start::New => &[],
+            // With a heartbeat, all followers know that the leader's first entry is committed, and are alike.
+            Start::Led => &[(0, Timer::Election), (0, Timer::Heartbeat)],
+            Start::Diverged => DIVERGENCE,
+        }
+    }
+
+    fn asks_in_prelude(&self) -> bool {
+        self.bounds.start == Start::Diverged
+    }
+
+    fn may_arrive_in_prelude(&self, message: &Message) -> bool {
+        self.bounds.start != Start::Diverged || !matches!(message, Message::Append(_))
     }
 
     fn timers(&self) -> &[(Timer, u8)] {

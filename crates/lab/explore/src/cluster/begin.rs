@@ -53,12 +53,16 @@ impl<M: Model> Explorer<'_, M> {
         let (mut state, _) = self.start();
         let mut steps = Vec::new();
         self.let_arrive(&mut state, &mut steps);
-        for (node, timer) in model.prelude() {
+        for (place, (node, timer)) in model.prelude().iter().enumerate() {
             let timer = model.timers().iter().position(|(known, _)| known == timer);
             let timer = timer.expect("the timers of the prelude are among the model's");
             let event = Event::Fire { node: *node, timer, is_counted: false };
             self.happen(&mut state, event, &mut steps);
             self.let_arrive(&mut state, &mut steps);
+            if place == 0 && model.asks_in_prelude() {
+                self.happen(&mut state, Event::Ask { node: *node, request: 0 }, &mut steps);
+                self.let_arrive(&mut state, &mut steps);
+            }
         }
         state.spent = Spent::default();
         self.has_begun = true;

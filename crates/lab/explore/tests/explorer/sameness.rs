@@ -1,7 +1,7 @@
 //! The result depends only on the model.
 
 use quorate_core::LabMutants;
-use quorate_explore::raft::{RaftBounds, RaftModel};
+use quorate_explore::raft::{RaftBounds, RaftModel, Start};
 use quorate_explore::{Model, Options, Stop, Verdict, explore};
 
 use crate::paxos::{self, PaxosModel};
@@ -34,7 +34,7 @@ fn neither_repetition_nor_the_number_of_threads_changes_anything() {
 #[test]
 fn symmetry_changes_no_verdict_and_saves_most_of_the_work() {
     let two = RaftBounds { elections: 2, crashes: 1, ..RaftBounds::CALM };
-    let led = RaftBounds { is_led: true, terms: 2, ..two };
+    let led = RaftBounds { start: Start::Led, terms: 2, ..two };
     // Each with how many times fewer states there must be; where one already leads, only the other two are alike,
     // and where a promise is broken, the search ends in the middle of a level.
     let suspects = [
