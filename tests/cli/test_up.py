@@ -7,16 +7,26 @@ import os
 import re
 import socket
 import subprocess
+import sys
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from clusters import Cluster
-from consul_programs import dig
+from consul_programs import consul_program, dig
 from kafka_programs import kcat
-from local_cluster import free_base_port
+from local_cluster import etcd_binaries, free_base_port
 from nodes import WITHIN_S
 from probed import Probed
 from registries import Agent
+
+README = Path(__file__).parents[2] / "README.md"
+# Switches the loopback interface of a new network on (SIOCSIFFLAGS, IFF_UP), and runs its arguments.
+WITH_LOOPBACK = """
+import fcntl, os, socket, struct, sys
+fcntl.ioctl(socket.socket(), 0x8914, struct.pack("16sH22x", b"lo", 1))
+os.execv(sys.argv[1], sys.argv[1:])
+"""
 
 
 class Up:
@@ -76,6 +86,26 @@ def test_the_printed_commands_use_each_api_and_restart_a_killed_node(cluster):
     up.printed(f"{name} was started again")
     port = up.printed(rf"{name} +\d+ +http.*").split()[-2]
     cluster.until(f"{name} serves again", lambda: shell(f"redis-cli -p {port} get greeting || true") == "hello")
+
+
+def test_the_commands_of_the_readme_work_beside_a_cluster_on_the_default_ports(cluster):
+    if subprocess.run(["unshare", "-rn", "true"], check=False).returncode != 0:
+        pytest.skip("this user may not make a network of its own")
+    tools = [etcd_binaries(), Path(kcat()).parent, Path(consul_program()).parent]
+    environment = os.environ | {"PATH": os.pathsep.join([*map(str, tools), os.environ["PATH"]]), "CHECKPOINT_DISABLE": "1"}
+    up = Up(cluster)
+    up.command = ["unshare", "-rn", sys.executable, "-c", WITH_LOOPBACK, cluster.binary, "up", f"--dir={up.file.parent}"]
+    up.start()
+    beside = ["nsenter", f"--target={up.process.pid}", "--user", "--net", "--preserve-credentials"]
+
+    commands = re.search(r"use another terminal:\s+```sh\n(.*?)```", README.read_text(), re.DOTALL)[1]
+    script = commands.replace("target/release/quorate", cluster.binary)
+    printed = subprocess.check_output([*beside, "bash", "-eo", "pipefail", "-c", script], env=environment, text=True, timeout=WITHIN_S)
+    assert printed == "OK\ngreeting\nhello\ngreeting\nhello\nOK\nRegistered service: web\n"
+
+    lab = cluster.cleanup.enter_context(subprocess.Popen([*beside, cluster.binary, "lab", "serve"], stdout=subprocess.PIPE, text=True))
+    cluster.cleanup.callback(lab.kill)
+    assert "http://127.0.0.1:8640/" in lab.stdout.readline()
 
 
 def test_a_taken_port_moves_the_redis_ports_of_all_nodes_for_good(cluster):

@@ -51,7 +51,8 @@ const RESTART_AFTER: Duration = Duration::from_secs(1);
     after_help = "Node k has client port base + 10(k - 1), and its peer port is the next one.\n\
 Its Redis port is 4000 higher, and cluster clients use the next one. If one is taken, all nodes get another offset.\n\
 The Kafka ports are 9092, 9102 and so on. With another base port, --kafka serves them 6 above the client ports.\n\
-Consul's HTTP API is on the client ports, and DNS on 8600, 8610 and so on; with another base port, 8 above the client ports.\n\
+Consul's HTTP API is on the client ports, and DNS on 8600, 8610 and so on, with 8641 for the lab's 8640.\n\
+With another base port, DNS is 8 above the client ports.\n\
 Everything is under DIR: nK/data, nK/log and cluster.json. A second `up` with the same DIR goes on with the same data.\n\
 Settings of every node can be given by environment variables, such as QUORATE_LOG_LEVEL; see `quorate serve --help`."
 )]

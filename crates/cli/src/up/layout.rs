@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
 use crate::quoting;
+use crate::up::services;
 
 /// Where `up` keeps a cluster, unless told otherwise.
 pub(crate) const DEFAULT_DIR: &str = "./quorate-data";
@@ -208,7 +209,8 @@ impl Layout {
 
     /// A node's port for DNS, if the cluster serves the registry.
     pub(crate) fn dns_port(&self, member: &Member) -> Option<u16> {
-        member.client_port.checked_add(self.dns_port_offset.filter(|_| self.consul)?)
+        let offset = self.dns_port_offset.filter(|_| self.consul)?;
+        member.client_port.checked_add(services::offset_of(member, offset))
     }
 
     /// The TCP port at an offset from a node's client port, unless it is in use, or is a client, peer or Redis port of the

@@ -14,6 +14,8 @@ use crate::up::redis::{is_inherited, setting};
 
 /// From the default base port to 8600.
 const USUAL_OFFSET: u16 = 8600 - DEFAULT_BASE_PORT;
+/// Where `quorate lab serve` listens. It would be the fifth node's usual DNS port.
+const LAB_PORT: u16 = 8640;
 /// Offsets among the ten ports of each node.
 const NEAR_OFFSETS: [u16; 8] = [8, 9, 7, 6, 5, 4, 3, 2];
 const LOOPBACK: &str = "127.0.0.0/8,::1/128";
@@ -64,6 +66,11 @@ impl ServicesFlags {
     }
 }
 
+/// How far above its client port a node's DNS port is, in a cluster with this offset.
+pub(super) fn offset_of(member: &Member, offset: u16) -> u16 {
+    offset + u16::from(offset == USUAL_OFFSET && member.client_port == LAB_PORT - USUAL_OFFSET)
+}
+
 /// A node's arguments for the registry. Probes stay on this machine, unless the node inherits a variable that says otherwise.
 pub(super) fn arguments(layout: &Layout, member: &Member) -> Vec<String> {
     let mut arguments = vec![format!("--consul={}", layout.consul)];
@@ -89,7 +96,7 @@ pub(super) fn examples(layout: &Layout) -> String {
 /// Checks the DNS port of every node, for TCP and UDP. The error continues a sentence that begins with "DNS".
 fn check_offset(layout: &Layout, offset: u16) -> Result<(), String> {
     for member in &layout.members {
-        let port = layout.free_port(member, offset)?;
+        let port = layout.free_port(member, offset_of(member, offset))?;
         if let Some(owner) = layout.members.iter().find(|it| layout.kafka_port(it) == Some(port)) {
             return Err(format!("cannot use port {port}, which {} needs", owner.name));
         }
