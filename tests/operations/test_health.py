@@ -76,6 +76,10 @@ def test_dead_shards_of_both_keyspaces_are_named_and_fail_no_probe(cluster, loop
     cluster.until("CLUSTER INFO says so", lambda: fields(first, "CLUSTER", "INFO").get("cluster_state") == "ok")
 
 
+def marked(table):
+    return sorted(int(row.split()[0]) for row in table.splitlines() if "unavailable" in row)
+
+
 def check_tools(cluster, node, victim, unavailable):
     """Each check is repeated, because other shards may be listed for a moment on a busy machine."""
     lines, series = [], []
@@ -92,6 +96,7 @@ def check_tools(cluster, node, victim, unavailable):
 
     cluster.until("health fails", lambda: names_them("health", 1))
     cluster.until("status names them", lambda: names_them("status", 0))
+    cluster.until("the list marks them", lambda: marked(run(node, "shards", "list").stdout) == every)
     cluster.until("the metrics name them", lambda: set(series) <= set(http(node, "/metrics")[1].splitlines()))
     named = ",".join(map(str, every))
     for words in (["INFO"], ["CLUSTER", "INFO"]):

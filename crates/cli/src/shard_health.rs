@@ -54,6 +54,13 @@ impl ShardReport {
         Ok(ShardReport { keyspaces, members })
     }
 
+    /// The state of a shard that needs attention.
+    pub(crate) fn state_of(&self, id: u32) -> Option<&'static str> {
+        let has = |state: InState| self.keyspaces.iter().flat_map(state).any(|it| it.id == id);
+        let states = [(UNAVAILABLE, "unavailable"), (UNDER_REPLICATED, "under-replicated")];
+        states.into_iter().find(|(state, _)| has(*state)).map(|(_, name)| name)
+    }
+
     /// A line for each keyspace that has unavailable shards, and then what to do.
     pub(crate) fn outages(&self) -> Vec<String> {
         let mut lines = self.lines("unavailable", UNAVAILABLE);

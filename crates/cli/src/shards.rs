@@ -9,6 +9,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::{Args, Subcommand, ValueEnum};
+use quorate_client::Client;
 use quorate_client::proto::shards::Shard;
 use serde_json::{Value, json};
 
@@ -16,6 +17,7 @@ use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
 use crate::output::print_json;
 use crate::print;
+use crate::shard_health::ShardReport;
 use crate::status::bytes;
 use crate::table::Align;
 use crate::topology::{self, Topology, TopologyArgs};
@@ -161,12 +163,12 @@ fn list(ListArgs { json, keyspace, endpoints }: &ListArgs) -> Result<(), CliErro
         return partitions::list(*json, endpoints);
     }
     let keyspace = keyspace.or(json.then_some(Keyspace::Hash));
-    let (ranges, shards, topology) = endpoints.call(async |client| {
+    let (ranges, shards, topology, health) = endpoints.call(async |client| {
         let ranges =
             if keyspace == Some(Keyspace::Hash) { Vec::new() } else { client.ranges().await? };
         let shards =
             if keyspace == Some(Keyspace::Etcd) { Vec::new() } else { client.shards().await? };
-        Ok((ranges, shards, Topology::of(client).await))
+        Ok((ranges, shards, Topology::of(client).await, health_for(*json, client).await))
     })?;
     if *json {
         let ranges = ranges.iter().map(|it| topology.with_zones(ranges::as_json(it), &it.members));
@@ -179,14 +181,19 @@ fn list(ListArgs { json, keyspace, endpoints }: &ListArgs) -> Result<(), CliErro
         }
         (true, true) => "There is no hash keyspace. Create it with quorate shards create.\n\
              The keys of the etcd API go into shards once all members run with --shards.\n".into(),
-        (true, false) => as_table(&shards, &topology),
-        (false, true) => ranges::as_table(&ranges, &topology),
-        (false, false) => format!("{}\n{}", ranges::as_table(&ranges, &topology), as_table(&shards, &topology)),
+        (true, false) => as_table(&shards, &topology, &health),
+        (false, true) => ranges::as_table(&ranges, &topology, &health),
+        (false, false) => format!("{}\n{}", ranges::as_table(&ranges, &topology, &health), as_table(&shards, &topology, &health)),
     })?;
     if keyspace.is_none() && topology.keyspaces().iter().any(|it| it.kind == "coordinators") {
         print("--keyspace kafka lists the shards of the Kafka API.\n")?;
     }
     print(&topology.warnings())
+}
+
+/// Only a table shows the health of shards, and does without it if the node does not tell.
+async fn health_for(json: bool, client: &Client) -> ShardReport {
+    if json { ShardReport::default() } else { ShardReport::of(client).await.unwrap_or_default() }
 }
 
 fn leader_cell(leader: u64) -> String {
@@ -197,9 +204,10 @@ fn members_cell(members: &[u64]) -> String {
     members.iter().map(|node| format!("{node:x}")).collect::<Vec<_>>().join(" ")
 }
 
-/// The names of the states that hold.
-fn state_cell(states: &[(bool, &str)]) -> String {
-    states.iter().filter(|(is, _)| *is).map(|(_, name)| *name).collect::<Vec<_>>().join(" ")
+/// A shard's health unless it is well, and the names of the other states that hold.
+fn state_cell(health: Option<&str>, states: &[(bool, &str)]) -> String {
+    let others = states.iter().filter(|(is, _)| *is).map(|(_, name)| *name);
+    health.into_iter().chain(others).collect::<Vec<_>>().join(" ")
 }
 
 fn as_json(shard: &Shard) -> Value {
@@ -221,7 +229,7 @@ fn as_json(shard: &Shard) -> Value {
     })
 }
 
-fn as_table(shards: &[Shard], topology: &Topology) -> String {
+fn as_table(shards: &[Shard], topology: &Topology, health: &ShardReport) -> String {
     let row = |shard: &Shard| {
         let states = [
             (shard.is_being_split, "splitting"),
@@ -237,7 +245,7 @@ fn as_table(shards: &[Shard], topology: &Topology) -> String {
             shard.keys.to_string(),
             bytes(i64::try_from(shard.bytes).unwrap_or(i64::MAX)),
             shard.commands.to_string(),
-            state_cell(&states),
+            state_cell(health.state_of(shard.id), &states),
         ]
     };
     let header = [
@@ -268,7 +276,7 @@ mod tests {
             bytes: 2048,
             ..Shard::default()
         };
-        let text = as_table(&[shard], &Topology::default());
+        let text = as_table(&[shard], &Topology::default(), &ShardReport::default());
         let cells: Vec<&str> = text.lines().nth(1).unwrap_or_default().split_whitespace().collect();
         assert_eq!(cells, ["1024", "0-8191", "2a", "2a", "2b", "7", "2.0", "KiB", "0"], "{text}");
     }

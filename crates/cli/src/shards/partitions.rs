@@ -3,19 +3,21 @@
 use quorate_client::proto::shards::Partition;
 use serde_json::{Value, json};
 
-use super::{leader_cell, members_cell, state_cell};
+use super::{health_for, leader_cell, members_cell, state_cell};
 use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
 use crate::output::print_json;
 use crate::print;
 use crate::quoting::printable;
+use crate::shard_health::ShardReport;
 use crate::table::Align;
 use crate::topology::Topology;
 
 /// `quorate shards list --keyspace kafka`
 pub(super) fn list(json: bool, endpoints: &EndpointArgs) -> Result<(), CliError> {
-    let (all, topology) = endpoints
-        .call(async |client| Ok((client.partitions().await?, Topology::of(client).await)))?;
+    let (all, topology, health) = endpoints.call(async |client| {
+        Ok((client.partitions().await?, Topology::of(client).await, health_for(json, client).await))
+    })?;
     if json {
         return print_json(
             all.iter().map(|it| topology.with_zones(as_json(it), &it.members)).collect(),
@@ -24,7 +26,7 @@ pub(super) fn list(json: bool, endpoints: &EndpointArgs) -> Result<(), CliError>
     if all.is_empty() {
         return print("The Kafka API has no shards. For that, start all members with --kafka.\n");
     }
-    print(&(as_table(&all, &topology) + &topology.warnings()))
+    print(&(as_table(&all, &topology, &health) + &topology.warnings()))
 }
 
 fn as_json(partition: &Partition) -> Value {
@@ -41,7 +43,7 @@ fn as_json(partition: &Partition) -> Value {
     })
 }
 
-fn as_table(partitions: &[Partition], topology: &Topology) -> String {
+fn as_table(partitions: &[Partition], topology: &Topology, health: &ShardReport) -> String {
     let row = |it: &Partition| {
         vec![
             it.id.to_string(),
@@ -49,7 +51,10 @@ fn as_table(partitions: &[Partition], topology: &Topology) -> String {
             it.number.to_string(),
             leader_cell(it.leader),
             members_cell(&it.members),
-            state_cell(&[(it.is_moving, "moving"), (it.is_pinned, "pinned")]),
+            state_cell(
+                health.state_of(it.id),
+                &[(it.is_moving, "moving"), (it.is_pinned, "pinned")],
+            ),
         ]
     };
     let header = [

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::{leader_cell, members_cell, state_cell};
 use crate::quoting;
+use crate::shard_health::ShardReport;
 use crate::status::bytes;
 use crate::table::Align;
 use crate::topology::Topology;
@@ -35,7 +36,7 @@ pub(super) fn as_json(shard: &Range) -> Value {
     })
 }
 
-pub(super) fn as_table(shards: &[Range], topology: &Topology) -> String {
+pub(super) fn as_table(shards: &[Range], topology: &Topology, health: &ShardReport) -> String {
     let row = |shard: &Range| {
         let start = match &shard.start[..] {
             _ if shard.are_keys_hidden => "(for root only)".into(),
@@ -56,7 +57,7 @@ pub(super) fn as_table(shards: &[Range], topology: &Topology) -> String {
             members_cell(&shard.members),
             shard.keys.to_string(),
             bytes(i64::try_from(shard.bytes).unwrap_or(i64::MAX)),
-            state_cell(&states),
+            state_cell(health.state_of(shard.id), &states),
         ]
     };
     let header = [
@@ -78,7 +79,7 @@ mod tests {
     #[test]
     fn a_key_stays_text_in_the_table() {
         let shard = Range { id: FIRST_ID, start: "a\n\x1b[2Jb".into(), ..Range::default() };
-        let text = as_table(&[shard], &Topology::default());
+        let text = as_table(&[shard], &Topology::default(), &ShardReport::default());
         assert_eq!((text.lines().count(), text.contains('\x1b')), (2, false), "{text}");
     }
 }
