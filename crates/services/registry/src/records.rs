@@ -194,7 +194,7 @@ pub struct Session {
     /// For how long after its end its keys cannot be acquired.
     #[prost(uint64, tag = "3")]
     pub lock_delay_ms: u64,
-    /// It ends if it is not renewed for so long. 0 for no TTL.
+    /// It ends if it is not renewed for twice as long. 0 for no TTL.
     #[prost(uint64, tag = "4")]
     pub ttl_ms: u64,
     /// The TTL as the client wrote it.

@@ -23,7 +23,8 @@ impl Draft<'_> {
         }
         self.put(Section::Session, id, session);
         if session.ttl_ms > 0 {
-            self.grant(Section::SessionLease, id, session.ttl_ms);
+            // Consul keeps a session for twice its TTL. Patroni counts on that: it asks for half the time that its primary may go on.
+            self.grant(Section::SessionLease, id, 2 * session.ttl_ms);
         }
         self.grows = true;
         Ok(())

@@ -328,7 +328,7 @@ impl Checker {
         Ok(())
     }
 
-    /// A duty ends a session only after its TTL, or after one of its checks has failed.
+    /// A duty ends a session only after twice its TTL, or after one of its checks has failed.
     fn check_sessions(&mut self, cause: Option<&Begun>) -> Result<(), Violation> {
         match cause {
             Some(Begun { write: Write::CreateSession(id, _), at_ms, .. }) => {
@@ -338,8 +338,8 @@ impl Checker {
                 let Some(session) = self.states[self.states.len() - 2].view.session(id) else {
                     return Ok(());
                 };
-                let is_over =
-                    session.ttl_ms > 0 && self.renewed_ms[&**id] + session.ttl_ms <= self.now_ms;
+                let is_over = session.ttl_ms > 0
+                    && self.renewed_ms[&**id] + 2 * session.ttl_ms <= self.now_ms;
                 let has_failed = |check: &String| {
                     let instance =
                         self.state(session.created).view.check(check).map(|it| &it.instance);

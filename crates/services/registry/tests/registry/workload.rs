@@ -94,7 +94,7 @@ fn of_lock(rng: &mut Rng, view: &View) -> Write {
         let session = Session {
             deletes_keys: rng.one_in(2),
             lock_delay_ms: if rng.one_in(3) { 0 } else { LOCK_DELAY_MS },
-            ttl_ms: if rng.one_in(3) { 0 } else { TTL_MS },
+            ttl_ms: if rng.one_in(3) { 0 } else { TTL_MS / 2 },
             checks: rng.one_in(2).then(|| rng.name(&CHECKS)).into_iter().collect(),
             ..Session::default()
         };
