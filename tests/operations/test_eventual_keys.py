@@ -85,7 +85,8 @@ def test_a_backup_waits_for_a_slow_member_and_does_not_count_on_one_that_is_refi
     second.kill()
     shutil.rmtree(cluster.directory / second.name)
     second.start()
-    cluster.until("it is on the ring", lambda: http(second, "/readyz")[0] == 200 and second.metric("quorate_eventual_elements") > 0)
+    cluster.until("it waits for the third node", lambda: "its eventual keys" in http(second, "/readyz")[1])
+    cluster.until("it is on the ring", lambda: second.metric("quorate_eventual_elements") > 0)
     assert 'some keys under "cart:" may be missing; try again' in run(cluster, *save, code=1).stderr
     salvaged = json.loads(run(cluster, *save, "--salvage").stdout)
     assert "1 more may not have received" in salvaged["warnings"][-1]

@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 from clusters import http
+from eventual_keys import OK, await_replies, declare
 from nodes import PatientConnection
 
 KEYS = [f"key{number}" for number in range(64)]
@@ -37,6 +38,37 @@ def test_disks_are_replaced_one_by_one(cluster, arguments):
     if "--redis" in arguments:
         values = PatientConnection(nodes[0].redis_port).ask_all([("GET", key) for key in KEYS])
         assert values == [key.encode() for key in KEYS]
+
+
+def test_a_new_disk_has_its_eventual_keys_when_the_node_is_ready(cluster):
+    nodes, members = cluster.start(3), range(500)
+    declare(cluster, "cart:", 3, 2, 2)
+    PatientConnection(nodes[0].redis_port).ask_all([("SADD", f"cart:{key}", *members) for key in KEYS])
+    total = len(KEYS) * len(members)
+    cluster.until("each node has all", lambda: all(it.metric("quorate_eventual_elements") == total for it in nodes))
+    for node in nodes:
+        replace_disk(node)
+        cluster.await_ready(node)
+        assert node.metric("quorate_eventual_elements") == total
+    await_replies(cluster, nodes[0], [("SCARD", f"cart:{key}") for key in KEYS], [len(members)] * len(KEYS))
+
+
+def test_a_dead_member_holds_back_only_a_node_that_has_lost_its_eventual_keys(cluster):
+    first, second, *_ = cluster.start(3)
+    cluster.until("the balancer is off", lambda: first.command("shards", "placement", "--balancer=off"))
+    cluster.await_ready(dead := cluster.add_data_node())
+    dead.kill()
+    # The ring cannot settle without all members.
+    PatientConnection(first.redis_port).ask("EVENTUAL.DECLARE", "cart:")
+    await_replies(cluster, second, [("SET", "cart:1", "v"), ("STRLEN", "cart:1")], [OK, 1])
+    second.stop()
+    second.start()
+    cluster.await_ready(second)
+
+    replace_disk(second)
+    cluster.until("it says what it lacks", lambda: "its eventual keys" in http(second, "/readyz")[1])
+    dead.start()
+    cluster.await_ready(second)
 
 
 def test_a_dead_shard_holds_back_only_a_starting_node(cluster):

@@ -136,6 +136,19 @@ impl<E: Engine> Eventual<E> {
         self.standing.rollback.is_some()
     }
 
+    /// Whether this node may lack keys, and it is worth waiting for them. After a change of the topology no member is complete,
+    /// though none has lost a key. That lasts for as long as any member is down or damaged.
+    pub fn awaits_keys(&self) -> bool {
+        let present = || self.peers.values().filter(|it| !it.is_gone(self.ticks, &self.config));
+        let reports = || present().map(|peer| peer.report.map(|(report, _)| report));
+        let is_behind_others = reports().any(|it| it.is_none_or(|it| it.is_complete));
+        let can_settle = reports().flatten().filter(|it| !it.is_damaged).count()
+            == self.peers.len()
+            && self.failure().is_none()
+            && self.space != Space::DiskFull;
+        !self.standing.is_complete() && (is_behind_others || can_settle)
+    }
+
     /// The number of the first record in the log that the engine may still lose.
     pub fn oldest_needed(&self) -> Option<u64> {
         self.disk.oldest_needed()

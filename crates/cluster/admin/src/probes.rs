@@ -10,6 +10,7 @@ use quorate_kv::request::{KeyRange, Query, RangeRequest};
 use quorate_node::DEFAULT_GROUP;
 use quorate_node::directory::{EventualPrefix, Kind};
 use quorate_node::error::Error;
+use quorate_node::eventual::EVENTUAL;
 use quorate_node::service::Alarm;
 
 use crate::endpoints::{Endpoints, JSON};
@@ -80,10 +81,15 @@ async fn missing_votes(endpoints: &Endpoints) -> Result<Option<String>, Error> {
     if missing.contains(&DEFAULT_GROUP) || !(status.is_counted || status.is_learner) {
         return Ok(Some("this node has yet to catch up and regain its vote in the cluster".into()));
     }
+    if *missing == [EVENTUAL] {
+        let text = "this node has yet to be sent its eventual keys; that needs all members, so start or remove those that are down";
+        return Ok(Some(text.into()));
+    }
+    let shards = missing.iter().filter(|it| **it != EVENTUAL);
     let mut named: Vec<_> =
-        missing.iter().take(SHARDS_NAMED_MAX).map(|it| it.0.to_string()).collect();
-    if missing.len() > named.len() {
-        named.push(format!("and {} more", missing.len() - named.len()));
+        shards.clone().take(SHARDS_NAMED_MAX).map(|it| it.0.to_string()).collect();
+    if let more @ 1.. = shards.count() - named.len() {
+        named.push(format!("and {more} more"));
     }
     let text = "this node has yet to catch up and regain its vote in these shards";
     Ok((!named.is_empty()).then(|| format!("{text}: {}", named.join(", "))))

@@ -2,6 +2,7 @@
 
 use quorate_core::{GroupId, RequestId};
 use quorate_kv::request::Command;
+use quorate_multiraft::EVENTUAL;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{Context, Host, ROOT};
 use quorate_raft as raft;
@@ -158,7 +159,12 @@ impl Models {
                 NodeResponse::Clock(status)
             }
             (LoopRequest::Votes { directory_version }, _) => {
-                NodeResponse::Votes(cx.check_votes(&mut self.owners(), directory_version))
+                let mut votes = cx.check_votes(&mut self.owners(), directory_version);
+                // Until root has caught up, the directory may lack the prefixes.
+                if votes.missing != [ROOT] && self.eventual.lacks_keys(cx.host) {
+                    votes.missing.push(EVENTUAL);
+                }
+                NodeResponse::Votes(votes)
             }
             (LoopRequest::Replicas, _) => {
                 let mut report = cx.report_replicas(&self.owners());

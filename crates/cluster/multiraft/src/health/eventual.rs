@@ -99,6 +99,11 @@ impl ReplicaReport {
 }
 
 impl EventualKeys {
+    /// Whether a report says that its node is [settled](ReplicaReport::of_eventual), on this ring or a later one.
+    pub fn is_settled(&self, report: &ReplicaReport) -> bool {
+        report.group == EVENTUAL.0 && report.is_sound && report.term >= self.version
+    }
+
     /// Whether a member may be removed for the sake of these keys. With `may_lose_keys`, the operator gives up what only a silent
     /// member has.
     ///
@@ -113,11 +118,11 @@ impl EventualKeys {
         memory: &RingMemory,
     ) -> Result<(), &'static str> {
         let Some(n) = self.active().map(|it| it.n as usize).min() else { return Ok(()) };
-        let is_settled =
-            |it: &ReplicaReport| it.group == EVENTUAL.0 && it.is_sound && it.term >= self.version;
         // Off the ring, a member is complete once it is empty.
         let holding = |node: NodeId| match reports.get(&node) {
-            Some(NodeReport::Replicas(own)) if own.iter().any(is_settled) => Holding::Complete,
+            Some(NodeReport::Replicas(own)) if own.iter().any(|it| self.is_settled(it)) => {
+                Holding::Complete
+            }
             Some(NodeReport::Replicas(_)) => Holding::Incomplete,
             _ => Holding::Silent,
         };

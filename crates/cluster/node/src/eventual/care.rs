@@ -4,7 +4,7 @@
 use quorate_engine::{Engine, EngineError};
 use quorate_eventual::Eventual;
 use quorate_multiraft::care::{Answer, Damage, Parcel, Position, ReplicaInfo, Task};
-use quorate_multiraft::directory::Kind;
+use quorate_multiraft::directory::{EventualKeys, Kind};
 use quorate_multiraft::health::ReplicaReport;
 use quorate_multiraft::{EVENTUAL, Host};
 use quorate_raft::Index;
@@ -62,6 +62,21 @@ impl EventualHost {
             topology.version,
             is_settled && machine.failure().is_none(),
         ))
+    }
+
+    /// Whether a starting node is a home of keys that it has not been sent yet. With a new disk it goes by the same report as health
+    /// and the removal of members. A node that has kept its disk does not wait for a member that is down.
+    pub(crate) fn lacks_keys(&self, host: &Host) -> bool {
+        let is_home = |keys: &&EventualKeys| {
+            self.is_active
+                && keys.active().next().is_some()
+                && keys.members().any(|it| it == self.config.me)
+        };
+        let Some(keys) = host.directory().eventual().filter(is_home) else { return false };
+        match &self.machine {
+            Some(machine) if self.has_kept_engine => machine.awaits_keys(),
+            _ => !self.report().is_some_and(|it| keys.is_settled(&it)),
+        }
     }
 
     pub(crate) fn care(&mut self, task: Task, host: &Host) -> Answer {

@@ -24,6 +24,8 @@ pub(crate) struct EventualHost {
     pub(super) config: eventual::Config,
     /// False in the other event loops, and in a node that is offline.
     pub(super) is_active: bool,
+    /// Whether the node found an engine when it started.
+    pub(super) has_kept_engine: bool,
     volumes: Volumes<AnyEngine>,
     /// The records that wait for an engine.
     log: Log,
@@ -68,6 +70,7 @@ impl EventualHost {
                 ..config.eventual.clone()
             },
             is_active: config.event_loop == EventLoop::FIRST && !config.is_offline,
+            has_kept_engine: engine.is_some(),
             volumes,
             log: Log::default(),
             unread_record: None,
