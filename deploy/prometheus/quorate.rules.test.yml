@@ -26,6 +26,29 @@ tests:
             exp_annotations:
               summary: 2 members do not answer, and nothing can be written
               description: Start members until more than half of them run. If their disks are lost, restore a backup.
+  - name: a disk fills up
+    interval: 1m
+    input_series:
+      - {series: 'quorate_disk_size_bytes{job="quorate", instance="n1"}', values: "1000x30"}
+      - {series: 'quorate_disk_free_bytes{job="quorate", instance="n1"}', values: "500x4 50x14 10x10"}
+      - {series: 'quorate_disk_is_full{job="quorate", instance="n1"}', values: "0x19 1x10"}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: QuorateDiskNearlyFull, exp_alerts: []}
+      - {eval_time: 18m, alertname: QuorateDiskFull, exp_alerts: []}
+      - eval_time: 18m
+        alertname: QuorateDiskNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 has 5% of its disk left
+              description: With a full disk, the node refuses writes. Enlarge the disk, or delete data.
+      - eval_time: 25m
+        alertname: QuorateDiskFull
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: n1}
+            exp_annotations:
+              summary: The disk of n1 is full
+              description: The node refuses writes, and other members lead its shards. Enlarge the disk, or delete data.
   - name: data nodes have no vote, and two of them are down
     interval: 1m
     input_series:

@@ -64,6 +64,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} waits {{ $value | humanizeDuration }} for its disk"
           description: "Each write waits for the disks of a majority. Give the node a disk of its own."
+      - alert: QuorateDiskNearlyFull
+        expr: quorate_disk_free_bytes{job="quorate"} / quorate_disk_size_bytes < 0.1 and quorate_disk_is_full == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left"
+          description: "With a full disk, the node refuses writes. Enlarge the disk, or delete data."
+      - alert: QuorateDiskFull
+        expr: quorate_disk_is_full{job="quorate"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full"
+          description: "The node refuses writes, and other members lead its shards. Enlarge the disk, or delete data."
       - alert: QuorateNearQuota
         expr: >-
           etcd_mvcc_db_total_size_in_bytes{job="quorate"} / etcd_server_quota_backend_bytes{job="quorate"} > 0.9

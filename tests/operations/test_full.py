@@ -3,6 +3,7 @@
 import os
 import random
 import re
+import shutil
 import subprocess
 from contextlib import closing, suppress
 from pathlib import Path
@@ -13,6 +14,7 @@ from kafka_connection import Connection
 from kafka_protocol import batch
 from nodes import WITHIN_S
 from tracked_orders import DONE, QUEUE, Orders, fields
+from tracked_topic import Topic
 from wire import Error, Status
 
 RUNBOOK = Path(__file__).parents[2] / "docs/operate/space.md"
@@ -88,15 +90,15 @@ def test_the_redis_quota_of_one_member_stops_only_redis_writes_until_keys_are_de
     cluster.until("writes are accepted", lambda: connection.ask("SET", "again", "v") == OK)
 
 
-def on_a_small_disk(cluster):
+def on_a_small_disk(cluster, size_mib=DISK_MIB):
     """Has the first node mount a small disk as its data directory. The mount is its own, and ends with it."""
     if subprocess.run(["unshare", "-rm", "true"], check=False).returncode != 0:
         pytest.skip("this user may not mount a small disk")
     data, program = cluster.directory / "n1", cluster.directory / "on-a-small-disk"
     data.mkdir()
     program.write_text(f"""#!/bin/sh
-[ "$1" = serve ] || exec '{cluster.binary}' "$@"
-exec unshare -rm sh -c 'mount -t tmpfs -o size={DISK_MIB}m small "$0" && exec "$@"' '{data}' '{cluster.binary}' "$@"
+case "$*" in serve*" --name n1 "*) ;; *) exec '{cluster.binary}' "$@" ;; esac
+exec unshare -rm sh -c 'mount -t tmpfs -o size={size_mib}m small "$0" && exec "$@"' '{data}' '{cluster.binary}' "$@"
 """)
     program.chmod(0o755)
     cluster.binary = str(program)
@@ -129,6 +131,29 @@ def test_the_runbook_for_a_full_disk(cluster, binary):
     assert node.command("get", "", "--prefix", "--keys-only").split() == ["kept"]
     for key in keys[: len(keys) // 2]:
         assert connection.ask("SET", key, random.randbytes(VALUE_BYTES)) == OK
+
+
+def test_a_node_with_a_full_disk_transfers_its_shards_and_says_so(cluster):
+    on_a_small_disk(cluster, 512)
+    full, *others = nodes = cluster.start_kafka(3, ("--redis", "--redis-shards", "3"))
+    topic = Topic(cluster, "orders", 6)
+    topic.await_leaders(nodes)
+    cluster.until("it leads a Redis shard", lambda: full.metric("quorate_shards_led") > 0)
+    assert (full.metric("quorate_disk_is_full"), full.metric("quorate_disk_size_bytes")) == (0, 512 << 20)
+
+    # Half of the reserve stays free, so the node can still follow.
+    other = Path(f"/proc/{full.process.pid}/root{cluster.directory}/n1/other")
+    with other.open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(other).free - (64 << 20))
+    cluster.until("the metric shows it", lambda: full.metric("quorate_disk_is_full") == 1)
+    topic.advance()
+    cluster.until("it leads no Redis shard", lambda: full.metric("quorate_shards_led") == 0)
+    assert [it.metric("quorate_disk_is_full") for it in others] == [0, 0]
+
+    other.unlink()
+    topic.await_leaders(nodes)
+    topic.advance()
+    topic.check()
 
 
 @pytest.mark.full

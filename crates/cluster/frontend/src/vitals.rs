@@ -27,6 +27,8 @@ pub struct Vitals {
     pub surveyor: watch::Sender<Option<mpsc::Sender<oneshot::Sender<Reports>>>>,
     /// The keyspaces that can have a quota of their own, by name.
     pub keyspaces: watch::Sender<BTreeMap<&'static str, KeyspaceSize>>,
+    /// The disk of the data directory.
+    pub disk: watch::Sender<Disk>,
     /// The state of the node's eventual keys; none until a prefix is declared.
     pub eventual: watch::Sender<Option<quorate_node::eventual::machine::Stats>>,
     /// The eventual prefixes that the node serves.
@@ -74,6 +76,17 @@ impl Integrity {
     pub fn damaged(&self) -> usize {
         (&(&self.unusable | &self.irreplaceable) | &self.disputed).len()
     }
+}
+
+/// The space of a disk. The sizes are 0 while they are not known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Disk {
+    /// The free space, with the reserve.
+    pub free_bytes: u64,
+    /// The size of the file system.
+    pub size_bytes: u64,
+    /// Whether the node refuses writes that grow data.
+    pub is_full: bool,
 }
 
 /// The replicas of one keyspace on this node.

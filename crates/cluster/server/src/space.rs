@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use quorate_engine::{DiskSpace, Effort};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::replicas::{self, LocalReplica};
-use quorate_frontend::vitals::{KeyspaceSize, Vitals};
+use quorate_frontend::vitals::{Disk, KeyspaceSize, Vitals};
 use quorate_node::directory::{Kind, SLOT_KEYSPACE};
 use quorate_node::error::Error;
 use quorate_node::service::Alarm;
@@ -108,11 +108,19 @@ impl Space {
             let dir = self.data_dir.clone();
             // A disk that hangs must not stop the event loop.
             let disk = tokio::task::spawn_blocking(move || DiskSpace::at(&dir)).await;
+            let disk = disk.ok().flatten();
             let is_full = replicas.iter().any(|replica| replica.info.is_disk_full)
-                || disk.ok().flatten().is_some_and(|it| is_short(it, unflushed_bytes, was_full));
+                || disk.is_some_and(|it| is_short(it, unflushed_bytes, was_full));
             if std::mem::replace(&mut was_full, is_full) != is_full {
                 self.metrics.note_disk_full(is_full);
             }
+            let (free_bytes, size_bytes) =
+                disk.map_or((0, 0), |it| (it.free_bytes, it.total_bytes));
+            self.vitals.disk.send_replace(Disk {
+                free_bytes,
+                size_bytes,
+                is_full: self.metrics.is_disk_full(),
+            });
             tokio::time::sleep(CHECK_DISK_EVERY).await;
         }
     }

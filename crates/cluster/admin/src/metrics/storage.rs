@@ -44,6 +44,14 @@ impl Collector for StorageMetrics {
         let help = "Times that this node has compared the replicas of a shard";
         counter(&mut encoder, "quorate_shard_comparisons", help, integrity.comparisons)?;
 
+        let disk = *self.0.disk.borrow();
+        let help = "Free space on the disk of the data directory, with the reserve";
+        gauge(&mut encoder, "quorate_disk_free_bytes", help, disk.free_bytes as i64)?;
+        let help = "The size of the disk of the data directory";
+        gauge(&mut encoder, "quorate_disk_size_bytes", help, disk.size_bytes as i64)?;
+        let help = "Whether the node refuses writes because its disk is full";
+        gauge(&mut encoder, "quorate_disk_is_full", help, disk.is_full.into())?;
+
         let help = "What this node's replicas of a keyspace occupy: what its quota limits";
         self.by_keyspace(&mut encoder, "quorate_keyspace_size_bytes", help, |it| {
             Some(it.used_bytes)

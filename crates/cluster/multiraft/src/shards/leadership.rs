@@ -105,7 +105,7 @@ impl<M: Model> Shards<M> {
             if !replica.raft.membership().members.keys().copied().eq(shard.nodes()) {
                 // A leader with an older directory may have changed the members.
                 self.wake(group);
-            } else if !directory.may_lead(M::KIND, self.config.raft.me) {
+            } else if !self.is_fit_to_lead(self.config.raft.me, host) {
                 self.transfer_to_server(group, host);
             } else if placement.is_some_and(|it| it.is_balancing) && shard.is_idle() {
                 self.transfer_to_preferred(shard, host);
@@ -208,9 +208,9 @@ impl<M: Model> Shards<M> {
         true
     }
 
-    /// Has a leader that serves no clients of its shard transfer, also while the balancer is off.
+    /// Has a leader that cannot serve the clients of its shard transfer, also while the balancer is off.
     pub(super) fn transfer_to_server(&mut self, group: GroupId, host: &Host) {
-        if host.directory().may_lead(M::KIND, self.config.raft.me)
+        if self.is_fit_to_lead(self.config.raft.me, host)
             || !self.raft(group).is_some_and(|raft| raft.is_leader())
         {
             return;
@@ -251,11 +251,16 @@ impl<M: Model> Shards<M> {
         nodes.filter(move |node| self.can_take_over(shard.group(), *node, host))
     }
 
+    /// Whether clients can write at a node that leads. Kafka's and Redis Cluster's clients write nowhere else.
+    fn is_fit_to_lead(&self, node: NodeId, host: &Host) -> bool {
+        host.directory().may_lead(M::KIND, node) && !self.space.has_full_disk(node)
+    }
+
     fn can_take_over(&self, group: GroupId, node: NodeId, host: &Host) -> bool {
         let is_ready =
             |raft| members::can_take_over(&self.config, raft, &host.root().members, node);
         !host.peers().is_stopping(node)
-            && host.directory().may_lead(M::KIND, node)
+            && self.is_fit_to_lead(node, host)
             && self.raft(group).is_some_and(is_ready)
     }
 }

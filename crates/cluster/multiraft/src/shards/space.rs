@@ -3,8 +3,9 @@
 //! The process measures quotas and disks, because they span all event loops, and raises an alarm.
 //!
 //! - While any member exceeds the quota of a data model, all its replicas are full: any leader's writes reach that member.
-//! - A node with a full disk refuses its own clients, and the others go on. Once a majority of a shard's voters is full, its
-//!   leader refuses too. That stops the clients of other nodes, and writes that only the leader can tell from deletions.
+//! - A node with a full disk refuses its own clients, and transfers the leadership of its shards. Once a majority of a shard's
+//!   voters is full, its leader refuses too. That stops the clients of other nodes, and writes that only the leader can tell
+//!   from deletions.
 
 use std::collections::BTreeSet;
 
@@ -23,6 +24,10 @@ pub(super) struct Space {
 }
 
 impl Space {
+    pub(super) fn has_full_disk(&self, node: NodeId) -> bool {
+        self.full_disks.contains(&node)
+    }
+
     pub(super) fn is_used_up(&self, raft: &Raft) -> bool {
         let is_full = |voters: &BTreeSet<NodeId>| {
             self.full_disks.intersection(voters).count() * 2 > voters.len()
