@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::tasks;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_core::{Host, Input, NodeId, Protocol, RequestId, Visible, World};
@@ -176,7 +177,7 @@ where
             level: driver.level.clone(),
         };
         for listener in listeners {
-            tokio::spawn(acceptor.clone().run::<P, C>(listener));
+            tasks::spawn("peer listener", acceptor.clone().run::<P, C>(listener));
         }
         (driver, handle)
     }

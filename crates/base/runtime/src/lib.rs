@@ -14,6 +14,7 @@ pub mod driver;
 pub mod handle;
 pub mod metrics;
 pub mod open_files;
+pub mod tasks;
 pub mod trace;
 
 mod error;

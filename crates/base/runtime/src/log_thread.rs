@@ -58,7 +58,7 @@ impl<V: Vfs> LogThread<V> {
         std::thread::Builder::new().name("log".into()).spawn(move || {
             for (job, log) in inbox {
                 // If the loop is gone, nothing waits for the outcome.
-                let _ = outbox.send(job.run(log));
+                let _ = outbox.send(crate::tasks::supervise("log", || job.run(log)));
                 on_done.notify_one();
             }
         })?;

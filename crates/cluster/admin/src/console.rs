@@ -25,6 +25,7 @@ use bytes::Bytes;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::Principal;
 use quorate_node::error::Error;
+use quorate_runtime::tasks;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -116,7 +117,7 @@ impl Console {
             started,
         });
         let recorded = console.clone();
-        tokio::spawn(async move {
+        tasks::spawn("console history", async move {
             tokio::select! {
                 () = recorded.record_history() => {}
                 () = recorded.record_events() => {}

@@ -58,6 +58,8 @@ pub mod version;
 pub mod vitals;
 pub mod watch_server;
 
+pub use quorate_runtime::tasks;
+
 /// Makes a future in a box, for a rare branch of a frequent one. Neither the size of the caller's future nor that of its stack
 /// frame then depends on it.
 #[inline(never)]

@@ -12,6 +12,7 @@ use quorate_core::Mutants;
 use quorate_kv::watch::{History, Hub, Limits, Notice, Refusal, SilentShard, StreamId, Watch};
 use quorate_node::error::Error;
 use quorate_node::ranges::{RangesReply, RangesRequest};
+use quorate_runtime::tasks;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -153,7 +154,8 @@ impl WatchServer {
         let started = thread.spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
             match runtime {
-                Ok(runtime) => runtime.block_on(serving.run(orders, progress_interval)),
+                Ok(runtime) => runtime
+                    .block_on(tasks::supervised("watches", serving.run(orders, progress_interval))),
                 Err(error) => tracing::error!(%error, "cannot serve watches"),
             }
         });

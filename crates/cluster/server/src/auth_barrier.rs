@@ -14,6 +14,7 @@ use quorate_kv::request::Command;
 use quorate_node::recovery;
 use quorate_runtime::Handle;
 use quorate_runtime::handle::Question;
+use quorate_runtime::tasks;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -27,7 +28,7 @@ pub(crate) fn start(
     caches_users: bool,
 ) -> AuthBarrier {
     let (barrier, mut requests) = Handle::channel();
-    tokio::spawn(async move {
+    tasks::spawn("users' barrier", async move {
         while let Some(Question { request: (), answer, .. }) = requests.recv().await {
             let (membership, node) = (membership.clone(), node.clone());
             let admits_alone = eventual.active_count() > 0;

@@ -37,6 +37,7 @@ use quorate_node::error::Error;
 use quorate_node::exports::{Selection, StateInfo};
 use quorate_node::levels::REDIS_LOCKS;
 use quorate_runtime::handle::Question;
+use quorate_runtime::tasks;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -73,7 +74,7 @@ struct Taken {
 /// Begins to take backups. It ends when all handles are dropped.
 pub(crate) fn start(views: Views, surveyor: Surveyor, guard: Arc<Guard>) -> Backups {
     let (backups, mut asked) = Backups::channel();
-    tokio::spawn(async move {
+    tasks::spawn("backups", async move {
         while let Some(question) = asked.recv().await {
             tokio::spawn(serve(views.clone(), surveyor.clone(), guard.clone(), question));
         }

@@ -8,6 +8,7 @@ use quorate_frontend::kafka::TopicError;
 use quorate_frontend::node_client::NodeClient;
 use quorate_node::error::Error;
 use quorate_node::service::Role;
+use quorate_runtime::tasks;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -35,13 +36,14 @@ pub(crate) fn start(config: &Config, client: &NodeClient, me: NodeId) -> impl Fn
     let address = config.kafka.as_ref().map(|kafka| format!("http://{}", kafka.advertised).parse());
     let registration = address.and_then(Result::ok).map(|address| {
         let (event_loops, has_zone) = (config.event_loops, !config.zone.is_empty());
-        tokio::spawn(keep_catalog(client.clone()));
-        tokio::spawn(
+        tasks::spawn("Kafka catalog", keep_catalog(client.clone()));
+        tasks::spawn(
+            "broker registration",
             Registration { client: client.clone(), me, address, event_loops, has_zone }.run(),
         )
     });
     if registration.is_none() {
-        tokio::spawn(keep_closed(client.clone(), me));
+        tasks::spawn("broker closing", keep_closed(client.clone(), me));
     }
     move || registration.as_ref().is_some_and(|task| !task.is_finished())
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_frontend::node_client::NodeClient;
 use quorate_node::event_loops::LoopRequest;
 use quorate_node::service::NodeResponse;
+use quorate_runtime::tasks;
 
 use crate::event_loops::{Loop, request};
 
@@ -13,10 +14,12 @@ const PAUSE: Duration = Duration::from_millis(1);
 
 /// Serves all loops until the node stops.
 pub(crate) async fn run(first: Loop, client: NodeClient) {
-    tokio::spawn(serve(first, client.clone()));
+    tasks::spawn("key counts", serve(first, client.clone()));
     client.event_loops().started().await;
     for other in client.event_loops().running() {
-        other.thread.spawn(serve(other.node.clone(), client.clone()));
+        other
+            .thread
+            .spawn(tasks::supervised("key counts", serve(other.node.clone(), client.clone())));
     }
 }
 

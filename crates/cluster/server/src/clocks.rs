@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use quorate_core::NodeId;
+use quorate_core::{Mutants, NodeId};
 use quorate_frontend::clock;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::vitals::Vitals;
@@ -13,6 +13,7 @@ use quorate_node::service::NodeResponse;
 use tracing::{info, warn};
 
 use crate::event_loops::{Loop, request};
+use crate::mutant::CLOCK_PANICS;
 
 const READ_EVERY: Duration = Duration::from_millis(100);
 /// A shorter time without agreement is normal while nodes start.
@@ -27,7 +28,8 @@ struct ClockLog {
 }
 
 /// Runs until the node stops.
-pub(crate) async fn run(first: Loop, loops: EventLoops, vitals: Vitals) {
+pub(crate) async fn run(first: Loop, loops: EventLoops, vitals: Vitals, mutants: Mutants) {
+    assert!(!mutants.has(CLOCK_PANICS), "the mutant {CLOCK_PANICS} is on");
     let mut log =
         ClockLog { wrong: BTreeSet::new(), agreed_at: Some(Instant::now()), is_shard_ahead: false };
     while let Some(mut status) = send_reading(&first).await {

@@ -21,6 +21,7 @@ use quorate_node::directory::{Kind, RANGE_GROUPS};
 use quorate_node::kafka::log::{Folders, Volume};
 use quorate_node::{DEFAULT_GROUP, Fill, Node, VolumeFactory};
 use quorate_runtime::Metrics;
+use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tracing::{error, warn};
 
@@ -119,7 +120,7 @@ pub(crate) fn open_partitions(
 /// The threads come and go with the work. A restore and a recovery have no runtime that could lend one.
 fn run_in_background(work: Box<dyn FnOnce() + Send>) {
     let (give, given) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
-    let run = move || given.recv().map(|work| work());
+    let run = move || given.recv().map(|work| tasks::supervise("partition I/O", work));
     // If the system refuses a thread, the receiver is dropped, and the work comes back.
     drop(thread::Builder::new().name("partition-io".into()).spawn(run));
     if let Err(refused) = give.send(work) {

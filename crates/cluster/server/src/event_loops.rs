@@ -24,6 +24,7 @@ use quorate_node::error::Error as NodeError;
 use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{self as node, DEFAULT_GROUP, Envelope, Node};
+use quorate_runtime::tasks;
 
 use quorate_runtime::{Driver, Metrics, NodeHandle, PeerPort};
 use quorate_storage::data_dir::{self, DataDir, Identity};
@@ -109,9 +110,16 @@ impl Threads {
         let mut telling = JoinSet::new();
         for (running, number) in running.iter().zip(1..) {
             let RunningLoop { node, thread } = running;
-            telling.spawn(keep_informed(first.clone(), node.clone()));
-            telling.spawn_on(carry(first.clone(), node.clone(), EventLoop(number)), thread);
-            telling.spawn_on(carry(node.clone(), first.clone(), EventLoop::FIRST), thread);
+            telling.spawn(tasks::supervised(
+                "root's state",
+                keep_informed(first.clone(), node.clone()),
+            ));
+            for (from, to, receiver) in
+                [(&first, node, EventLoop(number)), (node, &first, EventLoop::FIRST)]
+            {
+                let carrying = carry(from.clone(), to.clone(), receiver);
+                telling.spawn_on(tasks::supervised("loop messages", carrying), thread);
+            }
         }
         loops.set(running);
         self.failure().await

@@ -9,6 +9,7 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::{KeyspaceSize, Vitals};
 use quorate_node::directory::SLOT_KEYSPACE;
 use quorate_node::error::Error;
+use quorate_runtime::tasks;
 
 use crate::auth_cache::AuthCache;
 
@@ -21,8 +22,8 @@ pub(crate) fn start(
     vitals: &Vitals,
 ) -> Arc<EventualClient> {
     let client = Arc::new(EventualClient::new(node.clone()));
-    tokio::spawn(follow(client.clone(), users.clone()));
-    tokio::spawn(check(client.clone(), vitals.clone()));
+    tasks::spawn("eventual prefixes", follow(client.clone(), users.clone()));
+    tasks::spawn("eventual space", check(client.clone(), vitals.clone()));
     client
 }
 

@@ -21,6 +21,7 @@ use quorate_frontend::vitals::Vitals;
 use quorate_node::care::Damage;
 use quorate_node::error::Error;
 use quorate_node::service::Alarm;
+use quorate_runtime::tasks;
 use tracing::{error, info};
 
 use crate::membership::MembershipService;
@@ -37,11 +38,17 @@ pub(crate) fn start(
     membership: &MembershipService,
     vitals: &Vitals,
 ) {
-    tokio::spawn(report(client.clone(), vitals.clone()));
-    tokio::spawn(keep_alarm(OwnAlarm::new(membership, Alarm::Damaged), vitals.clone()));
-    tokio::spawn(comparison::run(period, client.clone(), membership.clone(), vitals.clone()));
+    tasks::spawn("damage report", report(client.clone(), vitals.clone()));
+    tasks::spawn(
+        "damage alarm",
+        keep_alarm(OwnAlarm::new(membership, Alarm::Damaged), vitals.clone()),
+    );
+    tasks::spawn(
+        "replica comparison",
+        comparison::run(period, client.clone(), membership.clone(), vitals.clone()),
+    );
     if let Some(period) = period {
-        tokio::spawn(scrub::run(period, client.clone(), vitals.clone()));
+        tasks::spawn("scrub", scrub::run(period, client.clone(), vitals.clone()));
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_admin::metrics::transactions::TransactionMetrics;
 use quorate_frontend::node_client::NodeClient;
 use quorate_node::kafka::groups::transactions::{DOUBT_AFTER_MS, Participant, Ticket};
+use quorate_runtime::tasks;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +22,7 @@ const INQUIRIES_MAX: usize = 32;
 /// Starts the task, which ends when the node stops.
 pub(crate) fn start(client: &NodeClient) -> Arc<TransactionMetrics> {
     let metrics = Arc::<TransactionMetrics>::default();
-    tokio::spawn(run(client.clone(), metrics.clone()));
+    tasks::spawn("Kafka verdicts", run(client.clone(), metrics.clone()));
     metrics
 }
 
@@ -40,13 +41,13 @@ async fn run(client: NodeClient, metrics: Arc<TransactionMetrics>) {
             unfinished.endings.into_iter().filter(|it| in_flight.insert(it.verdict.ticket))
         {
             let client = client.clone();
-            endings.spawn(async move {
+            endings.spawn(tasks::supervised("Kafka verdicts", async move {
                 // After a failure, the coordinator gives it out again.
                 if let Ok(completion) = client.finish_transaction(&ending).await {
                     completion.await.ok();
                 }
                 ending.verdict.ticket
-            });
+            }));
         }
         if with_doubts {
             doubt_at = Instant::now() + DOUBT_EVERY;
@@ -58,10 +59,10 @@ async fn run(client: NodeClient, metrics: Arc<TransactionMetrics>) {
         }
         for (coordinator, doubts) in by_coordinator.into_iter().filter(|it| asked.insert(it.0)) {
             let client = client.clone();
-            inquiries.spawn(async move {
+            inquiries.spawn(tasks::supervised("Kafka inquiries", async move {
                 resolve(client, doubts).await;
                 coordinator
-            });
+            }));
         }
         sleep(ASK_EVERY).await;
         while let Some(Ok(coordinator)) = inquiries.try_join_next() {

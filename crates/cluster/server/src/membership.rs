@@ -17,6 +17,7 @@ use quorate_node::service::{
     Member, MemberChange, Members, NodeRequest, NodeResponse, RequestBody, Status,
 };
 use quorate_runtime::handle::Question;
+use quorate_runtime::tasks;
 use quorate_runtime::{Handle, RpcError};
 use quorate_tls::Dialer;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -81,7 +82,7 @@ impl MembershipService {
     /// Begins to answer requests for the clocks of other members. It ends when all handles are dropped.
     pub(crate) fn tell_clocks(self) -> Clocks {
         let (clocks, mut asked) = Handle::channel();
-        tokio::spawn(async move {
+        tasks::spawn("token clocks", async move {
             while let Some(Question { request, answer, .. }) = asked.recv().await {
                 let membership = self.clone();
                 tokio::spawn(async move {
@@ -185,7 +186,7 @@ impl MembershipService {
     ) {
         let membership = Arc::new(self);
         let for_nodes = membership.clone();
-        tokio::spawn(async move {
+        tasks::spawn("peer requests", async move {
             while let Some(Question { request, answer, .. }) = enquiries.recv().await {
                 let membership = for_nodes.clone();
                 tokio::spawn(async move {
@@ -197,7 +198,7 @@ impl MembershipService {
                 });
             }
         });
-        tokio::spawn(async move {
+        tasks::spawn("member changes", async move {
             while let Some(Question { request, answer, .. }) = requests.recv().await {
                 let membership = membership.clone();
                 tokio::spawn(async move {

@@ -2,6 +2,9 @@
 
 use quorate_core::Mutants;
 
+/// The task that reads the clocks panics.
+pub(crate) const CLOCK_PANICS: &str = "clock_panics";
+
 /// The switch for the bug of this name.
 ///
 /// # Errors
@@ -14,6 +17,7 @@ pub fn mutant(name: &str) -> Result<Mutants, String> {
         quorate_node::ranges::MUTANTS,
         quorate_node::SLOT_MUTANTS,
         quorate_node::TRANSACTION_MUTANTS,
+        &[CLOCK_PANICS],
     ];
     let names = lists.concat();
     let Some(name) = names.iter().find(|it| **it == name) else {

@@ -19,6 +19,7 @@ use quorate_node::members::MemberInfo;
 use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, levels};
 use quorate_quoting::shell_word;
 use quorate_raft as raft;
+use quorate_runtime::tasks;
 use quorate_runtime::{Driver, DriverError, Handle, Identity, Metrics, Options, open_files};
 use quorate_storage::data_dir::{DataDir, DataDirError, Origin};
 use quorate_storage::vfs::DiskVfs;
@@ -301,7 +302,10 @@ async fn run(
     });
     let loop_failed = threads.run(handle.clone(), loops.clone());
     let vitals = Vitals { version: config.version, ..Vitals::default() };
-    tokio::spawn(clocks::run(handle.clone(), loops.clone(), vitals.clone()));
+    tasks::spawn(
+        "clock",
+        clocks::run(handle.clone(), loops.clone(), vitals.clone(), config.mutants),
+    );
 
     let (leader, changes) = Handle::channel();
     let client =
@@ -316,9 +320,12 @@ async fn run(
         !ports.redis.is_empty(),
         awaits_broker,
     );
-    tokio::spawn(readiness::announce(vitals.clone(), config.listen_client.clone()));
-    tokio::spawn(crate::orphans::run(handle.clone(), client.clone()));
-    tokio::spawn(census::run(handle.clone(), client.clone()));
+    tasks::spawn(
+        "ready message",
+        readiness::announce(vitals.clone(), config.listen_client.clone()),
+    );
+    tasks::spawn("Redis recovery", crate::orphans::run(handle.clone(), client.clone()));
+    tasks::spawn("key counts", census::run(handle.clone(), client.clone()));
     let (me, auth) =
         (node_identity.node(), AuthCache::new(client.clone(), config.election_timeout));
     let surveyor = Surveyor {
@@ -338,10 +345,13 @@ async fn run(
     let barrier =
         auth_barrier::start(membership.clone(), client.clone(), eventual.clone(), caches_users);
     if caches_users {
-        tokio::spawn(auth.clone().keep_fresh());
+        tasks::spawn("users' lease", auth.clone().keep_fresh());
     }
     membership.clone().serve(enquired, changes);
-    tokio::spawn(self::callers(&config, &node_identity, membership.clone()).serve(called));
+    tasks::spawn(
+        "peer admission",
+        self::callers(&config, &node_identity, membership.clone()).serve(called),
+    );
     crate::space::start(&config, &client, &membership, &metrics, &vitals);
     crate::integrity::start(config.corrupt_check_time, &client, &membership, &vitals);
     let manager = ServiceManager::start(&membership, &vitals, standalone.as_ref());
@@ -367,13 +377,11 @@ async fn run(
     let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier);
     let face = face.with_kafka(config.kafka.is_some()).with_spans(spans);
     let face = face.with_vitals(vitals.clone()).with_backups(backups).with_redis_guard(redis_guard);
-    tokio::spawn(ranges::keep(
-        client.clone(),
-        config.shards,
-        config.event_loops,
-        !config.zone.is_empty(),
-    ));
-    tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
+    tasks::spawn(
+        "etcd shards",
+        ranges::keep(client.clone(), config.shards, config.event_loops, !config.zone.is_empty()),
+    );
+    tasks::spawn("zone risks", zones::log_risks(client.clone(), !config.zone.is_empty()));
     let feeds: Arc<dyn ApiMetrics> = Arc::new(quorate_feed::start(&client, me, of_feeds));
     let agent = Agent::start(&client, me, config.consul);
     let (face, services) =

@@ -10,6 +10,7 @@ use quorate_node::service::NodeResponse;
 use quorate_redis::cross_shard::Orphan;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_transaction::{Transport, recover};
+use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tokio::task::JoinSet;
 
@@ -27,7 +28,7 @@ impl Transport for Shards {
 
 /// Runs until the node stops.
 pub(crate) async fn run(first: Loop, client: NodeClient) {
-    let (mut tasks, mut in_flight, throttle) =
+    let (mut recoveries, mut in_flight, throttle) =
         (JoinSet::new(), BTreeSet::new(), LogThrottle::default());
     while let Some(mut orphans) = orphans_of(&first).await {
         for other in client.event_loops().running() {
@@ -38,13 +39,13 @@ pub(crate) async fn run(first: Loop, client: NodeClient) {
                 tracing::info!(slot = %orphan.decider, "a Redis transaction has lost its coordinator; asking the shard of this slot");
             }
             let shards = Shards(client.clone());
-            tasks.spawn(async move {
+            recoveries.spawn(tasks::supervised("Redis recovery", async move {
                 recover(&shards, orphan.clone()).await;
                 orphan
-            });
+            }));
         }
         tokio::time::sleep(ASK_EVERY).await;
-        while let Some(Ok(orphan)) = tasks.try_join_next() {
+        while let Some(Ok(orphan)) = recoveries.try_join_next() {
             in_flight.remove(&orphan);
         }
     }

@@ -8,6 +8,7 @@ use quorate_node::DEFAULT_GROUP;
 use quorate_node::event_loops::LoopRequest;
 use quorate_node::readiness::Votes;
 use quorate_node::service::NodeResponse;
+use quorate_runtime::tasks;
 use tracing::info;
 
 use crate::config::Listener;
@@ -27,7 +28,7 @@ pub(crate) fn start(
     awaits_broker: impl Fn() -> bool + Send + 'static,
 ) {
     vitals.missing_votes.send_replace(vec![DEFAULT_GROUP]);
-    tokio::spawn(async move {
+    tasks::spawn("readiness", async move {
         let mut caught_up_at = None;
         loop {
             // Before the votes, so that these include the coordinators.

@@ -27,6 +27,7 @@ use quorate_node::directory::Kind;
 use quorate_node::error::Error;
 use quorate_node::service::{Alarm, ShardStatus};
 use quorate_redis::{Command, Reply, Slot};
+use quorate_runtime::tasks;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
@@ -82,12 +83,15 @@ pub(crate) fn serve(
     let service = service.with_spans(client.spans().cloned()).with_eventual(eventual);
     let service = service.with_startup(redis_start::startup(config, redis, standalone.as_deref()));
     let service = Arc::new(service.with_audit(config.audit.then_some(redis_audit::log)));
-    tokio::spawn(service.clone().complete_declarations());
+    tasks::spawn("prefix declarations", service.clone().complete_declarations());
     let admits = keyspace.vitals.admits_redis_clients.clone();
-    tokio::spawn(keep_up(keyspace, service.clone(), acl, me, looks));
+    tasks::spawn("Redis maintenance", keep_up(keyspace, service.clone(), acl, me, looks));
     let looked = redis_start::open_after(looked, service.clone(), config, redis, standalone);
     let mut opened = looked.clone();
-    tokio::spawn(async move { admits.send_replace(opened.changed().await.is_ok()) });
+    tasks::spawn(
+        "Redis admission",
+        async move { admits.send_replace(opened.changed().await.is_ok()) },
+    );
     for (port, listener) in listeners {
         let (mut stopped, mut looked, service) = (stopped.clone(), looked.clone(), service.clone());
         serving.spawn(async move {

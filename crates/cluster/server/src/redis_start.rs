@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_api_redis::settings::Startup;
 use quorate_api_redis::{Port, Service};
+use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -60,7 +61,7 @@ pub(crate) fn open_after(
     };
     let exposed = exposed(&redis.listen, tls.is_some_and(|tls| tls.demands_certificate));
     let redis = redis.clone();
-    tokio::spawn(async move {
+    tasks::spawn("Redis start", async move {
         // After an error the node is stopping, and the ports must stay closed.
         if looked.changed().await.is_err() {
             return open.closed().await;

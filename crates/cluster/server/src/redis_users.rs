@@ -17,6 +17,7 @@ use quorate_kv::request::Command;
 use quorate_kv::store::AuthTable;
 use quorate_node::error::Error;
 use quorate_node::levels::REDIS_USERS;
+use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tokio::time::{Instant, sleep};
 
@@ -51,7 +52,7 @@ pub(crate) fn acl(
     let acl =
         Arc::new(Acl::new(Arc::new(RedisUsers { users, node, barrier, eventual }), configured));
     if serves_redis && acl.is_ready() {
-        tokio::spawn(log_earlier_users(acl.clone()));
+        tasks::spawn("earlier Redis users", log_earlier_users(acl.clone()));
     }
     acl
 }
@@ -82,7 +83,7 @@ pub(crate) async fn await_ready(acl: &Arc<Acl>, eventual: &EventualClient) {
         }
     };
     tokio::select! {
-        _ = tokio::spawn(store_configured(acl.clone())) => {}
+        _ = tasks::spawn("configured Redis users", store_configured(acl.clone())) => {}
         () = alone => {}
     }
 }

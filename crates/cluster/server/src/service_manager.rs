@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_frontend::vitals::Vitals;
+use quorate_runtime::tasks;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -40,7 +41,7 @@ impl ServiceManager {
         let manager = Arc::new(ServiceManager::of_environment()?);
         if standalone.is_some_and(|it| it.is_loading) {
             // The node that serves the data starts later, in the same process.
-            tokio::spawn(async move {
+            tasks::spawn("service manager", async move {
                 loop {
                     manager.ask_for_time("loading an RDB file");
                     tokio::time::sleep(EXTEND_EVERY).await;
@@ -49,7 +50,7 @@ impl ServiceManager {
             return None;
         }
         let (reporter, membership, vitals) = (manager.clone(), membership.clone(), vitals.clone());
-        tokio::spawn(async move { reporter.attend(membership, vitals).await });
+        tasks::spawn("service manager", async move { reporter.attend(membership, vitals).await });
         Some(manager)
     }
 

@@ -17,6 +17,7 @@ use quorate_node::directory::{Kind, SLOT_KEYSPACE};
 use quorate_node::error::Error;
 use quorate_node::service::Alarm;
 use quorate_runtime::Metrics;
+use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tracing::{info, warn};
 
@@ -82,10 +83,10 @@ pub(crate) fn start(
         Arc::new(Space { client, data_dir: config.data_dir.clone(), quotas, metrics, vitals });
     for &quota in &space.quotas {
         let alarm = OwnAlarm::new(membership, Alarm::OverQuota(quota.kind));
-        tokio::spawn(space.clone().keep_quota(quota, alarm));
+        tasks::spawn("quota", space.clone().keep_quota(quota, alarm));
     }
-    tokio::spawn(space.clone().keep_reserve());
-    tokio::spawn(space.reclaim_under_pressure());
+    tasks::spawn("disk reserve", space.clone().keep_reserve());
+    tasks::spawn("reclaim", space.reclaim_under_pressure());
 }
 
 impl Quota {

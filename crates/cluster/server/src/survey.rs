@@ -18,6 +18,7 @@ use quorate_node::event_loops::LoopRequest;
 use quorate_node::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
 use quorate_node::service::{Member, NodeResponse};
 use quorate_runtime::RpcError;
+use quorate_runtime::tasks;
 use quorate_tls::Dialer;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -82,9 +83,9 @@ impl Surveyor {
         self.vitals.survey.send_modify(|survey| survey.is_pending = true);
         let (requests, requested) = mpsc::channel(1);
         self.vitals.surveyor.send_replace(Some(requests));
-        tokio::spawn(self.clone().serve_requests(requested));
+        tasks::spawn("survey requests", self.clone().serve_requests(requested));
         let surveyor = self.clone();
-        tokio::spawn(async move {
+        tasks::spawn("survey", async move {
             if surveyor.run().await.is_err() {
                 surveyor.vitals.survey.send_modify(|survey| survey.is_pending = false);
             }

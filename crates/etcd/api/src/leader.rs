@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use quorate_frontend::node_client::NodeClient;
 use quorate_node::error::Error;
+use quorate_runtime::tasks;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -68,7 +69,7 @@ impl LeaderMonitor {
         let (sender, receiver) = watch::channel(false);
         let node = self.node.clone();
         let check_every = self.election_timeout / CHECKS_PER_TIMEOUT;
-        tokio::spawn(async move {
+        tasks::spawn("leader monitor", async move {
             // This counts checks, not time: a process that was suspended did not check.
             let mut checks_without = 0;
             while let Ok(status) = node.status().await {

@@ -20,6 +20,7 @@ mod supervisor;
 mod survey;
 
 use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::tasks;
 use quorate_kv::auth::{Principal, ROOT};
 
 pub use access::RedisCheck;
@@ -29,8 +30,8 @@ pub use survey::Survey;
 /// Runs this node's part in all feeds, until the node stops. Returns what it measures.
 pub fn start(node: &NodeClient, me: quorate_core::NodeId, redis_check: RedisCheck) -> Survey {
     let survey = Survey::default();
-    tokio::spawn(supervisor::run(as_root(node), me, redis_check));
-    tokio::spawn(survey.clone().run(as_root(node)));
+    tasks::spawn("feeds", supervisor::run(as_root(node), me, redis_check));
+    tasks::spawn("feed survey", survey.clone().run(as_root(node)));
     survey
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_feed_relay::{duties, relay};
 use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::tasks;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -38,16 +39,22 @@ pub(crate) async fn run(node: NodeClient, me: NodeId, redis_check: RedisCheck) {
         started.retain(|(first, _)| leaders.get(&first.group).is_some_and(|it| it.node == me));
         relays.retain(|id, _| started.iter().any(|(_, feed)| feed.id == *id));
         for (_, feed) in started {
-            let tasks = relays.entry(feed.id).or_default();
-            if tasks.is_empty() {
+            let running = relays.entry(feed.id).or_default();
+            if running.is_empty() {
                 let (host, feed) = (NodeHost::of_relay(&node, &redis_check), feed.clone());
-                tasks.spawn(async move { relay(&host, &feed).await });
+                running.spawn(tasks::supervised(
+                    "feed relay",
+                    async move { relay(&host, &feed).await },
+                ));
             }
         }
         if node.status().await.is_ok_and(|status| status.leader == Some(me)) {
             if duties.is_empty() {
                 let host = NodeHost::new(&node);
-                duties.spawn(async move { duties::run(&host).await });
+                duties.spawn(tasks::supervised(
+                    "feed duties",
+                    async move { duties::run(&host).await },
+                ));
             }
         } else {
             duties.shutdown().await;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_frontend::node_client::Ranged;
+use quorate_frontend::tasks;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, RangeRequest, Revision};
 use quorate_kv::store::{Changes, Portion};
@@ -46,7 +47,7 @@ struct Follower {
 pub(crate) fn start(agent: Arc<Agent>) {
     let follower = Follower { agent, known: None, has_seen_keys: false };
     let run = || match tokio::runtime::Builder::new_current_thread().enable_time().build() {
-        Ok(runtime) => runtime.block_on(follower.run()),
+        Ok(runtime) => runtime.block_on(tasks::supervised("registry view", follower.run())),
         Err(error) => tracing::error!(%error, "cannot follow the service registry"),
     };
     if let Err(error) = std::thread::Builder::new().name("registry".into()).spawn(run) {

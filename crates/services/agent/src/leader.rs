@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_frontend::node_client::Ranged;
+use quorate_frontend::tasks;
 use quorate_kv::request::RangeRequest;
 use quorate_registry::duties::{Duties, TOMBSTONES_MAX};
 use quorate_registry::layout;
@@ -42,12 +43,12 @@ pub(crate) fn start(agent: &Arc<Agent>, serves: bool) {
     if serves {
         start_view(agent);
     }
-    tokio::spawn(follow_leadership(agent.clone(), serves));
+    tasks::spawn("registry leadership", follow_leadership(agent.clone(), serves));
 }
 
 fn start_view(agent: &Arc<Agent>) {
     follower::start(agent.clone());
-    tokio::spawn(lead(agent.clone()));
+    tasks::spawn("registry duties", lead(agent.clone()));
 }
 
 async fn follow_leadership(agent: Arc<Agent>, mut has_view: bool) {
@@ -107,11 +108,11 @@ async fn run_duties(agent: &Arc<Agent>, leads: bool) {
                 in_flight.join_next().await;
             }
             let agent = agent.clone();
-            in_flight.spawn(async move {
+            in_flight.spawn(tasks::supervised("registry duties", async move {
                 if let Err(error) = agent.write(Write::Duty(duty), Authority::Node).await {
                     tracing::debug!(%error, "a duty of the service registry has failed");
                 }
-            });
+            }));
         }
         while in_flight.join_next().await.is_some() {}
         sleep(pause).await;

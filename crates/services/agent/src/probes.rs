@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quorate_admin::metrics::probes::ProbeMetrics;
+use quorate_frontend::tasks;
 use quorate_kv::request::{Command, LeaseId, Response, TxnRequest};
 use quorate_registry::probing::{Attempt, Prober};
 use quorate_registry::topic::Topic;
@@ -76,7 +77,7 @@ pub fn start_probes(
         }
     };
     let thread = || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime.block_on(run),
+        Ok(runtime) => runtime.block_on(tasks::supervised("probes", run)),
         Err(error) => tracing::error!(%error, "this node runs no HTTP and TCP checks"),
     };
     if let Err(error) = std::thread::Builder::new().name("probes".into()).spawn(thread) {

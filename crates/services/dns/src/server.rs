@@ -9,6 +9,7 @@ use hickory_proto::op::ResponseCode;
 use quorate_agent::Agent;
 use quorate_frontend::listener::{ClientListener, Connection};
 use quorate_frontend::request_stats::RequestStats;
+use quorate_frontend::tasks;
 use quorate_kv::request::{Command, LeaseId};
 use quorate_node::error::Error;
 use quorate_registry::topic::Topic;
@@ -64,8 +65,8 @@ impl Server {
         let stats = Arc::new(RequestStats::new(ERRORS.iter().map(|(_, label)| *label)));
         let files = Arc::new(Semaphore::new(files_max.min(Semaphore::MAX_PERMITS)));
         let server = Server { agent, has_synced: Arc::default(), files, stats };
-        tokio::spawn(server.clone().await_sync());
-        tokio::spawn(record_commits(server.agent.clone()));
+        tasks::spawn("DNS synchronization", server.clone().await_sync());
+        tasks::spawn("DNS commits", record_commits(server.agent.clone()));
         server
     }
 

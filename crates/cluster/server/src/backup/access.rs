@@ -16,6 +16,7 @@ use quorate_kv::store::AuthTable;
 use quorate_node::directory::Feed;
 use quorate_node::levels::REDIS_USERS;
 use quorate_runtime::handle::Question;
+use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tokio::time::timeout;
 
@@ -41,7 +42,7 @@ impl Guard {
     /// Begins to check clients that change members or shards, or create feeds. It ends when all handles are dropped.
     pub(crate) fn serve_administration(self: Arc<Self>) -> RedisGuard {
         let (handle, mut asked) = RedisGuard::channel();
-        tokio::spawn(async move {
+        tasks::spawn("Redis guard", async move {
             while let Some(Question { request: (login, need), answer, .. }) = asked.recv().await {
                 let guard = self.clone();
                 // A send fails if the client has left.

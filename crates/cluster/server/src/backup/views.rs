@@ -16,6 +16,7 @@ use quorate_node::error::Error;
 use quorate_node::event_loops::LoopRequest;
 use quorate_node::exports::{BackupRequest, Exported, Selection, StateInfo};
 use quorate_node::service::{Member, NodeResponse};
+use quorate_runtime::tasks;
 use quorate_tls::Dialer;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -166,7 +167,7 @@ impl Views {
             backups.entry(number).or_insert(held);
         })
         .await;
-        tokio::spawn(self.clone().expire(number));
+        tasks::spawn("backup expiry", self.clone().expire(number));
         Ok(())
     }
 

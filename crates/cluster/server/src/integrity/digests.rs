@@ -12,6 +12,7 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::replicas::LocalReplica;
 use quorate_node::care::{Answer, Task};
 use quorate_raft::Index;
+use quorate_runtime::tasks;
 use tokio::sync::{Notify, Semaphore};
 
 /// How many digests may be wanted at a time. Each holds a view, and so the files of its moment.
@@ -94,7 +95,7 @@ impl ShardDigests {
             None => {
                 wanted.insert((group, index), (ShardDigest::Pending, Instant::now()));
                 let shared = self.0.clone();
-                tokio::spawn(async move {
+                tasks::spawn("replica digest", async move {
                     let digest =
                         shared.compute(group, index).await.unwrap_or(ShardDigest::Unavailable);
                     lock(&shared.wanted).insert((group, index), (digest, Instant::now()));
