@@ -1,4 +1,4 @@
-"""A network between the nodes of a test that can be split. Clients reach all nodes all the time.
+"""A network between the nodes of a test that can be split, or lose one link. Clients reach all nodes all the time.
 
 Each node advertises a relay in place of its peer port. A split holds the bytes between its sides back, and they arrive late when
 it heals, as with TCP.
@@ -12,6 +12,7 @@ import threading
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 from clusters import Cluster
 from local_cluster import free_base_port
@@ -37,7 +38,7 @@ class Network:
     """Starts the nodes of a cluster behind relays."""
 
     def __init__(self, cluster: Cluster, count: int, arguments: Sequence[str]) -> None:
-        self.nodes, self.side = cluster.nodes, set[Node]()
+        self.nodes, self.side, self.link = cluster.nodes, set[Node](), set[Node]()
         base = free_base_port(count)
         ports = [base + PORTS_PER_NODE * index for index in range(count)]
         is_listening, is_over = threading.Event(), threading.Event()
@@ -56,8 +57,12 @@ class Network:
         """Cuts some nodes off from the others."""
         self.healed, self.side = asyncio.Event(), set(side)
 
+    def cut(self, one: Node, other: Node) -> None:
+        """Cuts only the link between two nodes."""
+        self.healed, self.link = asyncio.Event(), {one, other}
+
     def heal(self) -> None:
-        self.side = set()
+        self.side, self.link = set(), set()
         self.loop.call_soon_threadsafe(self.healed.set)
 
     async def serve(self, ports: Sequence[int], is_listening: threading.Event, is_over: threading.Event) -> None:
@@ -83,10 +88,25 @@ class Network:
             # A node's first frame has the address that it advertises.
             hello = await from_caller.read(1 << 16)
             caller = next((it for it in self.nodes if b"127.0.0.1:%d" % (it.port + RELAY_PORT_OFFSET) in hello), None)
+            if self.link and not caller:
+                caller = next((it for it in self.link if has_socket(it, to_caller.get_extra_info("peername")[1])), None)
             from_node, to_node = await asyncio.open_connection("127.0.0.1", port + 1)
             await asyncio.gather(pass_on(from_caller, to_node, hello), pass_on(from_node, to_caller))
         to_caller.close()
 
     def is_cut(self, caller: Node | None, port: int) -> bool:
         """A single call does not say who makes it, so a split holds all of those back."""
+        if caller in self.link and any(node.port == port for node in self.link):
+            return True
         return bool(self.side) if caller is None else (caller in self.side) != any(node.port == port for node in self.side)
+
+
+def has_socket(node: Node, port: int) -> bool:
+    """Whether a node's process has a TCP socket with this local port."""
+    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines())
+    sockets = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}")}
+    for descriptor in Path(f"/proc/{node.process.pid}/fd").iterdir():
+        with suppress(OSError):
+            if str(descriptor.readlink()) in sockets:
+                return True
+    return False

@@ -105,6 +105,7 @@ impl Node {
                 is_full: false,
                 is_over_quota: false,
                 is_receiving_snapshot: false,
+                silent_members: Vec::new(),
                 store_trouble: None,
                 quota_bytes: None,
                 stats: Stats::default(),

@@ -40,6 +40,7 @@ mod compactor;
 mod console;
 mod consul;
 mod corruption_check;
+mod cut_links;
 mod discovery;
 mod drain;
 mod engines;

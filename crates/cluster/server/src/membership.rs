@@ -26,6 +26,7 @@ use crate::auth_cache::AuthCache;
 use crate::backup::views::Views;
 use crate::change_tickets::{ChangeTickets, Inquirer};
 use crate::config::HttpUrl;
+use crate::cut_links;
 use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::integrity::digests::{ShardDigest, ShardDigests, ShardQuestion};
 use crate::peer_rpc::{self, ChangeTicket, Failure, PeerRequest, Reply};
@@ -238,6 +239,10 @@ impl MembershipService {
             PeerRequest::Views(request) => Reply::Views(self.views.answer(request).await?),
             PeerRequest::Clock => Reply::Clock(self.clock.read()),
             PeerRequest::Replicas => Reply::Replicas(self.surveyor.own_replicas().await?),
+            PeerRequest::Path(path) => Reply::Path(match path.split_first() {
+                Some((first, rest)) if *first == self.me => cut_links::follow(self, rest).await,
+                _ => false,
+            }),
             PeerRequest::Survey => Reply::Survey(self.surveyor.last_survey()),
         })
     }

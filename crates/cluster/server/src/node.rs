@@ -352,6 +352,7 @@ async fn run(
         "peer admission",
         self::callers(&config, &node_identity, membership.clone()).serve(called),
     );
+    tasks::spawn("cut links", crate::cut_links::run(membership.clone()));
     crate::space::start(&config, &client, &membership, &metrics, &vitals);
     crate::integrity::start(config.corrupt_check_time, &client, &membership, &vitals);
     let manager = ServiceManager::start(&membership, &vitals, standalone.as_ref());

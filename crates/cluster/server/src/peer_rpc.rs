@@ -23,6 +23,7 @@ use quorate_runtime::{RpcError, enquire_timed};
 use quorate_tls::Dialer;
 
 use crate::backup::views::{ViewAnswer, ViewRequest};
+use crate::cut_links::PATH_MAX;
 use crate::fingerprint::Fingerprint;
 use crate::integrity::digests::{ShardDigest, ShardQuestion};
 use crate::survey::{WireReplicas, WireSurvey};
@@ -58,6 +59,8 @@ pub(crate) enum PeerRequest {
     Survey,
     /// A part of the comparison of a shard's replicas.
     Shard(ShardQuestion),
+    /// Whether each member of a path reaches the next. The node that is asked is the first.
+    Path(Vec<NodeId>),
 }
 
 /// Which member asks for a change, and the number under which it does.
@@ -89,6 +92,8 @@ pub(crate) enum Reply {
     Survey(WireSurvey),
     /// To a question about a shard.
     Shard(ShardDigest),
+    /// To a question about a path: whether it is open.
+    Path(bool),
 }
 
 /// The answer to [`PeerRequest::Replicas`] or [`PeerRequest::Survey`]. Earlier versions give neither.
@@ -226,6 +231,18 @@ pub(crate) async fn ask_about_shard(
     })
 }
 
+/// Asks the first member of a path, whose peer port is at `address`, whether the path is open. It is not at an earlier version.
+pub(crate) async fn ask_path(
+    address: &str,
+    dialer: Option<&Dialer>,
+    cluster: u64,
+    path: &[NodeId],
+) -> Result<bool, Failure> {
+    let answer =
+        converse(address, dialer, Some(cluster), &PeerRequest::Path(path.to_vec())).await?;
+    Ok(answer.is_path_open)
+}
+
 async fn converse(
     address: &str,
     dialer: Option<&Dialer>,
@@ -257,6 +274,9 @@ async fn converse_timed(
         // An earlier version answers with its clock. It would otherwise list the members, which needs a leader.
         PeerRequest::Replicas => (question.replicas, question.clock) = (true, true),
         PeerRequest::Survey => (question.survey, question.clock) = (true, true),
+        PeerRequest::Path(path) => {
+            (question.path, question.clock) = (path.iter().map(|it| it.0).collect(), true)
+        }
         PeerRequest::Shard(ShardQuestion::Compare(group)) => question.shard = Some(group.0),
         PeerRequest::Shard(ShardQuestion::Digest(group, index)) => {
             (question.shard, question.digest_at) = (Some(group.0), Some(index.0));
@@ -291,7 +311,12 @@ pub(crate) fn read(cluster: u64, question: Bytes) -> Option<PeerRequest> {
         survey,
         shard,
         digest_at,
+        path,
     } = question;
+    if !path.is_empty() {
+        let is_valid = theirs == cluster && path.len() <= PATH_MAX;
+        return is_valid.then(|| PeerRequest::Path(path.into_iter().map(NodeId).collect()));
+    }
     if let Some(group) = shard.map(GroupId) {
         let question = digest_at
             .map_or(ShardQuestion::Compare(group), |at| ShardQuestion::Digest(group, Index(at)));
@@ -334,6 +359,7 @@ pub(crate) fn answer(cluster: u64, outcome: Result<Reply, Error>) -> Bytes {
         Ok(Reply::AuthRefreshed(node)) => answer.auth_refreshed_by = Some(node.0),
         Ok(Reply::Replicas(replicas)) => answer.replicas = Some(replicas),
         Ok(Reply::Survey(survey)) => answer.survey = Some(survey),
+        Ok(Reply::Path(is_open)) => answer.is_path_open = is_open,
         Ok(Reply::Shard(digest)) => {
             answer.shard = Some(WireShardDigest {
                 hash: if let ShardDigest::Hash(hash, _) = digest { Some(hash) } else { None },
@@ -431,6 +457,9 @@ struct WireQuestion {
     /// With this, it asks for that replica's digest after an entry instead.
     #[prost(uint64, optional, tag = "21")]
     digest_at: Option<u64>,
+    /// Unless it is empty, it asks whether each of these members reaches the next.
+    #[prost(fixed64, repeated, tag = "22")]
+    path: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -460,6 +489,8 @@ struct WireAnswer {
     survey: Option<WireSurvey>,
     #[prost(message, optional, tag = "20")]
     shard: Option<WireShardDigest>,
+    #[prost(bool, tag = "22")]
+    is_path_open: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -633,6 +664,16 @@ mod tests {
         assert_eq!(read(5, back.encode_to_vec().into()), Some(PeerRequest::Confirm(0)));
         let clock = WireQuestion { cluster: 5, clock: true, ..Default::default() };
         assert_eq!(read(5, clock.encode_to_vec().into()), Some(PeerRequest::Clock));
+        let path = |cluster, members| {
+            read(
+                5,
+                WireQuestion { cluster, path: vec![7; members], ..Default::default() }
+                    .encode_to_vec()
+                    .into(),
+            )
+        };
+        assert_eq!(path(5, 2), Some(PeerRequest::Path(vec![node; 2])));
+        assert_eq!((path(0, 2), path(5, PATH_MAX + 1)), (None, None));
     }
 
     #[test]
