@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import random
 import shutil
-import time
 from base64 import b64decode
 from pathlib import Path
 
@@ -46,17 +45,6 @@ def put_all(cluster, keys, value):
     assert etcd_keys(cluster, cluster.nodes[0]) == dict.fromkeys(keys, value)
 
 
-def await_empty_ledger(cluster, node):
-    """Root logs an entry twice a second until it has forgotten all commits. Recovery must also be right before that."""
-    first_seen = {}
-
-    def is_quiet():
-        applied, now = node.metric("etcd_server_proposals_applied_total"), time.monotonic()
-        return now - first_seen.setdefault(applied, now) > 1
-
-    cluster.until("root's log is quiet", is_quiet)
-
-
 def data_dir(node):
     return Path(node.flags["--data-dir"])
 
@@ -92,7 +80,7 @@ def test_recovery_joins_the_replicas_of_several_directories_and_tears_no_transac
     stale = shutil.copytree(data_dir(third), cluster.directory / "stale")
     third.start()
     put_all(cluster, keys.values(), "new")
-    await_empty_ledger(cluster, first)
+    cluster.until("root has forgotten all commits", lambda: first.metric("quorate_etcd_ledger_commits") == 0)
     third.stop()
     said = run(cluster, "defrag", "--cluster", *at(first), code=1)
     assert (said.stdout.count("Finished"), said.stderr.count("Failed to defragment")) == (2, 1)

@@ -105,6 +105,7 @@ impl Node {
                 is_full: false,
                 is_over_quota: false,
                 is_receiving_snapshot: false,
+                ledger_commits: 0,
                 silent_members: Vec::new(),
                 store_trouble: None,
                 quota_bytes: None,

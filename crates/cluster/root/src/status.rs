@@ -66,6 +66,8 @@ pub struct Status {
     pub revision: Revision,
     /// The oldest revision that can still be read.
     pub compact_revision: Revision,
+    /// The commits to etcd's shards that its ledger still keeps.
+    pub ledger_commits: usize,
     /// The number of keys in its store.
     pub keys: usize,
     /// The size of keys and values in its store, old versions included.
@@ -124,6 +126,7 @@ impl Root {
             log_base: self.replica.raft.log().base().index.0,
             revision: self.replica.state.store.revision(),
             compact_revision: self.replica.state.store.compact_revision(),
+            ledger_commits: self.replica.state.store.ledger().map_or(0, |it| it.commit_count()),
             keys: self.replica.state.store.live_keys(),
             bytes: self.replica.state.store.bytes(),
             occupied_bytes: self.replica.occupied_bytes(),

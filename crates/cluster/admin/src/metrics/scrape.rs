@@ -249,6 +249,11 @@ fn replica_gauges(status: &Status) -> Vec<Sample<i64>> {
             i64::from(status.incarnation != 0),
         ),
         (
+            "quorate_etcd_ledger_commits",
+            "Recent commits to etcd shards that the node's replica of root still keeps",
+            saturate(status.ledger_commits as u64),
+        ),
+        (
             "quorate_raft_log_base",
             "The log index behind which the node's log begins",
             saturate(status.log_base),

@@ -117,6 +117,11 @@ impl Ledger {
             && self.last.keys().eq(all)
     }
 
+    /// How many commits it has not forgotten yet.
+    pub fn commit_count(&self) -> usize {
+        self.commits.len()
+    }
+
     /// The commits from a revision on, in order. Only those above the floor are all here.
     pub fn commits_from(&self, from: Revision) -> impl Iterator<Item = (Revision, &Commit)> {
         self.commits.range(from..).map(|(revision, commit)| (*revision, commit))
