@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import signal
+import subprocess
 from contextlib import suppress
 
 import pytest
 from clusters import Cluster
 from nodes import Node
+from restoring import at
 from wire import Connection, Error, Reply, Status, encode
 
 OK = Status("OK")
 NO_AUTH = Error("NOAUTH Authentication required.")
+WRONG_PASSWORD = Error("WRONGPASS invalid username-password pair or user is disabled.")
 CLOSED = Error("the connection was closed")
 PASSWORD = "secret"
 
@@ -64,6 +67,32 @@ def test_a_revocation_closes_connections_on_all_nodes_and_event_loops(cluster: C
     connections = [log_in(cluster, "ann", node) for node in nodes for _ in range(2)]
     administer(cluster, *change.split())
     assert [outcome(connection, "SET", "k", "v") for connection in connections] == [CLOSED] * 6
+
+
+def with_own_password(cluster: Cluster) -> Connection:
+    """Gives `ann` rules, and a Redis password that equals her cluster password. Returns a connection that uses it."""
+    start(cluster)
+    assert log_in(cluster, "root").ask("ACL", "SETUSER", "ann", "reset", "on", f">{PASSWORD}", "~ann:*", "+@all") == OK
+    return log_in(cluster, "ann")
+
+
+@pytest.mark.parametrize("change", ["user delete ann", "user revoke-role ann redis", "role delete redis"])
+def test_a_revocation_also_ends_the_passwords_of_acl_setuser(cluster: Cluster, change: str) -> None:
+    connection = with_own_password(cluster)
+    assert cluster.nodes[0].command(*change.split(), "--user", f"ann:{PASSWORD}") is None
+    assert connection.ask("EXISTS", "ann:key") == 0, "a change that is refused takes no access"
+    administer(cluster, *change.split())
+    assert outcome(connection, "SET", "ann:key", "v") == CLOSED
+    assert cluster.connect().ask("AUTH", "ann", PASSWORD) == WRONG_PASSWORD
+
+
+def test_a_new_password_replaces_those_of_acl_setuser_and_the_rules_stay(cluster: Cluster) -> None:
+    old, new = with_own_password(cluster), cluster.connect()
+    passwd = ["user", "passwd", "ann", "--interactive=false", f"--user=root:{PASSWORD}", "--timeout=120", *at(cluster.nodes[0])]
+    subprocess.run([cluster.binary, *passwd], input=b"another\n", check=True)
+    assert outcome(old, "SET", "ann:key", "v") == CLOSED
+    assert new.pipeline([("AUTH", "ann", PASSWORD), ("AUTH", "ann", "another"), ("EXISTS", "ann:key")]) == [WRONG_PASSWORD, OK, 0]
+    assert new.ask("GET", "other").text.startswith("NOPERM")
 
 
 def test_auth_enable_is_in_force_on_all_nodes_when_it_returns(cluster: Cluster) -> None:

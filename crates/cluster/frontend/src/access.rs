@@ -1,7 +1,7 @@
 //! Access checks for requests that name no keys. The node itself checks the permissions for keys.
 
 use bytes::Bytes;
-use quorate_kv::auth::{AuthQuery, Principal};
+use quorate_kv::auth::{AuthCommand, AuthQuery, Principal};
 use quorate_kv::request::Query;
 use quorate_node::error::Error;
 use quorate_runtime::Handle;
@@ -12,7 +12,11 @@ use crate::node_client::NodeClient;
 /// permission, unless the cluster's user has it. An error says what to do.
 pub type RedisGuard = Handle<(RedisLogin, RedisNeed), Result<Option<String>, String>>;
 
-/// What such a client wants to do.
+/// Ends the passwords that Redis users have of their own, as far as a change of the cluster's users is to end their access. It is
+/// asked after a change of a password, and before any other change. An error says why they may still hold.
+pub type RedisPasswords = Handle<AuthCommand, Result<(), String>>;
+
+/// What a client of the [`RedisGuard`] wants to do.
 #[derive(Debug)]
 pub enum RedisNeed {
     /// To change members or shards.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_api_etcd::AuthBarrier;
 use quorate_api_redis::acl::{Acl, ChangeError, Changing, Configured, UserStore};
 use quorate_api_redis::keyspace::{Asking, Unavailable};
+use quorate_frontend::access::RedisPasswords;
 use quorate_frontend::eventual::EventualClient;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
@@ -17,6 +18,7 @@ use quorate_kv::request::Command;
 use quorate_kv::store::AuthTable;
 use quorate_node::error::Error;
 use quorate_node::levels::REDIS_USERS;
+use quorate_runtime::handle::Question;
 use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tokio::time::{Instant, sleep};
@@ -55,6 +57,19 @@ pub(crate) fn acl(
         tasks::spawn("earlier Redis users", log_earlier_users(acl.clone()));
     }
     acl
+}
+
+/// Begins to answer the etcd API's requests to end passwords. It ends when all handles are dropped.
+pub(crate) fn serve_passwords(acl: Arc<Acl>) -> RedisPasswords {
+    let (handle, mut asked) = RedisPasswords::channel();
+    tasks::spawn("Redis passwords", async move {
+        while let Some(Question { request, answer, .. }) = asked.recv().await {
+            let ended = acl.end_own_passwords(&request).await;
+            // The send fails if the client has left.
+            drop(answer.send(ended.map_err(|error| error.to_string())));
+        }
+    });
+    handle
 }
 
 /// Redis would not have these users after such a start, so its operator is told.

@@ -366,7 +366,15 @@ impl Face {
         command: AuthCommand,
     ) -> Result<Option<wire::ResponseHeader>, Error> {
         let barrier = self.auth_barrier.as_ref().filter(|_| affects_connections(&command));
-        let answer = self.command(Command::Auth(command)).await;
+        if barrier.is_some() && self.redis_passwords.is_some() && !command.changes_password() {
+            // The store checks the caller only when it applies the change.
+            self.ask_auth(AuthQuery::Root).await?;
+            self.end_redis_passwords(&command).await?;
+        }
+        let answer = self.command(Command::Auth(command.clone())).await;
+        if answer.is_ok() && command.changes_password() {
+            self.end_redis_passwords(&command).await?;
+        }
         // A client that has timed out in the barrier repeats its change, and takes these errors for success.
         let is_in_effect = matches!(
             answer,
@@ -384,6 +392,12 @@ impl Face {
             (term, Response::Auth(done)) => Ok(self.header(done.revision, term)),
             (_, other) => unreachable!("the node answered a change of users with {other:?}"),
         }
+    }
+
+    async fn end_redis_passwords(&self, command: &AuthCommand) -> Result<(), Error> {
+        let Some(passwords) = &self.redis_passwords else { return Ok(()) };
+        let ended = passwords.ask(command.clone()).await.map_err(|_| NodeError::Stopped)?;
+        ended.map_err(Error::RedisPasswords)
     }
 
     async fn ask_auth(&self, query: AuthQuery) -> Result<(u64, AuthResponse), Error> {

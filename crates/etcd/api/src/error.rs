@@ -28,6 +28,9 @@ pub enum Error {
     /// A Redis password guards the data that the call could give away or destroy.
     #[error("{0}")]
     RedisGuard(String),
+    /// A change of users is incomplete, because the passwords of a Redis user could not be ended.
+    #[error("etcdserver: the change may not hold for Redis clients yet; repeat it: {0}")]
+    RedisPasswords(String),
     /// A command on a change feed was refused.
     #[error("{1}")]
     Feed(Code, String),
@@ -171,6 +174,7 @@ impl Error {
             Error::Feed(code, _) => *code,
             Error::CompactionDeferred => Code::DeadlineExceeded,
             Error::RedisGuard(_) => Code::PermissionDenied,
+            Error::RedisPasswords(_) => Code::Unavailable,
             Error::CannotSign | Error::Backup(_) => Code::FailedPrecondition,
             Error::Framing(_)
             | Error::BadCompression(_)

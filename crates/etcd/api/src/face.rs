@@ -9,7 +9,7 @@ use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::grpc::GrpcMetrics;
 use quorate_core::{GroupId, NodeId};
-use quorate_frontend::access::RedisGuard;
+use quorate_frontend::access::{RedisGuard, RedisPasswords};
 use quorate_frontend::backups::Backups;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::memory_budget::MemoryBudget;
@@ -164,6 +164,7 @@ pub struct Face {
     /// The Redis user as which the guard has admitted the call to create a feed.
     pub(crate) redis_user: Option<String>,
     pub(crate) auth_barrier: Option<AuthBarrier>,
+    pub(crate) redis_passwords: Option<RedisPasswords>,
     pub(crate) serves_kafka: bool,
     pub(crate) other_api: Option<Arc<dyn HttpApi>>,
     pub(crate) console: Option<Arc<Console>>,
@@ -236,6 +237,7 @@ impl Face {
             redis_guard: None,
             redis_user: None,
             auth_barrier: None,
+            redis_passwords: None,
             serves_kafka: false,
             other_api: None,
             console: None,
@@ -268,6 +270,11 @@ impl Face {
     /// The same, but a change of users that affects open connections is answered only after the barrier.
     pub fn with_auth_barrier(self, barrier: AuthBarrier) -> Self {
         Face { auth_barrier: Some(barrier), ..self }
+    }
+
+    /// The same, but a change that takes access from a user also ends the passwords of the Redis user with that name.
+    pub fn with_redis_passwords(self, passwords: RedisPasswords) -> Self {
+        Face { redis_passwords: Some(passwords), ..self }
     }
 
     /// The same, for a node that may also serve Kafka's clients. New passwords then get SCRAM verifiers.

@@ -151,6 +151,16 @@ pub enum AuthCommand {
     Redis(Box<RedisChange>),
 }
 
+impl AuthCommand {
+    /// Whether it gives an existing user another password.
+    pub fn changes_password(&self) -> bool {
+        matches!(
+            self,
+            AuthCommand::ChangePassword { .. } | AuthCommand::SetPassword { is_new: false, .. }
+        )
+    }
+}
+
 /// A query about users, roles and permissions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum AuthQuery {

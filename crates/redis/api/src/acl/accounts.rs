@@ -26,7 +26,7 @@ use crate::mutex::lock;
 use crate::service::Service;
 
 /// The role that opens the Redis API to one of the cluster's users.
-const REDIS_ROLE: &str = "redis";
+pub(super) const REDIS_ROLE: &str = "redis";
 
 /// A change that root is asked for.
 pub type Changing<'a> = Pin<Box<dyn Future<Output = Result<(), ChangeError>> + Send + 'a>>;

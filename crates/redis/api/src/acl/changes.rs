@@ -5,11 +5,12 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use quorate_kv::auth::redis::{RedisChange, RedisUser};
+use quorate_kv::auth::{AuthCommand, Principal, ROOT};
 use quorate_kv::store::AuthTable;
 use tokio::task::spawn_blocking;
 
 use super::DEFAULT;
-use super::accounts::{Acl, ChangeError, Role, role_of};
+use super::accounts::{Acl, ChangeError, REDIS_ROLE, Role, role_of, roles_apply};
 use super::configured::{Configured, write_file};
 use super::selector::Source;
 use super::user::{User, valid_name};
@@ -61,6 +62,32 @@ impl Acl {
             self.is_ready
                 .fetch_or(change.set.is_empty() && change.deleted.is_empty(), Ordering::Release);
         }
+    }
+
+    /// Ends the passwords that a Redis user has of its own, if a change ends the logins of the cluster's user with that name.
+    ///
+    /// A deletion or revocation must come after this call, because a repeated one would not find the user or its role. A new
+    /// password must come before it, because the Redis user then takes the cluster's password. So a crash between the two steps
+    /// leaves no user more access than before, and the client can repeat its change.
+    ///
+    /// # Errors
+    /// See [`ChangeError`]. It can be called again.
+    pub async fn end_own_passwords(&self, command: &AuthCommand) -> Result<(), ChangeError> {
+        let edit = |table: &AuthTable| {
+            let mut edit = Edit::default();
+            for name in table.user_names().filter(|name| loses_access(table, name, command)) {
+                let Some(mut user) = self.account(table, name).map(|it| it.user.clone()) else {
+                    continue;
+                };
+                if user.is_nopass || !user.passwords.is_empty() {
+                    (user.is_nopass, user.passwords) = (false, Vec::new());
+                    user.takes_cluster_password |= command.changes_password();
+                    edit.users.insert(name.clone(), Some(user));
+                }
+            }
+            Ok(edit)
+        };
+        self.commit(None, edit).await.map(drop)
     }
 
     /// Waits until each node has applied root's log up to here, or has lost its lease.
@@ -269,6 +296,27 @@ impl Edit {
     fn of(name: &str, user: User) -> Self {
         Edit { users: [(name.to_owned(), Some(user))].into(), ..Edit::default() }
     }
+}
+
+/// Whether a change ends the Redis logins of one of the cluster's users. While roles give no access to Redis data, the cluster's
+/// users have no say about Redis users. All Redis clients share `default`.
+fn loses_access(table: &AuthTable, name: &str, command: &AuthCommand) -> bool {
+    let principal = Principal { user: name.to_owned(), checked_at: None };
+    let is_only_way_in = |role: &str| {
+        let held = [ROOT, REDIS_ROLE].into_iter().filter(|it| table.has_role(&principal, it));
+        name != ROOT && held.eq([role])
+    };
+    let is_affected = match command {
+        AuthCommand::DeleteUser(user) => user == name && name != ROOT,
+        AuthCommand::ChangePassword { name: user, .. }
+        | AuthCommand::SetPassword { name: user, is_new: false, .. } => {
+            user == name && table.password(name).is_some() && role_of(table, name, None).is_some()
+        }
+        AuthCommand::RevokeRole { user, role } => user == name && is_only_way_in(role),
+        AuthCommand::DeleteRole(role) => role != ROOT && is_only_way_in(role),
+        _ => false,
+    };
+    is_affected && name != DEFAULT && roles_apply(table)
 }
 
 /// The edit that stores configured users, and deletes the other users that `is_replaced` says. It deletes neither `default`
