@@ -2,7 +2,7 @@
 
 import json
 import time
-from base64 import b64encode
+from base64 import b64decode, b64encode
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -45,6 +45,55 @@ def test_reads_and_renewals_write_no_key_and_garbage_does_no_harm(cluster):
     before = revision(node)
     agent.put("agent/check/pass/service:web")
     assert agent.passing("web") == {"web"} and revision(node) == before
+
+
+def test_a_deletion_that_does_not_name_the_registry_leaves_it_alone(cluster):
+    (agent,) = start_quorate(cluster)
+    node = cluster.nodes[0]
+    agent.register("web", "web")
+    agent.put("kv/colour", b"blue")
+
+    def put_on_both_sides():
+        assert node.command("put", "/before", "1") and node.command("put", "after", "2")
+
+    put_on_both_sides()
+    assert node.command("del", "", "--prefix") == "2\n"
+    for words in (["/quorate/", "--prefix"], ["/quorate/registry-old", "--from-key"], ["/", "/quorate/registry0"]):
+        assert node.command("del", *words) == "0\n"
+
+    put_on_both_sides()
+    delete_all = {"request_delete_range": {"key": "AA==", "range_end": "AA==", "prev_kv": True}}
+    read = {"request_range": {"key": "AA=="}}
+    never = {"key": "AA==", "target": "VERSION", "result": "GREATER", "version": 1}
+    nested = {"request_txn": {"compare": [never], "success": [read], "failure": [delete_all, read]}}
+    answer = etcd(node, "kv/txn", success=[delete_all, read, nested, delete_all])
+    kinds = ["response_delete_range", "response_range", "response_txn", "response_delete_range"]
+    assert [kind for response in answer["responses"] for kind in response] == kinds
+    assert [kind for response in answer["responses"][2]["response_txn"]["responses"] for kind in response] == kinds[:2]
+    deleted = answer["responses"][0]["response_delete_range"]
+    assert [b64decode(it["key"]) for it in deleted["prev_kvs"]] == [b"/before", b"after"]
+    assert (deleted["deleted"], deleted["header"]["revision"]) == ("2", answer["header"]["revision"])
+    assert agent.passing("web") == {"web"} and agent.call("GET", "kv/colour?raw").body == b"blue"
+
+    # A node that does not serve the registry keeps it too.
+    for flags in ["--consul=false"], ["--consul"]:
+        node.stop()
+        node.arguments = [it for it in node.arguments if not it.startswith("--consul")] + flags
+        node.start()
+        cluster.await_ready(node)
+        assert node.command("del", "", "--prefix") == "0\n"
+    cluster.until("the instance is there", lambda: agent.passing("web") == {"web"})
+
+    assert node.command("del", PREFIX, "--prefix")
+    assert agent.passing("web") == set() and agent.call("GET", "kv/colour").status == 404
+
+
+def test_a_session_has_a_lease_of_twice_its_ttl(cluster):
+    (agent,) = start_quorate(cluster)
+    session = agent.put("session/create", {"TTL": "10m"})["ID"]
+    (lease,) = etcd(cluster.nodes[0], "lease/leases")["leases"]
+    assert etcd(cluster.nodes[0], "lease/timetolive", ID=lease["ID"])["grantedTTL"] == "1200"
+    assert agent.get(f"session/info/{session}")[0]["TTL"] == "10m"
 
 
 def test_waiters_share_an_answer_and_are_answered_when_the_node_stops(cluster):

@@ -34,6 +34,7 @@ use crate::leader::LeaderMonitor;
 use crate::local_login::LocalTokens;
 use crate::method::Method;
 use crate::proto::etcdserverpb::ResponseHeader;
+use crate::reserved::Reserved;
 use crate::token::{ClockReading, RunClock, TokenKind, Tokens};
 
 /// How long to wait for the clock reading of another node.
@@ -165,6 +166,7 @@ pub struct Face {
     pub(crate) redis_user: Option<String>,
     pub(crate) auth_barrier: Option<AuthBarrier>,
     pub(crate) redis_passwords: Option<RedisPasswords>,
+    pub(crate) reserved: Option<Reserved>,
     pub(crate) serves_kafka: bool,
     pub(crate) other_api: Option<Arc<dyn HttpApi>>,
     pub(crate) console: Option<Arc<Console>>,
@@ -238,6 +240,7 @@ impl Face {
             redis_user: None,
             auth_barrier: None,
             redis_passwords: None,
+            reserved: None,
             serves_kafka: false,
             other_api: None,
             console: None,
@@ -275,6 +278,12 @@ impl Face {
     /// The same, but a change that takes access from a user also ends the passwords of the Redis user with that name.
     pub fn with_redis_passwords(self, passwords: RedisPasswords) -> Self {
         Face { redis_passwords: Some(passwords), ..self }
+    }
+
+    /// The same, but a deletion that does not name this prefix leaves its keys alone. The prefix must end with a slash.
+    /// With a `marker`, that holds only while this key exists.
+    pub fn with_reserved_prefix(self, prefix: &'static str, marker: Option<bytes::Bytes>) -> Self {
+        Face { reserved: Some(Reserved::new(prefix, marker)), ..self }
     }
 
     /// The same, for a node that may also serve Kafka's clients. New passwords then get SCRAM verifiers.

@@ -12,6 +12,7 @@ use crate::face::Face;
 use crate::grpc::{self, Payload};
 use crate::long_read::Form;
 use crate::proto::etcdserverpb as wire;
+use crate::reserved::Reserved;
 
 impl Face {
     /// The payload of the answer: whole if it is short, and else in pieces as they are read.
@@ -53,8 +54,19 @@ impl Face {
         &self,
         request: wire::DeleteRangeRequest,
     ) -> Result<wire::DeleteRangeResponse, Error> {
-        let command = Command::DeleteRange(convert::delete_range_request(request));
-        match self.command(command).await? {
+        let request = convert::delete_range_request(request);
+        let reserved = self.reserved.as_ref().filter(|it| it.is_covered_by(&request.range));
+        let answer = if let Some(reserved) = reserved
+            && self.is_used(reserved).await?
+        {
+            let success = vec![Operation::DeleteRange(request)];
+            let txn = TxnRequest { success, ..TxnRequest::default() };
+            let (term, mut txn) = self.execute(txn, Some(reserved)).await?;
+            (term, txn.responses.swap_remove(0))
+        } else {
+            self.command(Command::DeleteRange(request)).await?
+        };
+        match answer {
             (term, Response::DeleteRange(delete)) => {
                 let header = self.header(delete.revision, term);
                 let delete = convert::delete_range_response(delete);
@@ -74,13 +86,35 @@ impl Face {
         &self,
         request: TxnRequest,
     ) -> Result<(Option<wire::ResponseHeader>, TxnResponse), Error> {
+        let reserved = match self.reserved.as_ref().filter(|it| it.is_covered_in(&request)) {
+            Some(reserved) if self.is_used(reserved).await? => Some(reserved),
+            _ => None,
+        };
+        let (term, txn) = self.execute(request, reserved).await?;
+        Ok((self.header(txn.revision, term), txn))
+    }
+
+    async fn is_used(&self, reserved: &Reserved) -> Result<bool, Error> {
+        self.verdict(boxed(|| reserved.is_used(&self.node)).await)
+    }
+
+    /// Executes a transaction without touching the `reserved` keys. Returns the term with the answer.
+    async fn execute(
+        &self,
+        mut request: TxnRequest,
+        reserved: Option<&Reserved>,
+    ) -> Result<(u64, TxnResponse), Error> {
+        let splits = reserved.map(|it| it.split(&mut request)).unwrap_or_default();
         let answer = match reads_of(&request) {
             Reads::Writes => self.command(Command::Txn(request)).await?,
             Reads::Linearizable => self.query(Query::Txn(request), false).await?,
             Reads::Serializable => self.query(Query::Txn(request), true).await?,
         };
         match answer {
-            (term, Response::Txn(txn)) => Ok((self.header(txn.revision, term), txn)),
+            (term, Response::Txn(mut txn)) => {
+                splits.join(&mut txn);
+                Ok((term, txn))
+            }
             (_, other) => unreachable!("the node answered a transaction with {other:?}"),
         }
     }

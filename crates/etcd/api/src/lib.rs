@@ -49,6 +49,7 @@ mod other_api;
 mod outbound;
 mod pages;
 mod refusal;
+mod reserved;
 mod serve;
 mod snapshot;
 mod token;

@@ -1,0 +1,132 @@
+//! Keeps a wide deletion, such as `del '' --prefix`, away from the keys that another API stores below a reserved prefix.
+//!
+//! A deletion that covers the prefix without naming it becomes two deletions of one transaction: one before the prefix, and one
+//! after it. The client gets one answer for both. In a cluster that has never used the prefix, a deletion stays as it is.
+
+use bytes::Bytes;
+use quorate_frontend::node_client::NodeClient;
+use quorate_kv::auth::{Principal, ROOT};
+use quorate_kv::request::{
+    DeleteRangeRequest, KeyRange, Operation, Query, RangeEnd, RangeRequest, Response, TxnRequest,
+    TxnResponse,
+};
+use quorate_node::error::Error;
+
+/// The keys below a prefix that ends with a slash.
+#[derive(Clone, Debug)]
+pub(crate) struct Reserved {
+    prefix: Bytes,
+    /// The first key after them.
+    end: Bytes,
+    /// The key that exists once the prefix is in use. None if it counts as used from the start.
+    marker: Option<Bytes>,
+}
+
+/// The deletions that were split in the two blocks of a transaction, by their places in the client's request.
+#[derive(Debug, Default)]
+pub(crate) struct Splits {
+    success: Vec<(usize, Split)>,
+    failure: Vec<(usize, Split)>,
+}
+
+#[derive(Debug)]
+enum Split {
+    Deletion,
+    Nested(Splits),
+}
+
+impl Reserved {
+    pub(crate) fn new(prefix: &'static str, marker: Option<Bytes>) -> Self {
+        let name = prefix.strip_suffix('/').expect("a reserved prefix ends with a slash");
+        // The character after the slash.
+        Reserved { prefix: prefix.into(), end: format!("{name}0").into(), marker }
+    }
+
+    /// Whether a range has all reserved keys, and does not name them. The prefix without its last slash names them too.
+    pub(crate) fn is_covered_by(&self, range: &KeyRange) -> bool {
+        let name = &self.prefix[..self.prefix.len() - 1];
+        range.start < self.prefix
+            && range.start != name
+            && match &range.end {
+                RangeEnd::Single => false,
+                RangeEnd::Before(end) => *end >= self.end,
+                RangeEnd::Unbounded => true,
+            }
+    }
+
+    /// Whether a transaction has a deletion that covers the reserved keys.
+    pub(crate) fn is_covered_in(&self, txn: &TxnRequest) -> bool {
+        txn.success.iter().chain(&txn.failure).any(|operation| match operation {
+            Operation::DeleteRange(delete) => self.is_covered_by(&delete.range),
+            Operation::Txn(nested) => self.is_covered_in(nested),
+            Operation::Range(_) | Operation::Put(_) => false,
+        })
+    }
+
+    /// Whether there may be keys to keep. The client need not be allowed to read them.
+    pub(crate) async fn is_used(&self, node: &NodeClient) -> Result<bool, Error> {
+        let Some(marker) = &self.marker else { return Ok(true) };
+        let root = node.on_behalf_of(Principal { user: ROOT.to_owned(), checked_at: None });
+        let (_, read) =
+            root.query(Query::Range(RangeRequest::of(KeyRange::only(marker))), false).await?;
+        Ok(matches!(read, Response::Range(range) if range.count > 0))
+    }
+
+    /// Splits the deletions that cover the reserved keys.
+    pub(crate) fn split(&self, txn: &mut TxnRequest) -> Splits {
+        Splits {
+            success: self.split_block(&mut txn.success),
+            failure: self.split_block(&mut txn.failure),
+        }
+    }
+
+    fn split_block(&self, block: &mut Vec<Operation>) -> Vec<(usize, Split)> {
+        let mut splits = Vec::new();
+        // From the end, so that an insertion moves no operation that is still to come.
+        for place in (0..block.len()).rev() {
+            match &mut block[place] {
+                Operation::DeleteRange(before) if self.is_covered_by(&before.range) => {
+                    let prefix = RangeEnd::Before(self.prefix.clone());
+                    let end = std::mem::replace(&mut before.range.end, prefix);
+                    let range = KeyRange { start: self.end.clone(), end };
+                    if range.is_empty() {
+                        continue;
+                    }
+                    let after = DeleteRangeRequest { range, prev_kv: before.prev_kv };
+                    block.insert(place + 1, Operation::DeleteRange(after));
+                    splits.push((place, Split::Deletion));
+                }
+                Operation::Txn(nested) => {
+                    let nested = self.split(nested);
+                    if !(nested.success.is_empty() && nested.failure.is_empty()) {
+                        splits.push((place, Split::Nested(nested)));
+                    }
+                }
+                _ => {}
+            }
+        }
+        splits
+    }
+}
+
+impl Splits {
+    /// Turns the answer to the split transaction into the answer to the client's.
+    pub(crate) fn join(&self, txn: &mut TxnResponse) {
+        let splits = if txn.succeeded { &self.success } else { &self.failure };
+        for (place, split) in splits.iter().rev() {
+            match (split, &mut txn.responses[*place..]) {
+                (Split::Nested(splits), [Response::Txn(nested), ..]) => splits.join(nested),
+                (
+                    Split::Deletion,
+                    [Response::DeleteRange(both), Response::DeleteRange(after), ..],
+                ) => {
+                    both.revision = after.revision;
+                    both.deleted += after.deleted;
+                    both.prev_kvs.append(&mut after.prev_kvs);
+                    txn.responses.remove(place + 1);
+                }
+                _ => unreachable!("the node answers each operation of a transaction in its kind"),
+            }
+        }
+    }
+}
