@@ -84,7 +84,7 @@ struct BoundFlags {
     #[arg(long)]
     led: bool,
 
-    /// Begin with three members whose logs differ, as in figure 8 of Raft's paper; they are in term 3, so give --terms 4, and --steps
+    /// Begin in term 3, with three members whose logs differ as in figure 8 of Raft's paper; give --terms 4 and --steps
     #[arg(long, conflicts_with_all = ["led", "nodes"])]
     diverged: bool,
 

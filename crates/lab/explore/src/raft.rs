@@ -73,12 +73,12 @@ const DIVERGENCE: &[(usize, Timer)] = &[
 ];
 
 impl RaftBounds {
-    /// What `quorate explore raft` explores by default: elections with a crash, old entries under a new leader, and a write with a
-    /// crash and a change of leader.
+    /// What `quorate explore raft` explores by default: elections with a crash, old entries under a new leader, and a write with
+    /// a crash and a change of leader. The first two have too many states to try runs of every length.
     pub const USUAL: [RaftBounds; 3] = {
         let two_campaigns = RaftBounds { terms: 2, elections: 2, ..RaftBounds::CALM };
         [
-            RaftBounds { crashes: 1, ..two_campaigns },
+            RaftBounds { crashes: 1, steps: Some(12), ..two_campaigns },
             RaftBounds {
                 start: Start::Diverged,
                 terms: 4,

@@ -64,8 +64,8 @@ impl EventualHost {
         ))
     }
 
-    /// Whether a starting node is a home of keys that it has not been sent yet. With a new disk it goes by the same report as health
-    /// and the removal of members. A node that has kept its disk does not wait for a member that is down.
+    /// Whether a starting node is a home of keys that it has not been sent yet. With a new disk it goes by the same report as
+    /// health and the removal of members. A node that has kept its disk does not wait for a member that is down.
     pub(crate) fn lacks_keys(&self, host: &Host) -> bool {
         let is_home = |keys: &&EventualKeys| {
             self.is_active

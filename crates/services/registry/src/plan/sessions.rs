@@ -23,7 +23,7 @@ impl Draft<'_> {
         }
         self.put(Section::Session, id, session);
         if session.ttl_ms > 0 {
-            // Consul keeps a session for twice its TTL. Patroni counts on that: it asks for half the time that its primary may go on.
+            // Consul keeps a session for twice its TTL. Patroni counts on that, and asks for half of its own TTL.
             self.grant(Section::SessionLease, id, 2 * session.ttl_ms);
         }
         self.grows = true;
