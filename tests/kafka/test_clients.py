@@ -21,9 +21,10 @@ def broker(binary, tmp_path_factory):
 
 def run(*command, text="", **variables):
     done = subprocess.run(
-        command, input=text, stdout=subprocess.PIPE, text=True, timeout=WITHIN_S, env=os.environ | variables, check=False
+        command, input=text, capture_output=True, text=True, timeout=WITHIN_S, env=os.environ | variables, check=False
     )
-    assert done.returncode == 0, done.stdout
+    # A summary of the failures has only the first line.
+    assert done.returncode == 0, f"{done.stderr.splitlines()[-6:]}\n{done.stdout}\n{done.stderr}"
     return done.stdout
 
 
