@@ -4,28 +4,22 @@
     tests/interop/patroni.py target/release/quorate      a `quorate up` of this binary
     tests/interop/patroni.py --against-etcd              three etcds: does Patroni do the same there?
 
-Needs PostgreSQL: if there is none and this is root, Debian's packages are installed, whose own server is not used. PostgreSQL
-does not run as root. Then it, and Patroni, run as the user `postgres` with Debian's Python, since that user may be unable to
-read target/ or the Python that runs this. Patroni comes from PyPI. Everything listens on 127.0.0.1 only.
+Needs PostgreSQL; tests/harness/patroni_members.py says how it is installed. Everything listens on 127.0.0.1 only.
 """
 
 import argparse
-import http.client
-import json
 import os
-import pwd
-import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 import threading
 import time
-import urllib.request
 from pathlib import Path
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
 from backups import Api, text
 from ctl import Tally
 from local_cluster import (
@@ -36,138 +30,17 @@ from local_cluster import (
     free_base_port,
     stop_when_terminated,
 )
+from patroni_members import Host, Member
 
-PACKAGES = ("patroni[etcd3]==4.1.5", "psycopg[binary]==3.3.10")
-DEBIAN_PACKAGES = ("postgresql", "python3")
-DEBIAN_PYTHON = "/usr/bin/python3"
-USER = "postgres"
-PASSWORD = "secret"
 NODES, MEMBERS = 3, 3
 # The least that Patroni takes. A primary that is gone is replaced once its lease has ended.
 TTL_S = 20
+# Strictly synchronous: a row that is committed is on two members, so that one can be lost.
+SETTINGS = {"ttl": TTL_S, "loop_wait": 2, "retry_timeout": 5, "synchronous_mode": True,
+            "synchronous_mode_strict": True, "postgresql": {"use_pg_rewind": True}}
 ROWS = 20
 COMES_WITHIN_S = 120
-ANSWERS_WITHIN_S = 5
 LOOK_EVERY_S = 0.1
-
-
-def postgres_binaries():
-    """The directory of `postgres` and its tools, installed if need be."""
-    def newest():
-        found = Path("/usr/lib/postgresql").glob("*/bin/postgres")
-        return max(found, key=lambda binary: float(binary.parts[-3]), default=shutil.which("postgres"))
-
-    if not newest() and os.geteuid() == 0 and shutil.which("apt-get"):
-        quietly("apt-get", "update", "-qq")
-        quietly("apt-get", "install", "-y", "-qq", "--no-install-recommends", *DEBIAN_PACKAGES)
-    if found := newest():
-        return Path(found).resolve().parent
-    sys.exit("patroni.py: there is no PostgreSQL; install the package postgresql")
-
-
-def quietly(*words):
-    subprocess.run(words, env=os.environ | {"DEBIAN_FRONTEND": "noninteractive"}, check=True, stdin=subprocess.DEVNULL,
-                   stdout=subprocess.DEVNULL)
-
-
-class Host:
-    """What all members share: the programs, and the user that they run as."""
-
-    def __init__(self, home):
-        self.home, self.postgres = home, postgres_binaries()
-        self.python, self.user = sys.executable, {}
-        if os.geteuid() == 0:
-            home.chmod(0o755)
-            self.python = DEBIAN_PYTHON
-            self.user = {"user": USER, "group": pwd.getpwnam(USER).pw_gid, "extra_groups": []}
-        packages = str(home / "packages")
-        pip = [sys.executable, "-m", "pip", "--python", self.python, "--quiet", "--disable-pip-version-check"]
-        quietly(*pip, "install", "--root-user-action=ignore", "--target", packages, *PACKAGES)
-        self.environment = os.environ | {"PYTHONPATH": packages, "PYTHONDONTWRITEBYTECODE": "1", "HOME": str(home)}
-
-    def directory(self, name):
-        path = self.home / name
-        path.mkdir(mode=0o700)
-        if self.user:
-            shutil.chown(path, USER, self.user["group"])
-        return path
-
-    def start(self, words, directory, log):
-        """Runs it in a session of its own, so that it can be killed with what it has started."""
-        with open(log, "ab") as output:
-            return subprocess.Popen([str(word) for word in words], cwd=directory, env=self.environment, **self.user,
-                                    stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
-
-
-class Member:
-    """A Patroni and its PostgreSQL."""
-
-    def __init__(self, host, name, port, store):
-        self.host, self.name, self.port, self.process = host, name, port, None
-        self.directory, self.log = host.directory(name), host.home / f"{name}.log"
-        self.data = self.directory / "data"
-        self.api = f"127.0.0.1:{port + 1}"
-        (self.directory / "patroni.yml").write_text(json.dumps(self.settings(store)))
-
-    def settings(self, store):
-        address = f"127.0.0.1:{self.port}"
-        # Strictly synchronous: a row that is committed is on two members, so that one can be lost.
-        everywhere = {"ttl": TTL_S, "loop_wait": 2, "retry_timeout": 5, "synchronous_mode": True,
-                      "synchronous_mode_strict": True, "postgresql": {"use_pg_rewind": True}}
-        return {
-            "scope": "quorate",
-            "name": self.name,
-            "restapi": {"listen": self.api, "connect_address": self.api},
-            "etcd3": {"hosts": store.endpoints()},
-            "bootstrap": {"dcs": everywhere, "initdb": [{"encoding": "UTF8"}, "no-locale"]},
-            "postgresql": {
-                "listen": address,
-                "connect_address": address,
-                "data_dir": str(self.data),
-                "bin_dir": str(self.host.postgres),
-                "pgpass": str(self.directory / "pgpass"),
-                "authentication": {
-                    "superuser": {"username": "postgres", "password": PASSWORD},
-                    "replication": {"username": "replicator", "password": PASSWORD},
-                },
-                "pg_hba": [f"host {which} all 127.0.0.1/32 scram-sha-256" for which in ("all", "replication")],
-                "parameters": {"unix_socket_directories": str(self.directory)},
-            },
-        }
-
-    def start(self):
-        words = [self.host.python, "-m", "patroni", "patroni.yml"]
-        self.process = self.host.start(words, self.directory, self.log)
-
-    def role(self):
-        """The role of PostgreSQL: primary, replica, or sync_standby, which may take over; None if it has none yet."""
-        try:
-            with urllib.request.urlopen(f"http://{self.api}/health", timeout=ANSWERS_WITHIN_S) as answer:
-                status = json.load(answer)
-        except (OSError, http.client.HTTPException, ValueError):
-            return None
-        if status["role"] == "replica" and status.get("replication_state") != "streaming":
-            return None
-        return "sync_standby" if status.get("sync_standby") else status["role"]
-
-    def kill(self):
-        """kill -9 of both at the same time."""
-        postmaster = int((self.data / "postmaster.pid").read_text().split()[0])
-        os.killpg(self.process.pid, signal.SIGKILL)
-        os.kill(postmaster, signal.SIGKILL)
-        self.process.wait()
-        self.process = None
-
-    def stop(self):
-        """Ends both; the data is not needed any more."""
-        if not self.process:
-            return
-        if self.process.poll() is None:
-            os.killpg(self.process.pid, signal.SIGKILL)
-            self.process.wait()
-        if (self.data / "postmaster.pid").exists():
-            words = [self.host.postgres / "pg_ctl", "stop", "--mode=immediate", "--timeout=10", "-D", self.data]
-            self.host.start(words, self.directory, self.log).wait()
 
 
 class Database:
@@ -175,8 +48,8 @@ class Database:
 
     def __init__(self, home, store):
         self.host = Host(home)
-        base = free_base_port(MEMBERS)
-        self.members = [Member(self.host, f"p{k + 1}", base + PORTS_PER_NODE * k, store) for k in range(MEMBERS)]
+        base, etcd = free_base_port(MEMBERS), {"etcd3": {"hosts": store.endpoints()}}
+        self.members = [Member(self.host, f"p{k + 1}", base + PORTS_PER_NODE * k, etcd, SETTINGS) for k in range(MEMBERS)]
         self.committed, self.refusal = [], ""
         self.looks, self.two_at_once = 0, []
         self.is_over = threading.Event()
@@ -202,12 +75,7 @@ class Database:
 
     def sql(self, statement, member=None):
         """The answer of the member, or of the primary if none is named; None if there is no answer."""
-        at = ",".join(f"127.0.0.1:{one.port}" for one in ([member] if member else self.members))
-        kind = "any" if member else "read-write"
-        where = f"postgresql://postgres@{at}/postgres?connect_timeout=2&target_session_attrs={kind}"
-        words = [str(self.host.postgres / "psql"), "--no-psqlrc", "-qAt", "-v", "ON_ERROR_STOP=1", "-c", statement, where]
-        done = subprocess.run(words, env=os.environ | {"PGPASSWORD": PASSWORD}, stdin=subprocess.DEVNULL,
-                              capture_output=True, text=True, check=False)
+        done = self.host.psql(statement, [member]) if member else self.host.psql(statement, self.members, "read-write")
         if done.returncode:
             self.refusal = done.stderr
             return None
