@@ -3,6 +3,7 @@
 pub(crate) mod filter;
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -116,7 +117,6 @@ pub(crate) struct Clients {
     table: Mutex<Table>,
 }
 
-#[derive(Default)]
 struct Table {
     last: u64,
     clients: BTreeMap<u64, Arc<Client>>,
@@ -145,7 +145,10 @@ impl From<SocketAddr> for Endpoints {
 
 impl Clients {
     pub(crate) fn new(counters: Arc<Counters>) -> Self {
-        Clients { counters, table: Mutex::default() }
+        // An id can reach another node, as in `CLIENT TRACKING ON REDIRECT id` behind a load balancer, where it must name nobody.
+        // So each process counts from a number of its own, below 2^53, which JavaScript reads exactly.
+        let last = RandomState::new().hash_one(0) >> 12;
+        Clients { counters, table: Mutex::new(Table { last, clients: BTreeMap::new() }) }
     }
 
     /// To be called on the thread that serves the client.
@@ -370,6 +373,15 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+
+    #[test]
+    fn the_id_of_a_client_of_another_node_names_nobody() {
+        let nodes = [(); 2].map(|()| Clients::new(Arc::default()));
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let [first, second] = nodes.each_ref().map(|clients| clients.add(address, None).id);
+        assert!(nodes[0].get(first).is_some() && nodes[0].get(second).is_none());
+        assert!(first.max(second) < 1 << 53);
+    }
 
     #[test]
     fn unblock_returns_when_the_blocked_connection_fails() {
