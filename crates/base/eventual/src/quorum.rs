@@ -120,6 +120,47 @@ impl<E: Engine> Eventual<E> {
             let is_good = round.answers.get(&node).is_some_and(Answer::is_good);
             hopeful += u8::from(is_good || self.is_expected(round, node));
         }
+        if self.needs_two_zones(round) && !self.spans_zones(round, true) {
+            let zone = self.zone_of_answers(round);
+            let is_new = |node: &&NodeId| {
+                !round.answers.contains_key(*node)
+                    && !self.is_suspected(**node)
+                    && self.zone_of(**node) != zone
+            };
+            if let Some(node) = self.ring.order(round.partition).iter().find(is_new).copied() {
+                self.ask(id, round, node, out);
+            }
+        }
+    }
+
+    /// Whether a round is a write that should survive the loss of a zone, and has the time to wait for that.
+    fn needs_two_zones(&self, round: &Round) -> bool {
+        round.intent().is_none()
+            && round.quorums.w > 1
+            && !self.topology.zones.is_empty()
+            && self.ticks - round.began_at <= self.config.ticks(self.config.request_timeout) / 2
+            && !self.config.mutants.has("writes_to_one_zone")
+    }
+
+    /// The nodes that have answered a round, and those that are expected to if these count.
+    fn answering(&self, round: &Round, with_expected: bool) -> impl Iterator<Item = NodeId> {
+        let counts = move |(node, answer): &(&NodeId, &Answer)| {
+            answer.is_good() || (with_expected && self.is_expected(round, **node))
+        };
+        round.answers.iter().filter(counts).map(|(node, _)| *node)
+    }
+
+    fn spans_zones(&self, round: &Round, with_expected: bool) -> bool {
+        let mut zones = self.answering(round, with_expected).map(|node| self.zone_of(node));
+        zones.next().is_some_and(|first| zones.any(|zone| zone.is_none() || zone != first))
+    }
+
+    fn zone_of_answers(&self, round: &Round) -> Option<u32> {
+        self.answering(round, true).next().and_then(|node| self.zone_of(node))
+    }
+
+    fn zone_of(&self, node: NodeId) -> Option<u32> {
+        self.topology.zones.iter().find(|(member, _)| *member == node).map(|(_, zone)| *zone)
     }
 
     pub(super) fn ask(
@@ -183,8 +224,12 @@ impl<E: Engine> Eventual<E> {
     pub(super) fn has_quorum(&self, round: &Round) -> bool {
         let Quorums { r, w, .. } = round.quorums;
         let Some(intent) = round.intent() else {
-            return round.good()
-                >= if self.config.mutants.has("one_disk_is_enough") { 1 } else { w };
+            // While no other zone answers, one must do: these keys stay writable on both sides of a partition.
+            let awaits_zone = self.needs_two_zones(round)
+                && !self.spans_zones(round, false)
+                && self.spans_zones(round, true);
+            let needed = if self.config.mutants.has("one_disk_is_enough") { 1 } else { w };
+            return round.good() >= needed && !awaits_zone;
         };
         let homes = self.homes_of(round.partition);
         let is_good = |node: &&NodeId| round.answers.get(*node).is_some_and(Answer::is_good);

@@ -73,6 +73,7 @@ scenarios! {
     a_hint_stays_while_fewer_than_w_homes_have_room: "counts_full_disk_for_hint" by LOST;
     a_home_whose_log_is_full_does_not_answer_alone: "trusts_old_heartbeat" by "stale";
     keys_move_until_they_survive_the_loss_of_two_zones: "ignores_zones" by LOST;
+    a_write_is_in_two_zones_while_two_answer: "writes_to_one_zone" by LOST;
 }
 
 #[test]
@@ -353,4 +354,24 @@ fn keys_move_until_they_survive_the_loss_of_two_zones(mutants: Mutants) {
             "{LOST} with the other zones"
         );
     }
+}
+
+fn a_write_is_in_two_zones_while_two_answer(mutants: Mutants) {
+    let mut cluster = Cluster::with(6, |config| config.mutants = mutants);
+    let zones = Vec::from_iter(cluster.ids().into_iter().zip([1, 1, 1, 2, 2, 2]));
+    cluster.reconfigure(|topology| topology.zones = zones.clone());
+    cluster.converge();
+    let zone = move |node: NodeId| (node.0 - 1) / 3;
+    // Of the three homes, the first and the last are in one zone.
+    let [first, second, third] = cluster.machine(NodeId(1)).homes(b"q:a")[..] else {
+        panic!("a key has three homes")
+    };
+    assert_eq!([zone(third), zone(second)], [zone(first), 1 - zone(first)]);
+    cluster.hold(move |_, to, body| to == second && matches!(body, Body::Store(..)));
+    cluster.set(first, "q:a", "v");
+    let mut elsewhere = cluster.ids().into_iter().filter(|node| zone(*node) != zone(first));
+    assert!(elsewhere.any(|node| !cluster.elements(node).is_empty()), "{LOST} with its zone");
+    let side = Vec::from_iter(cluster.ids().into_iter().filter(|node| zone(*node) == zone(first)));
+    cluster.split(&side);
+    cluster.set(first, "q:a", "w");
 }
