@@ -62,7 +62,8 @@ impl Blocking {
 
     /// Whether a request may go on now. A batch may become shorter.
     pub(crate) fn admits(&self, request: &mut Command) -> bool {
-        if self.waiters.is_empty() || waits::waiter(request).is_some() {
+        if self.waiters.is_empty() || waits::waiter(request).is_some() || request.configures_feeds()
+        {
             return true;
         }
         self.waiters.shorten(request);

@@ -11,6 +11,7 @@
 mod blocking;
 mod census;
 mod eviction;
+mod expiry;
 mod feeds;
 mod glances;
 mod jobs;
@@ -268,6 +269,7 @@ impl Slots {
         self.advance_transactions(group, cx);
         self.advance_waiters(group, cx);
         self.begin_round(group, cx);
+        self.advance_postponed_reads(group, cx);
         self.take_answers(group, cx);
     }
 
@@ -282,6 +284,7 @@ impl Slots {
                 && state.outbox_polls.is_empty()
                 && state.feeds.is_idle()
                 && state.long_reads.is_idle()
+                && state.expiry.is_idle()
                 && state.blocking.is_idle()
                 && state.scripts.is_idle()
                 && participant::is_idle(replica)

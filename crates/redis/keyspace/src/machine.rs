@@ -23,6 +23,7 @@ use quorate_redis::{Command, Reply, Store, StoreLevel, wire};
 
 use crate::Answer;
 use crate::blocking::Blocking;
+use crate::expiry::Expiry;
 use crate::feeds::Feeds;
 use crate::glances;
 use crate::locks::Locks;
@@ -86,6 +87,7 @@ pub struct SlotState {
     pub(crate) locks: Locks,
     pub(crate) participant: Participant,
     pub(crate) long_reads: LongReads,
+    pub(crate) expiry: Expiry,
     /// The last of its own proposals that it has applied. No earlier one can follow.
     pub(crate) applied_write: Option<RequestId>,
     /// What some requests are answered instead of the store's reply; none if the answer comes later.
@@ -244,6 +246,9 @@ impl StateMachine for SlotState {
     }
 
     fn query(&mut self, read: &Read, raft: &Raft) -> Result<Reply, EngineError> {
+        if self.postpone(read) {
+            return Ok(Reply::Missing);
+        }
         let (reply, command) = (self.read(read, raft)?.unwrap_or(Reply::Missing), &read.command);
         self.commands += match command {
             Command::Batch(_) => executed(&reply).saturating_sub(command.is_short_batch().into()),
@@ -254,12 +259,6 @@ impl StateMachine for SlotState {
 
     fn skip(&mut self, index: Index) {
         self.store.feed_mut().begin_entry(index.0);
-    }
-
-    /// An entry that is not committed yet has an earlier time than the read. It may extend a deadline that has passed for the
-    /// read, and the key would be gone and then come back. So a read that may find something expired waits for the log.
-    fn awaits_log(&self, read: &Read) -> bool {
-        self.store.may_see_expiry(read.at, &read.command)
     }
 
     fn requires_term(&self) -> bool {
@@ -377,6 +376,7 @@ impl Model for SlotState {
             locks: Locks::default(),
             participant: Participant::default(),
             long_reads: LongReads::default(),
+            expiry: Expiry::default(),
             applied_write: None,
             replacements: BTreeMap::new(),
         };

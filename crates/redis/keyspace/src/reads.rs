@@ -18,8 +18,9 @@ use crate::{SlotState, Slots};
 const WAITING_MAX: usize = 1024;
 
 /// A read that a leader has accepted.
+#[derive(Clone)]
 pub struct Read {
-    id: RequestId,
+    pub(crate) id: RequestId,
     term: Term,
     pub(crate) at: UnixMillis,
     pub(crate) command: Command,

@@ -96,6 +96,11 @@ impl Footprint {
 }
 
 impl Command {
+    /// Whether it starts or ends the change feeds of a shard. That waits for all locks, but changes no key that a client can see.
+    pub fn configures_feeds(&self) -> bool {
+        matches!(self, Command::Extended(it) if matches!(**it, Extended::Capture(Capture::Configure { .. })))
+    }
+
     /// Whether it is one step of `SCAN`, `KEYS`, `DBSIZE` or `INFO`. Those are not atomic, and need only see the
     /// acknowledged writes.
     pub fn is_walk(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::task::Poll;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_engine::EngineError;
 use quorate_multiraft::clock::TOLERANCE_MS;
 use quorate_multiraft::{Context, Failure};
@@ -31,6 +31,8 @@ pub(super) struct Workspace {
     /// The number of the last run, and its reply, for a repeated request.
     runs: u64,
     reply: Option<Reply>,
+    /// The entry that brings the time of the next run: see `expiry.rs`.
+    time_entry: Option<RequestId>,
     has_long_script: bool,
     cancellation: Cancellation,
 }
@@ -86,6 +88,9 @@ impl Slots {
         if run.number == state.participant.workspaces.get(&id)?.runs + 1
             && state.locks.get(id)?.stage == Stage::Granted
         {
+            if let Some(next) = self.await_time_of_run(group, id, run, cx) {
+                return Some(next);
+            }
             let Some(admitted) = self.admit_run(group, run, cx) else {
                 return Some(Next::Answer(Err(Failure::Unavailable)));
             };
@@ -111,6 +116,31 @@ impl Slots {
         let killed =
             workspace.cancellation.is_cancelled().then_some(Reply::Refused(Refusal::Killed));
         killed.or_else(|| workspace.reply.clone()).map(|reply| Next::Answer(Ok(reply)))
+    }
+
+    /// A key that a transaction finds expired must stay so for later requests. None if the run can begin.
+    fn await_time_of_run(
+        &mut self,
+        group: GroupId,
+        id: TransactionId,
+        run: &Run,
+        cx: &mut Context<'_>,
+    ) -> Option<Next> {
+        if run.at <= self.now.after(TOLERANCE_MS) {
+            self.now = self.now.max(run.at);
+        }
+        let state = &mut self.shards.get_mut(group)?.state;
+        let workspace = state.participant.workspaces.get_mut(&id)?;
+        let mut entry = workspace.time_entry.take();
+        let at = workspace.fork.as_ref()?.now().max(run.at).min(self.now);
+        if !run.commands.iter().any(|command| state.is_ahead_of_log(at, command)) {
+            return None;
+        }
+        if !self.log_time(group, at, &mut entry, cx) {
+            return Some(Next::Answer(Err(Failure::Unavailable)));
+        }
+        self.shards.get_mut(group)?.state.participant.workspaces.get_mut(&id)?.time_entry = entry;
+        Some(Next::Wait)
     }
 
     /// What the memory limit makes of a run: a transaction of its commands, or else a refusal. None for "later".
@@ -140,10 +170,6 @@ impl Slots {
         run: &Run,
         admitted: Command,
     ) -> Option<()> {
-        // A key that the transaction finds expired must stay so for later reads.
-        if run.at <= self.now.after(TOLERANCE_MS) {
-            self.now = self.now.max(run.at);
-        }
         let state = &mut self.shards.get_mut(group)?.state;
         let mut fork = state.participant.workspaces.get_mut(&id)?.fork.take()?;
         fork.advance(run.at);

@@ -107,7 +107,12 @@ pub fn fed_by(command: &Command) -> Footprint {
         | (_, Some(Stream::Group { action: GroupAction::Acknowledge(_), .. })) => {
             Footprint::default()
         }
-        _ if command.is_read() || claimed_queue(command).is_some() => Footprint::default(),
+        _ if command.is_read()
+            || claimed_queue(command).is_some()
+            || command.configures_feeds() =>
+        {
+            Footprint::default()
+        }
         _ => Footprint::of(command),
     }
 }

@@ -113,12 +113,12 @@ impl Store {
                 };
                 any(commands) || versions.iter().any(|it| self.may_see_expiry(at, &watched(it)))
             }
+            // A script may use keys that it has not declared.
+            _ if read.has_call() => true,
             _ => {
                 let is_due = |value: Value| {
-                    [value.next_removal(), value.next_sweep()]
-                        .iter()
-                        .flatten()
-                        .any(|time| *time <= at)
+                    let times = [value.next_removal(), value.next_sweep()];
+                    value.is_live(self.meta.now) && times.iter().flatten().any(|time| *time <= at)
                 };
                 let mut may = false;
                 read.for_each_key(&mut |key| {

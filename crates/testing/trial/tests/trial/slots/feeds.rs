@@ -57,6 +57,12 @@ fn the_whole_database_with_feeds_breaks_no_rule() {
 }
 
 #[test]
+fn the_start_of_a_feed_does_not_starve_among_blocked_clients_and_transactions() {
+    let result = ALL_WITH_FEEDS.run(Mutants::NONE, 1_306_845_389_134).result;
+    assert_eq!(result.err().map(|it| it.what), None);
+}
+
+#[test]
 fn a_seed_gives_the_same_run() {
     let [one, other] = [1, 1].map(|seed| FEEDS.run(Mutants::NONE, seed).workload);
     assert_eq!(one, other);
