@@ -16,6 +16,7 @@ mod placement;
 mod ranges;
 mod records;
 mod recoveries;
+mod replica_counts;
 mod restored;
 mod topics;
 
@@ -442,11 +443,15 @@ impl Directory {
             let last_slot = std::mem::replace(&mut old.last_slot, at - 1);
             old.bytes /= 2;
             let (nodes, is_pinned, bytes) = (old.nodes.clone(), old.is_pinned, old.bytes);
+            // A repair may have begun after the entry of the split. The new shard has the members of that entry.
+            let (joining_node, leaving) = (old.joining_node, old.leaving.clone());
             let new = ShardEntry {
                 group,
                 first_slot: at,
                 last_slot,
                 nodes,
+                joining_node,
+                leaving,
                 is_pinned,
                 bytes,
                 ..ShardEntry::default()

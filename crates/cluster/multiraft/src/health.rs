@@ -52,6 +52,9 @@ pub struct ReplicaReport {
     /// What it has, unless it serves or is a sound follower.
     #[prost(message, optional, tag = "8")]
     pub remains: Option<Remains>,
+    /// Of eventual keys: whether the node has lost a disk, and is not known to have had all its keys since.
+    #[prost(bool, tag = "9")]
+    has_lost_keys: bool,
 }
 
 /// The replicas of one event loop, and what the loop knows of the cluster.
@@ -255,6 +258,21 @@ impl Assessor {
         ));
         health
     }
+}
+
+/// Whether each shard of a member has a leader, and a majority of working replicas without that member.
+pub fn can_do_without(
+    member: NodeId,
+    directory: &Directory,
+    nodes: &BTreeMap<NodeId, NodeReport>,
+) -> bool {
+    let mut reports = by_group(nodes);
+    directory.placed().filter(|shard| shard.is_at(member)).all(|shard| {
+        let replicas = reports.remove(&shard.group()).unwrap_or_default();
+        let evidence = Evidence { shard, nodes, replicas };
+        evidence.has_leader(|_| true)
+            && shard.for_balancer().has_sure_majority(|it| it != member && evidence.works(it))
+    })
 }
 
 impl Evidence<'_> {

@@ -67,11 +67,6 @@ pub trait StateMachine: Storage {
     fn requires_term(&self) -> bool {
         false
     }
-
-    /// Whether a read must also wait for the entries that are in the log and not committed yet.
-    fn awaits_log(&self, _query: &Self::Query) -> bool {
-        false
-    }
 }
 
 /// Computes a digest. It reads the whole state, so it runs off the event loop.

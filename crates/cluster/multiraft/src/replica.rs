@@ -44,8 +44,6 @@ struct Waiting<Q> {
     query: Q,
     /// Whether it was already waiting when overdue requests were last given up.
     is_overdue: bool,
-    /// Whether it has waited for [the log](StateMachine::awaits_log).
-    is_postponed: bool,
 }
 
 /// One replica of one group.
@@ -376,7 +374,7 @@ impl<S: StateMachine> Replica<S> {
             (false, raft::Response::Committed(index)) => self.committed.push_back((index, id)),
             (false, raft::Response::Readable(index)) => {
                 if let Some(query) = self.queries.remove(&id) {
-                    let waiting = Waiting { query, is_overdue: false, is_postponed: false };
+                    let waiting = Waiting { query, is_overdue: false };
                     self.readable.insert((index, id), waiting);
                 }
             }

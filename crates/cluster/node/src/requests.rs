@@ -168,7 +168,7 @@ impl Models {
             }
             (LoopRequest::Replicas, _) => {
                 let mut report = cx.report_replicas(&self.owners());
-                report.replicas.extend(self.eventual.report());
+                report.replicas.extend(self.eventual.report(cx.host));
                 NodeResponse::Replicas(report)
             }
             (LoopRequest::AwaitParcel { to }, _) => {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_kv::request::Level;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::member::holders;
 use quorate_placement::balancer::{self, Health, Member, Rules};
@@ -17,7 +18,7 @@ use quorate_raft::{Membership, Term};
 
 use crate::Root;
 use crate::error::Error;
-use crate::levels::{KEYSPACES, PLACEMENT};
+use crate::levels::{KEYSPACES, PLACEMENT, REPLICA_COUNTS};
 use crate::members::MemberInfo;
 
 /// How patient placement is.
@@ -65,8 +66,17 @@ pub(crate) struct Balancing {
     silences: BTreeMap<NodeId, Duration>,
     /// When in its term the balancer last ran.
     ran_at: Duration,
-    /// The version of the directory and the members for which it had nothing to do.
-    at_rest: Option<(u64, Vec<Member>)>,
+    /// The state for which it had nothing to do.
+    at_rest: Option<Seen>,
+}
+
+/// All that the balancer's steps depend on.
+#[derive(Debug, PartialEq, Eq)]
+struct Seen {
+    directory_version: u64,
+    level: Level,
+    voters: usize,
+    holders: Vec<Member>,
 }
 
 impl Root {
@@ -97,21 +107,32 @@ impl Root {
             return None;
         }
         self.balancing.ran_at = self.balancing.led_for;
-        let seen = (version, self.holders(&root));
+        let (level, voters) = (self.store().level(), root.voters().len());
+        let seen = Seen { directory_version: version, level, voters, holders: self.holders(&root) };
         if self.balancing.at_rest.as_ref() == Some(&seen) {
             return None;
         }
         let directory = Directory::read(self.replica.state.store.directory().clone()).ok()?;
         let Some(placement) = directory.placement() else { return Some(directory.adopt()) };
-        let mut members = seen.1.clone();
+        let mut members = seen.holders.clone();
         members.iter_mut().for_each(|it| it.is_draining = placement.is_draining(it.node));
         let is_balancing = placement.is_balancing;
         let rules = Rules { is_balancing, ..Rules::DEFAULT };
-        let mut steps = balancer::next_steps(&members, &directory.for_balancer(), &rules);
+        let shards = match self.config.mutants().has("repairs_no_shard_with_a_planned_split") {
+            true => directory.for_balancer(),
+            false => directory.for_repair(&members),
+        };
+        let mut steps = balancer::next_steps(&members, &shards, &rules);
         if self.config.mutants().has("never_cancels_a_copy") {
             steps.retain(|(_, step)| !matches!(step, balancer::Step::Cancel { .. }));
         }
         let mut observed = self.with_health(directory.clone());
+        if level >= REPLICA_COUNTS
+            && !directory.coordinators().is_empty()
+            && !self.config.mutants().has("keeps_the_given_replica_counts")
+        {
+            observed = observed.with_own_replicas(&root);
+        }
         let next = observed.begin_steps(&steps, &root).or_else(|| {
             let has_news = observed != directory;
             observed.version += 1;

@@ -50,7 +50,8 @@ use crate::{Config, Root};
 /// | 12 | reserved spans in etcd's shards; Kafka's transactions, change feeds and followed topics; eventual keys |
 /// | 13 | for eventual keys: zones on the ring, and names of disks |
 /// | 14 | the participants of Kafka transactions store their verdicts, and a recovered coordinator asks for them |
-pub const LEVEL: Level = Level(14);
+/// | 15 | replica counts that the cluster chooses: of coordinators, of the topics of feeds, and of topics with two replicas |
+pub const LEVEL: Level = Level(15);
 
 /// The level from which on there may be a Redis keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -83,8 +84,11 @@ pub const KAFKA: Level = quorate_kv::auth::kafka::LEVEL;
 /// The level from which on there may be Kafka transactions, change feeds and followed topics.
 pub const KAFKA_TRANSACTIONS: Level = Level(12);
 
-/// The level from which on the participants of Kafka transactions store their verdicts. A cluster with topics rises to it.
+/// The level from which on the participants of Kafka transactions store their verdicts.
 pub const KAFKA_VERDICTS: Level = Level(14);
+
+/// The level from which on the cluster chooses some replica counts. A cluster with topics rises to it.
+pub const REPLICA_COUNTS: Level = Level(15);
 
 /// The level from which on a prefix of Redis keys may be eventual.
 pub const EVENTUAL: Level = Level(12);
@@ -107,7 +111,7 @@ impl Root {
                 let needs = [
                     (!directory.is_empty(), REDIS),
                     (!directory.ranges().is_empty(), RESERVATIONS),
-                    (!directory.coordinators().is_empty(), KAFKA_VERDICTS),
+                    (!directory.coordinators().is_empty(), REPLICA_COUNTS),
                 ];
                 let needed = needs.into_iter().filter_map(|(has, level)| has.then_some(level));
                 needed.fold(KEYSPACES, Level::max)

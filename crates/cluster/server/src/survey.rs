@@ -17,9 +17,7 @@ use quorate_node::error::Error;
 use quorate_node::event_loops::LoopRequest;
 use quorate_node::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
 use quorate_node::service::{Member, NodeResponse};
-use quorate_runtime::RpcError;
-use quorate_runtime::tasks;
-use quorate_tls::Dialer;
+use quorate_runtime::{Routes, RpcError, tasks};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -43,7 +41,7 @@ pub(crate) struct Surveyor {
     pub(crate) node: NodeClient,
     pub(crate) me: NodeId,
     pub(crate) cluster: u64,
-    pub(crate) dialer: Option<Dialer>,
+    pub(crate) routes: Routes,
     pub(crate) vitals: Vitals,
     pub(crate) election_timeout: Duration,
     pub(crate) serves_redis: bool,
@@ -262,9 +260,9 @@ impl Surveyor {
         member: &Member,
         request: &PeerRequest,
     ) -> Result<peer_rpc::SurveyAnswer, NodeReport> {
-        let dialer = self.dialer.as_ref();
+        let routes = &self.routes;
         for url in member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok()) {
-            match peer_rpc::ask_survey(&url.address(), dialer, self.cluster, request).await {
+            match peer_rpc::ask_survey(&url.address(), routes, self.cluster, request).await {
                 Ok(answer) => return Ok(answer),
                 Err(Failure::Transport(RpcError::Unreachable(_)) | Failure::OtherCluster(_)) => {}
                 Err(_) => return Err(NodeReport::Late),

@@ -36,7 +36,7 @@ pub enum Error {
     Feed(Code, String),
     /// A compaction was accepted, and is not made yet. Success would promise that earlier revisions are gone.
     #[error(
-        "the compaction waits for a change feed, and is made when that has caught up; see `quorate feed list`"
+        "the compaction waits for a change feed, and is made when that has caught up or is deleted; see `quorate feed list`"
     )]
     CompactionDeferred,
     /// A sort order or target outside the closed set.

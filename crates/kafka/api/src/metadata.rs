@@ -149,7 +149,12 @@ fn describe(
         let mut replicas: Vec<_> =
             shard.replicas.iter().filter_map(|node| catalog.broker_of(*node)).collect();
         // To Kafka's tools, the first replica is the preferred leader.
-        replicas.sort_by_key(|it| (Some(it.node) != shard.preferred_leader, it.id));
+        let order = |it: &Broker| (Some(it.node) != shard.preferred_leader, it.id);
+        if topic.has_spare_replicas {
+            replicas.sort_by_key(|it| (it.id != answer.leader_id, order(it)));
+            replicas.truncate(topic.replicas as usize);
+        }
+        replicas.sort_by_key(|it| order(it));
         for broker in replicas {
             answer.replica_nodes.push(broker.id);
             let works =

@@ -11,7 +11,7 @@ use quorate_kv::auth::acl::{CLUSTER_NAME, Operation, ResourceType};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Query, RangeRequest};
 use quorate_node::directory::{
-    Feed, FeedRefusal, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX, TOPIC_REPLICAS, is_topic_name,
+    Feed, FeedRefusal, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX, is_topic_name,
 };
 use quorate_node::error::Error;
 use quorate_redis::capture::Outbox;
@@ -182,8 +182,8 @@ pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
     let may_create = may(&users, node.user(), Operation::Create, (ResourceType::Topic, &topic))
         || may(&users, node.user(), Operation::Create, (ResourceType::Cluster, CLUSTER_NAME));
     let partitions = partitions.unwrap_or(1);
-    let new =
-        NewTopic { name: topic.clone(), partitions, replicas: TOPIC_REPLICAS, settings: [].into() };
+    let replicas = catalog.directory().own_replicas();
+    let new = NewTopic { name: topic.clone(), partitions, replicas, settings: [].into() };
     let creator = node.user().filter(|_| users.is_enabled()).map(|it| it.user.clone());
     let feed = Feed {
         is_redis,

@@ -18,7 +18,7 @@ use quorate_raft::Membership;
 use crate::batch::Batch;
 use crate::copies::Copied;
 use crate::entry::{Append, Change, Entry, Settle, Trim};
-use crate::feeds::Deliver;
+use crate::feeds::{Deliver, Delivery};
 use crate::partition::Question;
 use crate::settings::Settings;
 use crate::waits::Waits;
@@ -47,6 +47,8 @@ pub struct Partitions {
     next_producer: i64,
     /// The cluster time at the last tick or request, for the requests of other nodes.
     now: Option<UnixMillis>,
+    /// The bytes that feeds have delivered to full partitions, since one last had room.
+    delivered_while_full: usize,
 }
 
 impl Partitions {
@@ -62,6 +64,7 @@ impl Partitions {
             settings: (BTreeMap::new(), 0),
             next_producer: 0,
             now: None,
+            delivered_while_full: 0,
         }
     }
 
@@ -207,14 +210,30 @@ impl Partitions {
                     leader.has_caught_up().then(|| Some(leader.state.volume.log().cursor(source)));
                 return self.shards.answer(group, origin, reply.ok_or(Failure::Unavailable), cx);
             }
-            Routed::Deliver(delivery) if leader.is_full() && !delivery.batch.is_empty() => {
-                return self.shards.answer(group, origin, Err(Failure::NoSpace), cx);
+            Routed::Deliver(delivery) => {
+                if !self.admit_delivery(&delivery, leader.is_full(), cx.host) {
+                    return self.shards.answer(group, origin, Err(Failure::NoSpace), cx);
+                }
+                Change::Deliver(Deliver::new(delivery, &settings, now))
             }
-            Routed::Deliver(delivery) => Change::Deliver(Deliver::new(delivery, &settings, now)),
         };
         let id = self.shards.accept(group, origin);
         let payload = Entry { time_ms: now.0, change: Some(change) }.to_bytes();
         self.shards.propose(group, id, payload, Replies::Applied, cx);
+    }
+
+    /// A full partition takes a little from a feed for which a compaction waits. That compaction may be what frees the disk.
+    fn admit_delivery(&mut self, delivery: &Delivery, is_full: bool, host: &Host) -> bool {
+        const WHILE_FULL_BYTES_MAX: usize = 16 << 20;
+        let delivered = if is_full { self.delivered_while_full + delivery.batch.len() } else { 0 };
+        let is_admitted = !is_full
+            || delivery.batch.is_empty()
+            || (delivered <= WHILE_FULL_BYTES_MAX
+                && host.directory().is_awaited_by_compaction(delivery.source.feed));
+        if is_admitted {
+            self.delivered_while_full = delivered;
+        }
+        is_admitted
     }
 
     /// Answers a fetch from the applied records, which never change. Only a read index shows that an offset is beyond the end.

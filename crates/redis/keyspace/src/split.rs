@@ -5,7 +5,8 @@
 //!    slots up, and each replica has a copy of them put into an engine in the background, as the first state of the new shard.
 //! 3. The leader has root complete the directory.
 //!
-//! The entry is proposed only while no transaction holds a lock in the shard.
+//! The entry is proposed only while no transaction holds a lock in the shard, and all its replicas vote. If one of them is gone
+//! for good, the balancer replaces it first.
 //!
 //! Every step can be done again. A node that missed the entry, since it was sent a later state of the old shard, begins with
 //! an empty replica of the new one, and is sent its state too.
@@ -142,15 +143,15 @@ impl Slots {
     pub(crate) fn propose_split(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
         let leader = self.shards.get(group).filter(|replica| replica.raft().is_leader());
         let Some(replica) = leader else { return false };
-        let Some(plan) = cx.host.directory().shard(group).and_then(|shard| shard.plan()) else {
-            return false;
-        };
+        let Some(shard) = cx.host.directory().shard(group) else { return false };
+        let Some(plan) = shard.plan() else { return false };
         if parts(&replica.state.store, plan.at).is_none() {
             return false;
         }
         let membership = replica.raft().membership();
         let is_changing = !Arc::ptr_eq(membership, replica.raft().committed_membership());
         if is_changing
+            || shard.is_moving()
             || !is_settled(membership)
             || replica.state.split.is_some_and(|id| self.is_in_flight(id))
         {

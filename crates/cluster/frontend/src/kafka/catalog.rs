@@ -59,6 +59,8 @@ pub struct Topic {
     pub epoch_floor: u64,
     /// How many replicas a partition has, if there are so many members.
     pub replicas: u32,
+    /// Whether the cluster keeps more replicas than that. Clients are not shown the others.
+    pub has_spare_replicas: bool,
     /// The settings that differ from the defaults, by Kafka's names.
     pub settings: BTreeMap<String, String>,
     /// The partitions, by their numbers.
@@ -180,6 +182,7 @@ impl Topic {
             serial: keyspace.serial,
             epoch_floor: keyspace.epoch_floor,
             replicas: keyspace.replicas,
+            has_spare_replicas: directory.wanted_replicas(keyspace) > keyspace.replicas,
             settings: keyspace.settings.clone(),
             partitions: keyspace.shards.iter().map(|it| Shard::of(it, directory)).collect(),
         }))

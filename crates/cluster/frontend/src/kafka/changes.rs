@@ -14,7 +14,7 @@ use quorate_kv::error::Error as StoreError;
 use quorate_node::directory::{Directory, NewTopic, TopicRefusal};
 use quorate_node::error::Error;
 use quorate_node::kafka::Cluster;
-use quorate_node::levels::KAFKA;
+use quorate_node::levels::{KAFKA, REPLICA_COUNTS};
 use tokio::time::{Instant, sleep};
 
 use super::{Topic, TopicId};
@@ -159,7 +159,11 @@ impl NodeClient {
                 return Err(TopicError::NotReady);
             }
             let is_due = directory.coordinators().is_empty();
-            let next = is_due.then(|| directory.create_coordinators(event_loops, members));
+            let next = is_due.then(|| match *level >= REPLICA_COUNTS.0 {
+                true => Directory::clone(directory).with_own_replicas(members),
+                false => Directory::clone(directory),
+            });
+            let next = next.map(|it| it.create_coordinators(event_loops, members));
             Ok((next.transpose().map_err(Error::Unsupported)?, ()))
         })
         .await

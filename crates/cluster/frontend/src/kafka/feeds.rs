@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_kv::request::Revision;
 use quorate_node::DEFAULT_GROUP;
-use quorate_node::directory::{Directory, Feed, FeedRefusal, NewTopic};
+use quorate_node::directory::{Directory, Feed, FeedRefusal, NewTopic, TOPIC_PREFIX};
 use quorate_node::error::Error;
 use quorate_node::kafka::Cluster;
 use quorate_node::levels::KAFKA_TRANSACTIONS;
@@ -36,7 +36,7 @@ impl NodeClient {
             }
             let next = match new.filter(|_| directory.topic(topic).is_none()) {
                 Some(new) => directory.create_topic(new, id, &cluster.members)?,
-                None => directory.successor(),
+                None => directory.successor().with_chosen_count(&format!("{TOPIC_PREFIX}{topic}")),
             };
             Ok(match next.with_feed(topic, feed) {
                 Ok((next, id)) => (Some(next), Ok(id)),

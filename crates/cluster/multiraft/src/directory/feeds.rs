@@ -126,6 +126,12 @@ impl Directory {
         self.registry.as_ref().map_or(0, |registry| registry.deferred_compaction)
     }
 
+    /// Whether a compaction waits for a feed.
+    pub fn is_awaited_by_compaction(&self, id: u64) -> bool {
+        let mut feeds = self.feeds().filter(|(_, it)| it.id == id && it.is_live() && !it.is_redis);
+        feeds.any(|(_, it)| it.hold < self.deferred_compaction())
+    }
+
     /// The topic of a live Redis feed that shares keys with a prefix.
     pub fn feed_overlap(&self, prefix: &[u8]) -> Option<&str> {
         let overlaps = |it: &Feed| it.prefix.starts_with(prefix) || prefix.starts_with(&it.prefix);

@@ -43,7 +43,7 @@ pub struct Keyspace {
     pub name: String,
     #[prost(uint32, tag = "2")]
     pub(super) kind: u32,
-    /// How many replicas each shard has.
+    /// The replica count that it was given. Its shards may have more: see [`Directory::wanted_replicas`].
     #[prost(uint32, tag = "3")]
     pub replicas: u32,
     /// The shards, by their partition numbers.
@@ -67,6 +67,9 @@ pub struct Keyspace {
     /// The change feed that writes to a topic. Since level 12.
     #[prost(message, optional, boxed, tag = "24")]
     pub(super) feed: Option<Box<Feed>>,
+    /// Whether a user has chosen the replica count, where the cluster would otherwise choose it. Since level 15.
+    #[prost(bool, tag = "25")]
+    pub(super) is_count_chosen: bool,
 }
 
 /// Any keyspace: of slots, of ranges or of partitions.
@@ -117,7 +120,7 @@ impl Directory {
         let named = self
             .keyspaces
             .iter()
-            .map(|it| (&*it.name, Kind(it.kind as u8), it.replicas, &it.shards));
+            .map(|it| (&*it.name, Kind(it.kind as u8), self.wanted_replicas(it), &it.shards));
         let all = built_in.into_iter().chain(named).filter(|(.., shards)| !shards.is_empty());
         all.map(|(name, kind, replicas, shards)| KeyspaceRef { name, kind, replicas, shards })
     }
@@ -168,12 +171,13 @@ impl Directory {
             return Err("so many shards; a keyspace begins with 1 to 1,024");
         }
         let mut next = self.clone();
-        let shards = next.new_partitions(kind, partitions, checked_replicas(replicas)?, root);
+        let (name, replicas) = (name.into(), checked_replicas(replicas)?);
+        let keyspace = Keyspace { name, kind: kind.0.into(), replicas, ..Keyspace::default() };
+        let shards = next.new_partitions(kind, partitions, self.wanted_replicas(&keyspace), root);
         if shards.iter().any(|shard| shard.nodes.is_empty()) {
             return Err("a new shard while no member can have it");
         }
-        let (name, kind) = (name.into(), kind.0.into());
-        next.keyspaces.push(Keyspace { name, kind, replicas, shards, ..Keyspace::default() });
+        next.keyspaces.push(Keyspace { shards, ..keyspace });
         next.version += 1;
         Ok(next)
     }
@@ -198,7 +202,7 @@ impl Directory {
         let count = count.ok_or("a keyspace that does not exist; see quorate shards topology")?;
         *count = checked_replicas(replicas)?;
         next.version += 1;
-        Ok(next)
+        Ok(next.with_chosen_count(name))
     }
 
     /// Empty partitions.

@@ -153,6 +153,16 @@ impl Directory {
         shards.collect()
     }
 
+    /// The same, for a balancer that may also change a shard whose planned split waits for a replica that is gone for good.
+    pub fn for_repair(&self, members: &[balancer::Member]) -> Vec<balancer::Shard> {
+        let is_gone = |node| members.iter().all(|it| it.node != node || it.health == Health::Lost);
+        let mut shards = self.for_balancer();
+        for (shard, entry) in shards.iter_mut().zip(self.placed()) {
+            shard.is_splitting &= !(entry.plan.is_some() && entry.nodes().any(is_gone));
+        }
+        shards
+    }
+
     /// The nodes for so many new shards; all that can hold a replica if `replicas` is 0.
     ///
     /// A shard that starts without a live majority needs an operator, and a member may have died a moment ago. But a majority of

@@ -57,7 +57,8 @@ impl Directory {
         }
         for old in &self.keyspaces {
             let kind = Kind(old.kind as u8);
-            let mut shards = next.new_partitions(kind, old.shards.len() as u32, old.replicas, root);
+            let mut shards =
+                next.new_partitions(kind, old.shards.len() as u32, self.wanted_replicas(old), root);
             for (entry, before) in shards.iter_mut().zip(&old.shards) {
                 entry.bootstrap = None;
                 let state = state_of(before, states);

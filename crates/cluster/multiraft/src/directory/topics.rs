@@ -17,7 +17,7 @@ pub const TOPIC_PREFIX: &str = "topic/";
 pub const COORDINATOR_KEYSPACE: &str = "kafka-coordinators";
 /// The number of coordinator shards. It never changes, because a hash of a group's id chooses among them.
 pub const COORDINATORS: u32 = 16;
-/// The replica count of coordinators, and of topics that name none.
+/// The replica count of topics that name none, and the least of what the cluster creates for itself.
 pub const TOPIC_REPLICAS: u32 = 3;
 /// The most partitions of one topic.
 pub const TOPIC_PARTITIONS_MAX: u32 = SHARDS_MAX;
@@ -69,6 +69,9 @@ pub(super) struct Registry {
     /// See [`Directory::deferred_compaction`].
     #[prost(int64, tag = "24")]
     pub(super) deferred_compaction: i64,
+    /// See [`Directory::own_replicas`]; 0 below level 15.
+    #[prost(uint32, tag = "25")]
+    pub(super) own_replicas: u32,
 }
 
 /// A topic that is to be created.
@@ -134,6 +137,7 @@ impl Registry {
             },
             // The directory is of a later moment than etcd's keys, which may not have that revision.
             deferred_compaction: 0,
+            own_replicas: self.own_replicas,
             ..Registry::default()
         }
     }
@@ -266,7 +270,7 @@ impl Directory {
     ) -> Result<Directory, TopicRefusal> {
         let place = self.place_of_topic(id)?;
         let (before, replicas) =
-            (self.keyspaces[place].shards.len(), self.keyspaces[place].replicas);
+            (self.keyspaces[place].shards.len(), self.wanted_replicas(&self.keyspaces[place]));
         self.check_growth(before as u32, partitions)?;
         let mut next = self.successor();
         let mut shards =

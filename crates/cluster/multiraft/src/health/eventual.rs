@@ -88,11 +88,12 @@ impl RingGaps {
 impl ReplicaReport {
     /// The report of a node's eventual keys, by a [version](crate::directory::EventualKeys::version) of the ring. They are
     /// settled if the node has all keys whose home it is; or, off the ring, none at all.
-    pub fn of_eventual(version: u64, is_settled: bool) -> Self {
+    pub fn of_eventual(version: u64, is_settled: bool, has_lost_keys: bool) -> Self {
         ReplicaReport {
             group: EVENTUAL.0,
             term: version,
             is_sound: is_settled,
+            has_lost_keys,
             ..ReplicaReport::default()
         }
     }
@@ -132,9 +133,15 @@ impl EventualKeys {
         let has_settled = self.members().any(|it| holding(it) == Holding::Complete);
         let has_keys =
             |node: NodeId| is_on_ring(node) || !(has_settled || memory.emptied.contains(&node));
+        let has_lost_keys = |node: &NodeId| match reports.get(node) {
+            Some(NodeReport::Replicas(own)) => own.iter().any(|it| it.has_lost_keys),
+            _ => false,
+        };
         let lacks_keys = |node: &NodeId| match holding(*node) {
             Holding::Silent => true,
-            Holding::Incomplete => has_settled || memory.refilling.contains(node),
+            Holding::Incomplete => {
+                has_settled || memory.refilling.contains(node) || has_lost_keys(node)
+            }
             _ => false,
         };
         let is_removed = |node: &&NodeId| root.get(**node).is_none() && !is_on_ring(**node);

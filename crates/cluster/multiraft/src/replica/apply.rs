@@ -3,7 +3,7 @@
 use quorate_core::RequestId;
 use quorate_raft::Index;
 
-use super::{Replica, Waiting};
+use super::Replica;
 use crate::activity::Activity;
 use crate::model::{Committed, StateMachine, Stop};
 use crate::router::sessions::Header;
@@ -84,12 +84,6 @@ impl<S: StateMachine> Replica<S> {
                 break;
             }
             let ((_, id), waiting) = entry.remove_entry();
-            let last = self.raft.log().last_index();
-            if !waiting.is_postponed && last > self.applied && self.state.awaits_log(&waiting.query)
-            {
-                self.readable.insert((last, id), Waiting { is_postponed: true, ..waiting });
-                continue;
-            }
             cx.host.tell(Activity::Readable(self.group, id));
             let result = self.state.query(&waiting.query, &self.raft);
             if let Err(error) = &result {

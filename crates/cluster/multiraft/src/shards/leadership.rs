@@ -253,7 +253,9 @@ impl<M: Model> Shards<M> {
 
     /// Whether clients can write at a node that leads. Kafka's and Redis Cluster's clients write nowhere else.
     fn is_fit_to_lead(&self, node: NodeId, host: &Host) -> bool {
-        host.directory().may_lead(M::KIND, node) && !self.space.has_full_disk(node)
+        host.directory().may_lead(M::KIND, node)
+            && (!self.space.has_full_disk(node)
+                || self.config.mutants().has("leads_with_a_full_disk"))
     }
 
     fn can_take_over(&self, group: GroupId, node: NodeId, host: &Host) -> bool {

@@ -56,7 +56,8 @@ impl<M: Model> Shards<M> {
         else {
             return false;
         };
-        let Some(shard) = directory.shard(group).filter(|it| it.plan().is_none()) else {
+        let Some(shard) = directory.shard(group).filter(|it| it.plan().is_none() || it.is_moving())
+        else {
             return false;
         };
         let raft = &replica.raft;

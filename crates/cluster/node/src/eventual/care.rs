@@ -19,6 +19,8 @@ pub(super) struct Damages {
     resets: u64,
     /// Whether it has damage that it has not given up yet.
     is_damaged: bool,
+    /// Whether it was complete at some time since the start, and since it last replaced its engine.
+    was_complete: bool,
 }
 
 impl Damages {
@@ -26,6 +28,7 @@ impl Damages {
         let (stats, found) = (machine.stats(), machine.failure().filter(|it| it.is_damage()));
         let was_reset = std::mem::replace(&mut self.resets, stats.counters.resets) < self.resets;
         let was_damaged = std::mem::replace(&mut self.is_damaged, found.is_some());
+        self.was_complete = (self.was_complete && !was_reset) || stats.is_complete;
         if !was_damaged && (self.is_damaged || was_reset) {
             let error = found.cloned().unwrap_or_else(|| EngineError::Corrupt {
                 what: "the engine of eventual keys".into(),
@@ -52,15 +55,18 @@ impl EventualHost {
         })
     }
 
-    pub(crate) fn report(&self) -> Option<ReplicaReport> {
+    pub(crate) fn report(&self, host: &Host) -> Option<ReplicaReport> {
         let machine = self.machine.as_ref()?;
         let (topology, stats) = (machine.topology(), machine.stats());
         let is_on_ring =
             topology.members.iter().any(|it| it.node == self.config.me && it.is_on_ring);
         let is_settled = if is_on_ring { stats.is_complete } else { stats.elements == 0 };
+        // After a change of the ring no member is complete, so that alone does not tell an emptied disk.
+        let has_lost_disk = host.root().incarnation != 0 || self.damages.resets > 0;
         Some(ReplicaReport::of_eventual(
             topology.version,
             is_settled && machine.failure().is_none(),
+            has_lost_disk && !self.damages.was_complete,
         ))
     }
 
@@ -69,13 +75,14 @@ impl EventualHost {
     pub(crate) fn lacks_keys(&self, host: &Host) -> bool {
         let is_home = |keys: &&EventualKeys| {
             self.is_active
+                && !self.config.mutants.has("is_ready_without_its_keys")
                 && keys.active().next().is_some()
                 && keys.members().any(|it| it == self.config.me)
         };
         let Some(keys) = host.directory().eventual().filter(is_home) else { return false };
         match &self.machine {
             Some(machine) if self.has_kept_engine => machine.awaits_keys(),
-            _ => !self.report().is_some_and(|it| keys.is_settled(&it)),
+            _ => !self.report(host).is_some_and(|it| keys.is_settled(&it)),
         }
     }
 
