@@ -16,6 +16,7 @@
 //! | the same with tasks and events | [`slots::services`] | `slots/services/actors.rs`, `slots/services/task_rules.rs` |
 //! | change feeds | [`feeds`] | `feeds/workload.rs`, `feeds/rules.rs` |
 //! | eventual keys | [`eventual`] | `eventual/clients.rs`, `eventual/history.rs` |
+//! | single faults, step by step | [`guarantees`] | `guarantees/script.rs` |
 //! | root alone | [`campaign`], [`workload`], `setting.rs` | `hunt.rs`, `churn.rs`, `engines.rs`, `watch_workload.rs` |
 //!
 //! All share `losses.rs`, `versions.rs`, `levels.rs` and `users.rs`. [`Suite`] says which of them a seed runs.
@@ -24,6 +25,7 @@ pub mod campaign;
 pub mod database;
 pub mod eventual;
 pub mod feeds;
+pub mod guarantees;
 pub mod kafka;
 pub mod ranges;
 pub mod scale;

@@ -1,6 +1,7 @@
 //! The database in the simulator. `QUORATE_SEEDS=all` runs the long searches whole, instead of a fixed sample.
 
 mod full_disk;
+mod guarantees;
 mod mutants;
 mod seeds;
 mod slots;

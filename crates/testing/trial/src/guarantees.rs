@@ -1,0 +1,248 @@
+//! Single faults that a node must live with, each as a short script with the mutant that it catches.
+
+mod script;
+
+use std::time::Duration;
+
+use quorate_core::{GroupId, Mutants, NodeId, UnixMillis};
+use quorate_node::directory::{EventualPrefix, Feed, NewTopic, PlacementChange, ShardEntry};
+use quorate_node::event_loops::LoopRequest;
+use quorate_node::eventual::machine::{self, Request};
+use quorate_node::eventual::{Change, EventualRequest, EventualResponse};
+use quorate_node::service::{Alarm, MemberChange, NodeResponse, RequestBody};
+use quorate_node::{Config, Node};
+use quorate_redis::extended::Extended;
+use quorate_redis::lock::Lock;
+use quorate_redis::{Command, Reply};
+
+use crate::members;
+use script::{Stage, Step};
+
+/// A fault, and what must hold.
+pub struct Scenario {
+    /// The deliberate bug that it catches.
+    pub mutant: &'static str,
+    /// The step that the bug prevents.
+    pub broken_step: &'static str,
+    nodes: usize,
+    configure: fn(&mut Config),
+    steps: &'static [Step],
+}
+
+/// All scenarios.
+pub const SCENARIOS: [Scenario; 5] = [
+    Scenario::of("leads_with_a_full_disk", 3, |_| {}, FULL_DISK),
+    Scenario::of("is_ready_without_its_keys", 3, |it| it.eventual.page_elements = 1, NEW_DISK),
+    Scenario::of("keeps_the_given_replica_counts", 5, |_| {}, TWO_OF_FIVE),
+    Scenario::of("shows_an_expiry_without_the_log", 3, |_| {}, SEEN_EXPIRY),
+    Scenario::of("repairs_no_shard_with_a_planned_split", 4, give_up_soon, DEATH_IN_A_SPLIT),
+];
+
+/// The first shard of a cluster.
+const SHARD: GroupId = GroupId(1024);
+const EVENTUAL_KEYS: u64 = 30;
+const LOCK: &str = "lock";
+const LOCK_MS: u32 = 5_000;
+
+const FULL_DISK: &[Step] = &[
+    ("a Redis shard has a leader", create_shard),
+    ("the balancer is off", |it| {
+        it.ask_leader(RequestBody::ChangePlacement(PlacementChange::Balancing(false)));
+        it.directory().placement().is_some_and(|it| !it.is_balancing)
+    }),
+    ("the leader is known", choose_leader),
+    ("the leader's disk is full", |it| {
+        let (node, alarm) = (it.notes.victim, Alarm::DiskFull);
+        let change = MemberChange::SetAlarm { node, alarm, is_raised: true };
+        it.ask_leader(RequestBody::ChangeMembers(change));
+        matches!(it.notes.answer, Some(NodeResponse::Members(Ok(_))))
+    }),
+    ("another node leads", |it| leader_of(SHARD, it).is_some_and(|node| node != it.notes.victim)),
+];
+
+const NEW_DISK: &[Step] = &[
+    ("a prefix is eventual", |it| {
+        let directory = it.directory();
+        let change = match directory.eventual_overlap(b"e") {
+            None => Change::Declare(EventualPrefix::new("e".into(), [3, 2, 3])),
+            Some(pending) => Change::Decide(pending.clone(), true),
+        };
+        it.ask_leader(RequestBody::Eventual(Box::new(EventualRequest::Change(change))));
+        directory.eventual().is_some_and(|keys| keys.active().count() == 1)
+    }),
+    ("keys are written", |it| {
+        if let Some(NodeResponse::Eventual(answer)) = it.notes.answer.take() {
+            it.notes.count += u64::from(matches!(*answer, EventualResponse::Keys(Ok(_))));
+        }
+        let (key, now) = (format!("e{}", it.notes.count).into(), now(it));
+        let request = Request::Key { key, command: machine::Command::Set("v".into()), now };
+        it.ask(NodeId(1), RequestBody::Eventual(Box::new(EventualRequest::Keys(request))));
+        it.notes.count == EVENTUAL_KEYS
+    }),
+    ("a disk is replaced", |it| {
+        it.wipe(NodeId(2));
+        true
+    }),
+    ("the node is down", |it| it.clients.cluster().state(NodeId(2)).is_none()),
+    ("the node is ready", |it| {
+        it.ask(NodeId(2), RequestBody::Loops(LoopRequest::Votes { directory_version: 1 }));
+        let machine = it.clients.cluster().state(NodeId(2)).and_then(Node::eventual);
+        it.notes.count = machine.map_or(0, |it| it.stats().elements);
+        matches!(&it.notes.answer, Some(NodeResponse::Votes(votes)) if votes.missing.is_empty())
+    }),
+    ("it had its keys by then", |it| it.notes.count >= EVENTUAL_KEYS),
+];
+
+const TWO_OF_FIVE: &[Step] = &[
+    ("there are coordinators, a topic with two replicas, and a feed", |it| {
+        let (directory, root) = (it.directory(), it.root());
+        let topic = |name: &str, replicas| NewTopic {
+            name: name.into(),
+            partitions: 1,
+            replicas,
+            settings: [].into(),
+        };
+        let next = match directory.keyspaces().count() {
+            0 => directory.create_coordinators(1, &root).ok(),
+            1 => directory.create_topic(&topic("pair", 2), [1; 16], &root).ok(),
+            2 => directory.create_topic(&topic("feed", 3), [2; 16], &root).ok(),
+            _ => directory.successor().with_feed("feed", &Feed::default()).ok().map(|it| it.0),
+        };
+        next.into_iter()
+            .for_each(|next| it.ask_leader(RequestBody::Loops(LoopRequest::Propose(next))));
+        directory.feeds().count() == 1
+    }),
+    ("ten seconds pass", |it| it.clients.now().since_start() > Duration::from_secs(10)),
+    ("a replica of the topic, and one of the feed die", |it| {
+        let directory = it.directory();
+        let nodes = |name| directory.topic(name).into_iter().flat_map(|it| it.shards[0].nodes());
+        let (of_pair, of_feed) = (Vec::from_iter(nodes("pair")), nodes("feed"));
+        let victims = of_feed.filter(|node| !of_pair.contains(node)).take(1).chain([of_pair[0]]);
+        victims.for_each(|node| it.kill(node));
+        true
+    }),
+    ("two seconds pass", |it| it.clients.now().since_start() > Duration::from_secs(12)),
+    ("all shards have leaders", |it| {
+        it.directory().placed().all(|shard| leader_of(shard.group(), it).is_some())
+    }),
+];
+
+const SEEN_EXPIRY: &[Step] = &[
+    ("a Redis shard has a leader", create_shard),
+    ("a client has a lock", |it| {
+        let acquire = Lock::Acquire { key: LOCK.into(), owner: "owner".into(), ms: LOCK_MS };
+        let reply = ask_shard(NodeId(1), Extended::Lock(acquire).into(), 0, it);
+        let Some(Reply::Integer(token)) = reply else { return false };
+        it.notes.count = token.unsigned_abs();
+        true
+    }),
+    ("the leader is known", choose_leader),
+    ("the leader, whose clock is ahead, finds the lock expired and dies", |it| {
+        let exists = Command::Exists { keys: vec![LOCK.into()] };
+        let is_gone = ask_shard(it.notes.victim, exists, LOCK_MS, it) == Some(Reply::Integer(0));
+        if is_gone {
+            it.kill(it.notes.victim);
+        }
+        is_gone
+    }),
+    ("the next leader has answered an extension", |it| {
+        let extend = Lock::Extend { key: LOCK.into(), token: it.notes.count, ms: LOCK_MS };
+        let survivor = NodeId(it.notes.victim.0 % 3 + 1);
+        let Some(reply) = ask_shard(survivor, Extended::Lock(extend).into(), 0, it) else {
+            return false;
+        };
+        it.notes.count = u64::from(reply != Reply::Integer(0));
+        true
+    }),
+    ("it has refused the extension", |it| it.notes.count == 0),
+];
+
+const DEATH_IN_A_SPLIT: &[Step] = &[
+    ("a Redis shard has a leader", create_shard),
+    ("three seconds pass", |it| it.clients.now().since_start() > Duration::from_secs(3)),
+    ("a follower loses its disk", |it| {
+        let (directory, leader) = (it.directory(), leader_of(SHARD, it));
+        let Some(node) = directory.shards()[0].nodes().find(|node| Some(*node) != leader) else {
+            return false;
+        };
+        it.notes.victim = node;
+        it.wipe(node);
+        true
+    }),
+    ("it dies before it has its vote back", |it| {
+        let shard = members::committed(SHARD, &it.clients.cluster());
+        let has_no_vote = shard.is_some_and(|shard| !shard.is_voter(it.notes.victim));
+        if has_no_vote {
+            it.kill(it.notes.victim);
+        }
+        has_no_vote
+    }),
+    ("a split is planned", |it| {
+        it.ask_leader(RequestBody::SplitShard { group: SHARD, at: None });
+        it.directory().planned().count() == 1
+    }),
+    ("both halves have three live replicas", |it| {
+        let is_whole = |shard: &ShardEntry| {
+            let members = members::committed(shard.group(), &it.clients.cluster());
+            !shard.is_at(it.notes.victim) && members.is_some_and(|it| it.voters().len() == 3)
+        };
+        it.directory().shards().iter().filter(|shard| is_whole(shard)).count() == 2
+    }),
+];
+
+impl Scenario {
+    const fn of(
+        mutant: &'static str,
+        nodes: usize,
+        configure: fn(&mut Config),
+        steps: &'static [Step],
+    ) -> Self {
+        Scenario { mutant, broken_step: steps[steps.len() - 1].0, nodes, configure, steps }
+    }
+
+    /// Runs it.
+    ///
+    /// # Errors
+    /// The step that did not come about.
+    pub fn run(&self, mutants: Mutants) -> Result<(), String> {
+        script::run(self.nodes, mutants, self.configure, self.steps)
+    }
+}
+
+fn give_up_soon(config: &mut Config) {
+    config.placement.down_after = Duration::from_secs(1);
+    config.placement.lost_after = Duration::from_secs(3);
+}
+
+fn create_shard(stage: &mut Stage<'_, '_>) -> bool {
+    stage.ask_leader(RequestBody::CreateHashKeyspace { shards: 1, replicas: 3 });
+    leader_of(SHARD, stage).is_some()
+}
+
+fn choose_leader(stage: &mut Stage<'_, '_>) -> bool {
+    leader_of(SHARD, stage).inspect(|leader| stage.notes.victim = *leader).is_some()
+}
+
+fn leader_of(group: GroupId, stage: &Stage<'_, '_>) -> Option<NodeId> {
+    let rafts = members::rafts(group, &stage.clients.cluster());
+    rafts.into_iter().find(|(_, raft)| raft.is_leader()).map(|(node, _)| node)
+}
+
+fn now(stage: &Stage<'_, '_>) -> UnixMillis {
+    UnixMillis(stage.clients.now().0 / 1_000_000)
+}
+
+/// Sends a command through a node whose clock is so far ahead, until it has a reply.
+fn ask_shard(
+    node: NodeId,
+    command: Command,
+    ahead_ms: u32,
+    stage: &mut Stage<'_, '_>,
+) -> Option<Reply> {
+    if let Some(NodeResponse::Slot(Ok(reply))) = &stage.notes.answer {
+        return Some(reply.clone());
+    }
+    let (slot, at) = (command.slot()?, now(stage).after(ahead_ms.into()));
+    stage.ask(node, RequestBody::Slot { slot, command, at });
+    None
+}

@@ -1,0 +1,140 @@
+//! Runs a list of steps on a cluster without other faults. Each step is repeated until it is done.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_node::directory::Directory;
+use quorate_node::levels::LEVEL;
+use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::{Config, DEFAULT_GROUP, Node};
+use quorate_raft::Membership;
+use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Ruin, Workload};
+
+use crate::members;
+use crate::testbed::Testbed;
+
+const POLL_EVERY: Duration = Duration::from_millis(1);
+const POLLS_PER_TICK: u64 = 100;
+const LASTS: Duration = Duration::from_secs(30);
+
+/// What must come about, and a function that works towards it and says whether it has.
+pub(super) type Step = (&'static str, fn(&mut Stage<'_, '_>) -> bool);
+
+/// What a step acts on.
+pub(super) struct Stage<'a, 'b> {
+    pub(super) clients: &'a mut Clients<'b, Node>,
+    pub(super) notes: &'a mut Notes,
+    is_tick: bool,
+}
+
+/// What steps remember.
+#[derive(Default)]
+pub(super) struct Notes {
+    /// The node that the fault strikes.
+    pub(super) victim: NodeId,
+    pub(super) count: u64,
+    /// The answer to the last request of the present step.
+    pub(super) answer: Option<NodeResponse>,
+    asked: Option<RequestId>,
+}
+
+struct Script {
+    steps: &'static [Step],
+    notes: Notes,
+    polls: u64,
+}
+
+/// Runs the steps. The error names the first one that does not come about.
+pub(super) fn run(
+    nodes: usize,
+    mutants: Mutants,
+    configure: fn(&mut Config),
+    steps: &'static [Step],
+) -> Result<(), String> {
+    let bounds = Bounds { nodes, safety: LASTS, memory_loss: true, ..Bounds::default() };
+    let mut plan = Plan::calm(1, &bounds);
+    plan.mix.network.in_order = true;
+    plan.mix.network.delay = 2 * POLL_EVERY..3 * POLL_EVERY;
+    let mut testbed = Testbed::new(&plan, 1, LEVEL);
+    testbed.add_partition_disks();
+    let script = Script { steps, notes: Notes::default(), polls: 0 };
+    let outcome = testbed.simulate(script, &|config| {
+        (config.raft.mutants, config.eventual.mutants) = (mutants, mutants);
+        configure(config);
+    });
+    outcome.result.map(drop).map_err(|failure| failure.what)
+}
+
+impl Stage<'_, '_> {
+    /// Sends a request, at most ten times a second and while no other is unanswered.
+    pub(super) fn ask(&mut self, node: NodeId, body: RequestBody) {
+        if self.is_tick && self.notes.asked.is_none() {
+            self.notes.asked = self.clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body));
+        }
+    }
+
+    /// The same, to root's leader.
+    pub(super) fn ask_leader(&mut self, body: RequestBody) {
+        let rafts = members::rafts(DEFAULT_GROUP, &self.clients.cluster());
+        if let Some((leader, _)) = rafts.into_iter().find(|(_, raft)| raft.is_leader()) {
+            self.ask(leader, body);
+        }
+    }
+
+    pub(super) fn directory(&self) -> Directory {
+        members::directory(&self.clients.cluster())
+    }
+
+    pub(super) fn root(&self) -> Membership {
+        members::committed(DEFAULT_GROUP, &self.clients.cluster()).cloned().unwrap_or_default()
+    }
+
+    /// Stops a node for the rest of the script.
+    pub(super) fn kill(&mut self, node: NodeId) {
+        self.clients.inflict(Fault::Crash { node, down: LASTS, mid_write: false });
+    }
+
+    /// Restarts a node with an empty disk.
+    pub(super) fn wipe(&mut self, node: NodeId) {
+        let (after, down) = (Duration::ZERO, 100 * POLL_EVERY);
+        self.clients.inflict(Fault::Ruin { node, ruin: Ruin::Wiped, after, down });
+    }
+}
+
+impl Workload<Node> for Script {
+    fn start(&mut self, clients: &mut Clients<'_, Node>) {
+        clients.wake_after(POLL_EVERY, 0);
+    }
+
+    fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
+        let Some(((_, step), rest)) = self.steps.split_first().filter(|_| !clients.is_healed())
+        else {
+            return;
+        };
+        self.polls += 1;
+        let is_tick = self.polls.is_multiple_of(POLLS_PER_TICK);
+        for node in clients.machines().into_iter().filter(|_| is_tick) {
+            clients.ask(node, NodeRequest::new(DEFAULT_GROUP, RequestBody::Tick));
+        }
+        if step(&mut Stage { clients, notes: &mut self.notes, is_tick }) {
+            (self.steps, self.notes.asked, self.notes.answer) = (rest, None, None);
+        }
+        clients.wake_after(POLL_EVERY, token);
+    }
+
+    fn reply(&mut self, _: NodeId, id: RequestId, answer: NodeResponse, _: &mut Clients<'_, Node>) {
+        if self.notes.asked.take_if(|asked| *asked == id).is_some() {
+            self.notes.answer = Some(answer);
+        }
+    }
+
+    fn crashed(&mut self, _: NodeId, orphans: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {
+        self.notes.asked.take_if(|asked| orphans.contains(asked));
+    }
+
+    fn verdict(&mut self, _: &Cluster<'_, Node>) -> Result<(), String> {
+        let Some((what, _)) = self.steps.first() else { return Ok(()) };
+        Err(format!("this never happens: {what}; the last answer is {:?}", self.notes.answer))
+    }
+}
