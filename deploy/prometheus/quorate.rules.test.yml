@@ -26,6 +26,19 @@ tests:
             exp_annotations:
               summary: 2 members do not answer, and nothing can be written
               description: Start members until more than half of them run. If their disks are lost, restore a backup.
+  - name: a link is down
+    interval: 1m
+    input_series:
+      - {series: 'quorate_peer_detours{job="quorate", instance="n1"}', values: "0x4 1x10"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: QuorateLinkDown, exp_alerts: []}
+      - eval_time: 12m
+        alertname: QuorateLinkDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 reaches 1 of its peers only through another member
+              description: The node's log names those peers. Repair the network between them and the node.
   - name: a disk fills up
     interval: 1m
     input_series:

@@ -64,6 +64,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} waits {{ $value | humanizeDuration }} for its disk"
           description: "Each write waits for the disks of a majority. Give the node a disk of its own."
+      - alert: QuorateLinkDown
+        expr: quorate_peer_detours{job="quorate"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reaches {{ $value }} of its peers only through another member"
+          description: "The node's log names those peers. Repair the network between them and the node."
       - alert: QuorateDiskNearlyFull
         expr: quorate_disk_free_bytes{job="quorate"} / quorate_disk_size_bytes < 0.1 and quorate_disk_is_full == 0
         for: 10m

@@ -106,7 +106,6 @@ impl Node {
                 is_over_quota: false,
                 is_receiving_snapshot: false,
                 ledger_commits: 0,
-                silent_members: Vec::new(),
                 store_trouble: None,
                 quota_bytes: None,
                 stats: Stats::default(),

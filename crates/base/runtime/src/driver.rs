@@ -32,7 +32,6 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_core::{Host, Input, NodeId, Protocol, RequestId, Visible, World};
 use quorate_storage::log::Log;
 use quorate_storage::vfs::Vfs;
-use quorate_tls::Dialer;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::Identity;
@@ -46,6 +45,7 @@ use crate::peer::PeerEvent;
 use crate::peer::connections::Connections;
 use crate::peer::incoming::{Acceptor, Caller, PeerListener};
 use crate::peer::port::PeerPort;
+use crate::peer::routes::Routes;
 use crate::recovered::Recovered;
 use crate::shared_sync::{SharedSync, Writer};
 use crate::timers::Timers;
@@ -80,8 +80,8 @@ pub struct Options {
     pub callers: Handle<Caller, Result<(), String>>,
     /// Where it listens for them.
     pub listeners: Vec<PeerListener>,
-    /// Who shakes hands with those that listen with TLS; they cannot be reached without.
-    pub dialer: Option<Dialer>,
+    /// How it connects to them.
+    pub routes: Routes,
 }
 
 /// Asks a node that runs the protocol `P`.
@@ -160,8 +160,8 @@ where
         recovered: Recovered<P, V>,
         options: Options,
     ) -> (Self, NodeHandle<P>) {
-        let Options { identity, addresses, enquiries, callers, listeners, dialer, .. } = options;
-        let port = PeerPort::new(identity, options.hang_up_after, dialer);
+        let Options { identity, addresses, enquiries, callers, listeners, routes, .. } = options;
+        let port = PeerPort::new(identity, options.hang_up_after, routes);
         let (events, peer_events) = mpsc::channel(PEER_EVENTS_MAX);
         let (mut driver, handle) =
             Self::boot(config, recovered, &port, 0, (events.clone(), peer_events));

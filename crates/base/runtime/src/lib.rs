@@ -39,6 +39,7 @@ pub use metrics::Metrics;
 pub use pace::Load;
 pub use peer::incoming::{Caller, PeerListener};
 pub use peer::port::PeerPort;
+pub use peer::routes::Routes;
 pub use recovered::Recovered;
 pub use rpc::{RpcError, enquire, enquire_timed};
 pub use shared_sync::Writer;

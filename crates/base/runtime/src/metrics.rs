@@ -92,6 +92,8 @@ pub struct Metrics {
     pub strangers: AtomicU64,
     /// Connections with peers that were lost.
     pub disconnects: AtomicU64,
+    /// The peers that are reached through a third node now.
+    pub detours: AtomicU64,
     /// Messages that were not sent because the peer was not connected, or too slow.
     pub messages_dropped: AtomicU64,
     /// Messages sent.

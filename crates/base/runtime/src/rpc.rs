@@ -7,14 +7,14 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use quorate_tls::{Dialer, Stream};
+use quorate_tls::Stream;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::peer;
+use crate::Routes;
+use crate::peer::dialling::DIAL_TIMEOUT;
 use crate::peer::frame::{self, FrameError, Kind};
-use crate::peer::outgoing::DIAL_TIMEOUT;
 
 /// Why an enquiry has no answer. Once the other side was reached, what was asked *may have* happened.
 #[derive(Debug, Error)]
@@ -53,21 +53,21 @@ impl From<FrameError> for RpcError {
 /// that can't be reached is given up as soon as a peer is that is dialled: there may be another address to try.
 pub async fn enquire(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     question: &[u8],
     within: Duration,
 ) -> Result<Bytes, RpcError> {
-    enquire_timed(address, dialer, question, within).await.map(|(answer, _)| answer)
+    enquire_timed(address, routes, question, within).await.map(|(answer, _)| answer)
 }
 
 /// As [`enquire`], with the time from the question to the answer. It does not include the connection's setup.
 pub async fn enquire_timed(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     question: &[u8],
     within: Duration,
 ) -> Result<(Bytes, Duration), RpcError> {
-    let stream = match timeout(within.min(DIAL_TIMEOUT), peer::connect(address, dialer)).await {
+    let stream = match timeout(within.min(DIAL_TIMEOUT), routes.connect(address)).await {
         Ok(connected) => connected.map_err(RpcError::Unreachable)?,
         Err(_) => return Err(RpcError::Unreachable(io::ErrorKind::TimedOut.into())),
     };

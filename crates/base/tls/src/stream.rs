@@ -27,6 +27,17 @@ impl Stream {
         }
     }
 
+    /// The socket, without the TLS session. What the session has buffered is lost, so neither side may have bytes in flight.
+    pub fn into_tcp(self) -> TcpStream {
+        match self {
+            Stream::Plain(tcp) => tcp,
+            Stream::Tls(stream) => match *stream {
+                TlsStream::Client(stream) => stream.into_inner().0,
+                TlsStream::Server(stream) => stream.into_inner().0,
+            },
+        }
+    }
+
     /// Has the current thread's runtime wait for the socket, instead of the one that accepted it. If the system has no file
     /// descriptor for that, the stream stays as it is, and works more slowly.
     pub fn move_to_this_thread(&mut self) {

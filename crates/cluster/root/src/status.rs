@@ -46,8 +46,6 @@ pub struct Status {
     pub incarnation: u64,
     /// The members that it has yet to hear before it takes part, if it is new and so is its cluster.
     pub awaited: Vec<NodeId>,
-    /// If it leads: the members that it has not heard lately.
-    pub silent_members: Vec<NodeId>,
     /// Whether it took part and has learnt that it doesn't any more.
     pub is_removed: bool,
     /// The leader it knows of.
@@ -116,7 +114,6 @@ impl Root {
             is_counted: self.replica.raft.counts(&self.config.raft),
             incarnation: self.replica.raft.incarnation(),
             awaited: self.replica.raft.awaited(&self.config.raft),
-            silent_members: self.silent_members(),
             is_removed: self.replica.raft.is_removed(&self.config.raft),
             leader: self.replica.raft.leader(&self.config.raft),
             term: self.replica.raft.term().0,
@@ -141,12 +138,5 @@ impl Root {
             level: self.replica.state.store.level(),
             announcement: self.announcement().map(Box::new),
         }
-    }
-
-    fn silent_members(&self) -> Vec<NodeId> {
-        let raft = &self.replica.raft;
-        let is_silent =
-            |node: &NodeId| raft.is_leader() && !raft.is_active(&self.config.raft, *node);
-        raft.membership().members.keys().copied().filter(is_silent).collect()
     }
 }

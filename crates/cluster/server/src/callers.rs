@@ -90,9 +90,9 @@ impl Callers {
         let addresses: BTreeSet<String> = known.chain(self.addresses.iter().cloned()).collect();
         let mut asked = JoinSet::new();
         for address in addresses {
-            let (dialer, cluster) = (self.membership.dialer.clone(), self.cluster);
+            let (routes, cluster) = (self.membership.routes.clone(), self.cluster);
             asked.spawn(async move {
-                peer_rpc::ask(&address, dialer.as_ref(), Some(cluster), &PeerRequest::Roll).await
+                peer_rpc::ask(&address, &routes, Some(cluster), &PeerRequest::Roll).await
             });
         }
         while let Some(answer) = asked.join_next().await {

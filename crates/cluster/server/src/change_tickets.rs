@@ -13,7 +13,7 @@ use quorate_core::NodeId;
 use quorate_kv::error::Error as StoreError;
 use quorate_node::error::Error;
 use quorate_node::service::Member;
-use quorate_tls::Dialer;
+use quorate_runtime::Routes;
 use tokio::task::JoinSet;
 use tracing::warn;
 
@@ -61,7 +61,7 @@ pub(crate) struct Inquirer<'a> {
     pub(crate) me: NodeId,
     pub(crate) cluster: u64,
     pub(crate) members: &'a [Member],
-    pub(crate) dialer: Option<&'a Dialer>,
+    pub(crate) routes: &'a Routes,
 }
 
 impl Inquirer<'_> {
@@ -98,9 +98,9 @@ impl Inquirer<'_> {
         let urls = members.flat_map(|member| &member.info.peer_urls);
         let mut asked = JoinSet::new();
         for url in urls.filter_map(|url| url.parse::<HttpUrl>().ok()) {
-            let (dialer, cluster) = (self.dialer.cloned(), self.cluster);
+            let (routes, cluster) = (self.routes.clone(), self.cluster);
             asked.spawn(async move {
-                peer_rpc::ask_back(&url.address(), dialer.as_ref(), cluster, number).await
+                peer_rpc::ask_back(&url.address(), &routes, cluster, number).await
             });
         }
         while let Some(answer) = asked.join_next().await {

@@ -145,7 +145,7 @@ async fn ask(
     let addresses = urls.filter_map(|url| Some(url.parse::<HttpUrl>().ok()?.address()));
     let mut why = String::from("it is nowhere");
     for address in addresses {
-        match peer_rpc::ask_fingerprint(&address, membership.dialer.as_ref(), cluster, upto).await {
+        match peer_rpc::ask_fingerprint(&address, &membership.routes, cluster, upto).await {
             Ok(answer) => return Ok(Ok(answer)),
             Err(Failure::Refused(error)) => return Ok(Err(error)),
             Err(failure) => why = failure.to_string(),

@@ -40,7 +40,6 @@ mod compactor;
 mod console;
 mod consul;
 mod corruption_check;
-mod cut_links;
 mod discovery;
 mod drain;
 mod engines;

@@ -365,8 +365,8 @@ impl Maintenance {
     /// Warns if the members that a new node waits for have already begun another cluster.
     async fn look_for_other_cluster(&self) {
         for address in &self.addresses {
-            let dialer = self.membership.dialer.as_ref();
-            let asked = peer_rpc::ask(address, dialer, None, &PeerRequest::Roll);
+            let routes = &self.membership.routes;
+            let asked = peer_rpc::ask(address, routes, None, &PeerRequest::Roll);
             if let Ok(Ok((cluster, roll))) =
                 tokio::time::timeout(CLUSTER_ANSWER_WITHIN, asked).await
                 && cluster != self.cluster
@@ -386,9 +386,9 @@ impl Maintenance {
         let known = others.flat_map(|member| &member.info.peer_urls);
         let known = known.filter_map(|url| Some(url.parse::<HttpUrl>().ok()?.address()));
         for address in known.chain(self.addresses.iter().cloned()) {
-            let dialer = self.membership.dialer.as_ref();
+            let routes = &self.membership.routes;
             let roll =
-                peer_rpc::ask(&address, dialer, Some(self.cluster), &PeerRequest::Roll).await;
+                peer_rpc::ask(&address, routes, Some(self.cluster), &PeerRequest::Roll).await;
             if let Ok((_, roll)) = roll {
                 return roll.members.iter().all(|member| member.node != self.me);
             }

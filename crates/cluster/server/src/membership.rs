@@ -17,16 +17,13 @@ use quorate_node::service::{
     Member, MemberChange, Members, NodeRequest, NodeResponse, RequestBody, Status,
 };
 use quorate_runtime::handle::Question;
-use quorate_runtime::tasks;
-use quorate_runtime::{Handle, RpcError};
-use quorate_tls::Dialer;
+use quorate_runtime::{Handle, Routes, RpcError, tasks};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::auth_cache::AuthCache;
 use crate::backup::views::Views;
 use crate::change_tickets::{ChangeTickets, Inquirer};
 use crate::config::HttpUrl;
-use crate::cut_links;
 use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::integrity::digests::{ShardDigest, ShardDigests, ShardQuestion};
 use crate::peer_rpc::{self, ChangeTicket, Failure, PeerRequest, Reply};
@@ -43,8 +40,7 @@ pub(crate) struct MembershipService {
     node: NodeClient,
     pub(crate) me: NodeId,
     cluster: u64,
-    /// Reaches nodes that speak TLS.
-    pub(crate) dialer: Option<Dialer>,
+    pub(crate) routes: Routes,
     fingerprints: Fingerprints,
     pub(crate) digests: ShardDigests,
     tickets: ChangeTickets,
@@ -60,18 +56,18 @@ impl MembershipService {
         node: NodeClient,
         me: NodeId,
         cluster: u64,
-        dialer: Option<Dialer>,
+        routes: Routes,
         auth: Arc<AuthCache>,
         surveyor: Surveyor,
     ) -> Self {
         let tickets = ChangeTickets::default();
         MembershipService {
             digests: ShardDigests::new(node.clone()),
-            views: Views::new(node.clone(), (me, cluster), dialer.clone(), tickets.clone()),
+            views: Views::new(node.clone(), (me, cluster), routes.clone(), tickets.clone()),
             node,
             me,
             cluster,
-            dialer,
+            routes,
             fingerprints: Fingerprints::default(),
             tickets,
             clock: RunClock::start(),
@@ -107,8 +103,8 @@ impl MembershipService {
         member: &Member,
     ) -> Option<(Option<ClockReading>, Duration)> {
         for url in member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok()) {
-            let dialer = self.dialer.as_ref();
-            if let Ok(told) = peer_rpc::ask_clock(&url.address(), dialer, self.cluster).await {
+            let routes = &self.routes;
+            if let Ok(told) = peer_rpc::ask_clock(&url.address(), routes, self.cluster).await {
                 return Some(told);
             }
         }
@@ -121,8 +117,8 @@ impl MembershipService {
             return self.auth.refresh().await.is_ok();
         }
         for url in member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok()) {
-            let dialer = self.dialer.as_ref();
-            let answer = peer_rpc::refresh_auth(&url.address(), dialer, self.cluster).await;
+            let routes = &self.routes;
+            let answer = peer_rpc::refresh_auth(&url.address(), routes, self.cluster).await;
             if answer.is_ok_and(|node| node == Some(member.node)) {
                 return true;
             }
@@ -142,11 +138,11 @@ impl MembershipService {
         let members = self.members(false).await.map(|it| it.members).unwrap_or_default();
         let member = members.into_iter().find(|member| member.node == node);
         for url in member.map(|member| member.info.peer_urls).unwrap_or_default() {
-            let (Ok(url), dialer) = (url.parse::<HttpUrl>(), self.dialer.as_ref()) else {
+            let (Ok(url), routes) = (url.parse::<HttpUrl>(), &self.routes) else {
                 continue;
             };
             if let Ok(digest) =
-                peer_rpc::ask_about_shard(&url.address(), dialer, self.cluster, question).await
+                peer_rpc::ask_about_shard(&url.address(), routes, self.cluster, question).await
             {
                 return digest;
             }
@@ -157,9 +153,9 @@ impl MembershipService {
     /// Whether this very node answers at one of these peer URLs.
     pub(crate) async fn is_found_at(&self, urls: &[HttpUrl]) -> bool {
         let under_way = self.tickets.begin(self.me);
-        let (dialer, number) = (self.dialer.as_ref(), under_way.ticket.number);
+        let (routes, number) = (&self.routes, under_way.ticket.number);
         for url in urls {
-            let answer = peer_rpc::ask_back(&url.address(), dialer, self.cluster, number).await;
+            let answer = peer_rpc::ask_back(&url.address(), routes, self.cluster, number).await;
             if matches!(answer, Ok(Some(true))) {
                 return true;
             }
@@ -170,8 +166,8 @@ impl MembershipService {
     /// Whether no connection is possible to any of these peer URLs.
     pub(crate) async fn is_away_from(&self, urls: &[HttpUrl]) -> bool {
         for url in urls {
-            let dialer = self.dialer.as_ref();
-            let answer = peer_rpc::ask_clock(&url.address(), dialer, self.cluster).await;
+            let routes = &self.routes;
+            let answer = peer_rpc::ask_clock(&url.address(), routes, self.cluster).await;
             if !matches!(answer, Err(Failure::Transport(RpcError::Unreachable(_)))) {
                 return false;
             }
@@ -239,10 +235,6 @@ impl MembershipService {
             PeerRequest::Views(request) => Reply::Views(self.views.answer(request).await?),
             PeerRequest::Clock => Reply::Clock(self.clock.read()),
             PeerRequest::Replicas => Reply::Replicas(self.surveyor.own_replicas().await?),
-            PeerRequest::Path(path) => Reply::Path(match path.split_first() {
-                Some((first, rest)) if *first == self.me => cut_links::follow(self, rest).await,
-                _ => false,
-            }),
             PeerRequest::Survey => Reply::Survey(self.surveyor.last_survey()),
         })
     }
@@ -253,9 +245,8 @@ impl MembershipService {
             return Err(Error::NotLeader);
         }
         let members = self.members(false).await?.members;
-        let MembershipService { me, cluster, dialer, .. } = self;
-        let dialer = dialer.as_ref();
-        Inquirer { me: *me, cluster: *cluster, members: &members, dialer }.check(ticket).await
+        let MembershipService { me, cluster, routes, .. } = self;
+        Inquirer { me: *me, cluster: *cluster, members: &members, routes }.check(ticket).await
     }
 
     /// The fingerprint of this node's data up to a revision, if it is there; else it is being computed.
@@ -311,7 +302,7 @@ impl MembershipService {
         if let MemberChange::Remove { node } = change
             && self.status().await?.leader == Some(self.me)
         {
-            check_shards_of(node, &self.node).await?;
+            check_shards_of(node, &self.surveyor).await?;
         }
         self.node.change_members(change).await
     }
@@ -327,13 +318,8 @@ impl MembershipService {
         let ticket = Some(under_way.ticket);
         for address in addresses {
             let peer_request = PeerRequest::Change { change: change.clone(), ticket };
-            return match peer_rpc::ask(
-                &address,
-                self.dialer.as_ref(),
-                Some(self.cluster),
-                &peer_request,
-            )
-            .await
+            return match peer_rpc::ask(&address, &self.routes, Some(self.cluster), &peer_request)
+                .await
             {
                 Ok((_, members)) => Ok(members),
                 // Permissions were checked before. The leader has asked back, and this node was not there.

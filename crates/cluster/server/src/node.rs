@@ -20,7 +20,9 @@ use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, levels};
 use quorate_quoting::shell_word;
 use quorate_raft as raft;
 use quorate_runtime::tasks;
-use quorate_runtime::{Driver, DriverError, Handle, Identity, Metrics, Options, open_files};
+use quorate_runtime::{
+    Driver, DriverError, Handle, Identity, Metrics, Options, Routes, open_files,
+};
 use quorate_storage::data_dir::{DataDir, DataDirError, Origin};
 use quorate_storage::vfs::DiskVfs;
 use quorate_tls::{LogThrottle, TlsError};
@@ -221,13 +223,13 @@ async fn run(
     let files_max = open_files::raise_limit();
     let auth_token = tokens::kind(&config)?;
     let ports = Ports::open(&mut config, standalone.as_ref())?;
-    let dialer = ports.dialer.clone();
+    let routes = Routes::new(ports.dialer.clone());
 
     let (vfs, was_there) = (DiskVfs, config.data_dir.exists());
     let node_identity = tokio::select! {
         // If the node need not ask others, a shutdown must not prevent the report of a wrong directory.
         biased;
-        node_identity = node_identity::find(&config, dialer.as_ref(), &vfs) => node_identity?,
+        node_identity = node_identity::find(&config, &routes, &vfs) => node_identity?,
         // It was still looking for a member to join.
         () = &mut shutdown => return Ok(()),
     };
@@ -280,7 +282,7 @@ async fn run(
         enquiries,
         callers,
         listeners: ports.peers,
-        dialer: dialer.clone(),
+        routes: routes.clone(),
     };
     let (driver, handle) =
         Driver::<_, NodeCodec, _>::start(node_config.clone(), recovered, options);
@@ -332,14 +334,14 @@ async fn run(
         node: client.clone(),
         me,
         cluster,
-        dialer: dialer.clone(),
+        routes: routes.clone(),
         vitals: vitals.clone(),
         election_timeout: config.election_timeout,
         serves_redis: !ports.redis.is_empty(),
     };
     surveyor.start();
     let membership =
-        MembershipService::new(client.clone(), me, cluster, dialer, auth.clone(), surveyor);
+        MembershipService::new(client.clone(), me, cluster, routes, auth.clone(), surveyor);
     let caches_users = !ports.redis.is_empty() || !ports.kafka.is_empty();
     let eventual = crate::eventual::start(&client, &auth, &vitals);
     let barrier =
@@ -352,7 +354,6 @@ async fn run(
         "peer admission",
         self::callers(&config, &node_identity, membership.clone()).serve(called),
     );
-    tasks::spawn("cut links", crate::cut_links::run(membership.clone()));
     crate::space::start(&config, &client, &membership, &metrics, &vitals);
     crate::integrity::start(config.corrupt_check_time, &client, &membership, &vitals);
     let manager = ServiceManager::start(&membership, &vitals, standalone.as_ref());
@@ -603,7 +604,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
         node.level_needed = node.level_needed.max(levels::RESERVATIONS);
     }
     if config.kafka.is_some() {
-        node.level_needed = node.level_needed.max(levels::KAFKA_VERDICTS);
+        node.level_needed = node.level_needed.max(levels::REPLICA_COUNTS);
     }
     node
 }

@@ -17,9 +17,9 @@ use quorate_node::members::MemberInfo;
 use quorate_node::service::Members;
 use quorate_quoting::shell_word;
 use quorate_raft as raft;
+use quorate_runtime::Routes;
 use quorate_storage::data_dir::{self, DataDirError, Origin};
 use quorate_storage::vfs::Vfs;
-use quorate_tls::Dialer;
 use thiserror::Error;
 use tracing::{info, warn};
 
@@ -208,7 +208,7 @@ fn membership_of(members: &[Member]) -> raft::Membership {
 /// Finds a node's identity: in its directory, in the configuration, or by asking the members.
 pub(crate) async fn find(
     config: &Config,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     vfs: &impl Vfs,
 ) -> Result<NodeIdentity, FindError> {
     let kept = data_dir::identity_at(vfs, &config.data_dir)?;
@@ -232,7 +232,7 @@ pub(crate) async fn find(
             }
             Ok(NodeIdentity::founded(config.cluster.0, config.node, &config.members))
         }
-        (None, ClusterState::Existing) => Ok(join(config, dialer).await?),
+        (None, ClusterState::Existing) => Ok(join(config, routes).await?),
     }
 }
 
@@ -261,7 +261,7 @@ pub(crate) enum FindError {
     Join(#[from] JoinError),
 }
 
-async fn join(config: &Config, dialer: Option<&Dialer>) -> Result<NodeIdentity, JoinError> {
+async fn join(config: &Config, routes: &Routes) -> Result<NodeIdentity, JoinError> {
     let others: Vec<_> = config.members.iter().filter(|member| member.id != config.node).collect();
     if others.is_empty() {
         let (name, url) = (config.name.clone(), config.peer_url.clone());
@@ -274,7 +274,7 @@ async fn join(config: &Config, dialer: Option<&Dialer>) -> Result<NodeIdentity, 
         for (other, url) in
             others.iter().flat_map(|other| other.peer_urls().map(move |url| (other, url)))
         {
-            match peer_rpc::ask(&url.address(), dialer, None, &PeerRequest::Roll).await {
+            match peer_rpc::ask(&url.address(), routes, None, &PeerRequest::Roll).await {
                 Ok((cluster, roll)) => return place_in(config, cluster, &roll),
                 Err(failure) => {
                     attempts.push_str(&format!("\n  {} at {url}: {failure}", other.name));

@@ -19,11 +19,9 @@ use quorate_node::error::Error;
 use quorate_node::members::{DATA_NODE_TOO_EARLY, MemberInfo, TOO_MANY_DATA_NODES};
 use quorate_node::service::{Alarm, Member, MemberChange, Members};
 use quorate_raft::Index;
-use quorate_runtime::{RpcError, enquire_timed};
-use quorate_tls::Dialer;
+use quorate_runtime::{Routes, RpcError, enquire_timed};
 
 use crate::backup::views::{ViewAnswer, ViewRequest};
-use crate::cut_links::PATH_MAX;
 use crate::fingerprint::Fingerprint;
 use crate::integrity::digests::{ShardDigest, ShardQuestion};
 use crate::survey::{WireReplicas, WireSurvey};
@@ -59,8 +57,6 @@ pub(crate) enum PeerRequest {
     Survey,
     /// A part of the comparison of a shard's replicas.
     Shard(ShardQuestion),
-    /// Whether each member of a path reaches the next. The node that is asked is the first.
-    Path(Vec<NodeId>),
 }
 
 /// Which member asks for a change, and the number under which it does.
@@ -92,8 +88,6 @@ pub(crate) enum Reply {
     Survey(WireSurvey),
     /// To a question about a shard.
     Shard(ShardDigest),
-    /// To a question about a path: whether it is open.
-    Path(bool),
 }
 
 /// The answer to [`PeerRequest::Replicas`] or [`PeerRequest::Survey`]. Earlier versions give neither.
@@ -127,11 +121,11 @@ impl std::fmt::Display for Failure {
 /// Returns the cluster with the answer, which is about the members.
 pub(crate) async fn ask(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     cluster: Option<u64>,
     peer_request: &PeerRequest,
 ) -> Result<(u64, Members), Failure> {
-    let answer = converse(address, dialer, cluster, peer_request).await?;
+    let answer = converse(address, routes, cluster, peer_request).await?;
     let members = answer.members.into_iter().map(|member| Member {
         node: NodeId(member.node),
         is_learner: member.is_learner,
@@ -144,12 +138,12 @@ pub(crate) async fn ask(
 /// that is not there. Earlier versions send something else, which has no effect.
 pub(crate) async fn ask_fingerprint(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     cluster: u64,
     upto: Revision,
 ) -> Result<Option<Fingerprint>, Failure> {
     let peer_request = PeerRequest::Fingerprint(upto);
-    let answer = converse(address, dialer, Some(cluster), &peer_request).await?;
+    let answer = converse(address, routes, Some(cluster), &peer_request).await?;
     let WireFingerprint { is_there, hash, compacted } =
         answer.fingerprint.ok_or(Failure::Transport(RpcError::Nonsense))?;
     Ok(is_there.then_some(Fingerprint { hash, compacted: Revision(compacted) }))
@@ -159,11 +153,11 @@ pub(crate) async fn ask_fingerprint(
 /// cannot say: none.
 pub(crate) async fn ask_back(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     cluster: u64,
     number: u64,
 ) -> Result<Option<bool>, Failure> {
-    match converse(address, dialer, Some(cluster), &PeerRequest::Confirm(number)).await {
+    match converse(address, routes, Some(cluster), &PeerRequest::Confirm(number)).await {
         Ok(answer) => Ok(answer.is_confirmed),
         // An earlier version takes it for another question, and may have no answer to that.
         Err(Failure::Refused(_)) => Ok(None),
@@ -174,21 +168,21 @@ pub(crate) async fn ask_back(
 /// Has the node whose peer port is at `address` take a step of a backup. Earlier versions send something else.
 pub(crate) async fn ask_views(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     cluster: u64,
     request: ViewRequest,
 ) -> Result<ViewAnswer, Failure> {
-    let answer = converse(address, dialer, Some(cluster), &PeerRequest::Views(request)).await?;
+    let answer = converse(address, routes, Some(cluster), &PeerRequest::Views(request)).await?;
     answer.views.ok_or(Failure::Transport(RpcError::Nonsense))
 }
 
 /// Reads the clock of the node whose peer port is at `address`, and measures the round trip. Earlier versions have no clock.
 pub(crate) async fn ask_clock(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     cluster: u64,
 ) -> Result<(Option<ClockReading>, Duration), Failure> {
-    let asked = converse_timed(address, dialer, Some(cluster), &PeerRequest::Clock).await;
+    let asked = converse_timed(address, routes, Some(cluster), &PeerRequest::Clock).await;
     let (answer, took) = asked?;
     Ok((answer.clock.map(|WireClock { run, ms }| ClockReading { run, ms }), took))
 }
@@ -196,32 +190,32 @@ pub(crate) async fn ask_clock(
 /// Has the node whose peer port is at `address` refresh its copy of the users, and returns its id. Earlier versions return none.
 pub(crate) async fn refresh_auth(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     cluster: u64,
 ) -> Result<Option<NodeId>, Failure> {
-    let answer = converse(address, dialer, Some(cluster), &PeerRequest::RefreshAuth).await?;
+    let answer = converse(address, routes, Some(cluster), &PeerRequest::RefreshAuth).await?;
     Ok(answer.auth_refreshed_by.map(NodeId))
 }
 
 /// Sends one of the two requests of a survey to the node whose peer port is at `address`.
 pub(crate) async fn ask_survey(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     cluster: u64,
     peer_request: &PeerRequest,
 ) -> Result<SurveyAnswer, Failure> {
-    let answer = converse(address, dialer, Some(cluster), peer_request).await?;
+    let answer = converse(address, routes, Some(cluster), peer_request).await?;
     Ok(SurveyAnswer { replicas: answer.replicas, survey: answer.survey })
 }
 
 /// Asks the node whose peer port is at `address` about its replica of a shard. Earlier versions have no digests.
 pub(crate) async fn ask_about_shard(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     cluster: u64,
     question: ShardQuestion,
 ) -> Result<ShardDigest, Failure> {
-    Ok(match converse(address, dialer, Some(cluster), &PeerRequest::Shard(question)).await?.shard {
+    Ok(match converse(address, routes, Some(cluster), &PeerRequest::Shard(question)).await?.shard {
         Some(WireShardDigest { hash: Some(hash), second_hash, .. }) => {
             ShardDigest::Hash(hash, second_hash)
         }
@@ -231,30 +225,18 @@ pub(crate) async fn ask_about_shard(
     })
 }
 
-/// Asks the first member of a path, whose peer port is at `address`, whether the path is open. It is not at an earlier version.
-pub(crate) async fn ask_path(
-    address: &str,
-    dialer: Option<&Dialer>,
-    cluster: u64,
-    path: &[NodeId],
-) -> Result<bool, Failure> {
-    let answer =
-        converse(address, dialer, Some(cluster), &PeerRequest::Path(path.to_vec())).await?;
-    Ok(answer.is_path_open)
-}
-
 async fn converse(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     cluster: Option<u64>,
     peer_request: &PeerRequest,
 ) -> Result<WireAnswer, Failure> {
-    converse_timed(address, dialer, cluster, peer_request).await.map(|(answer, _)| answer)
+    converse_timed(address, routes, cluster, peer_request).await.map(|(answer, _)| answer)
 }
 
 async fn converse_timed(
     address: &str,
-    dialer: Option<&Dialer>,
+    routes: &Routes,
     cluster: Option<u64>,
     peer_request: &PeerRequest,
 ) -> Result<(WireAnswer, Duration), Failure> {
@@ -274,15 +256,12 @@ async fn converse_timed(
         // An earlier version answers with its clock. It would otherwise list the members, which needs a leader.
         PeerRequest::Replicas => (question.replicas, question.clock) = (true, true),
         PeerRequest::Survey => (question.survey, question.clock) = (true, true),
-        PeerRequest::Path(path) => {
-            (question.path, question.clock) = (path.iter().map(|it| it.0).collect(), true)
-        }
         PeerRequest::Shard(ShardQuestion::Compare(group)) => question.shard = Some(group.0),
         PeerRequest::Shard(ShardQuestion::Digest(group, index)) => {
             (question.shard, question.digest_at) = (Some(group.0), Some(index.0));
         }
     }
-    let asked = enquire_timed(address, dialer, &question.encode_to_vec(), ANSWER_WITHIN).await;
+    let asked = enquire_timed(address, routes, &question.encode_to_vec(), ANSWER_WITHIN).await;
     let (answer, took) = asked.map_err(Failure::Transport)?;
     let answer = WireAnswer::decode(answer).map_err(|_| Failure::Transport(RpcError::Nonsense))?;
     if cluster.is_some_and(|cluster| cluster != answer.cluster) {
@@ -311,12 +290,7 @@ pub(crate) fn read(cluster: u64, question: Bytes) -> Option<PeerRequest> {
         survey,
         shard,
         digest_at,
-        path,
     } = question;
-    if !path.is_empty() {
-        let is_valid = theirs == cluster && path.len() <= PATH_MAX;
-        return is_valid.then(|| PeerRequest::Path(path.into_iter().map(NodeId).collect()));
-    }
     if let Some(group) = shard.map(GroupId) {
         let question = digest_at
             .map_or(ShardQuestion::Compare(group), |at| ShardQuestion::Digest(group, Index(at)));
@@ -359,7 +333,6 @@ pub(crate) fn answer(cluster: u64, outcome: Result<Reply, Error>) -> Bytes {
         Ok(Reply::AuthRefreshed(node)) => answer.auth_refreshed_by = Some(node.0),
         Ok(Reply::Replicas(replicas)) => answer.replicas = Some(replicas),
         Ok(Reply::Survey(survey)) => answer.survey = Some(survey),
-        Ok(Reply::Path(is_open)) => answer.is_path_open = is_open,
         Ok(Reply::Shard(digest)) => {
             answer.shard = Some(WireShardDigest {
                 hash: if let ShardDigest::Hash(hash, _) = digest { Some(hash) } else { None },
@@ -457,9 +430,6 @@ struct WireQuestion {
     /// With this, it asks for that replica's digest after an entry instead.
     #[prost(uint64, optional, tag = "21")]
     digest_at: Option<u64>,
-    /// Unless it is empty, it asks whether each of these members reaches the next.
-    #[prost(fixed64, repeated, tag = "22")]
-    path: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -489,8 +459,6 @@ struct WireAnswer {
     survey: Option<WireSurvey>,
     #[prost(message, optional, tag = "20")]
     shard: Option<WireShardDigest>,
-    #[prost(bool, tag = "22")]
-    is_path_open: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -664,16 +632,6 @@ mod tests {
         assert_eq!(read(5, back.encode_to_vec().into()), Some(PeerRequest::Confirm(0)));
         let clock = WireQuestion { cluster: 5, clock: true, ..Default::default() };
         assert_eq!(read(5, clock.encode_to_vec().into()), Some(PeerRequest::Clock));
-        let path = |cluster, members| {
-            read(
-                5,
-                WireQuestion { cluster, path: vec![7; members], ..Default::default() }
-                    .encode_to_vec()
-                    .into(),
-            )
-        };
-        assert_eq!(path(5, 2), Some(PeerRequest::Path(vec![node; 2])));
-        assert_eq!((path(0, 2), path(5, PATH_MAX + 1)), (None, None));
     }
 
     #[test]

@@ -147,7 +147,8 @@ pub(crate) fn answer(bytes: &[u8]) {
             let _ = stream.write_all(bytes);
         });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let asked = quorate_runtime::enquire(&address, None, b"?", Duration::from_secs(10));
+        let routes = quorate_runtime::Routes::default();
+        let asked = quorate_runtime::enquire(&address, &routes, b"?", Duration::from_secs(10));
         // An error, or some answer.
         let _ = runtime.expect("there is room for a runtime").block_on(asked);
     });

@@ -95,7 +95,7 @@ static NODE: LazyLock<SocketAddr> = LazyLock::new(|| {
                 enquiries: Handle::channel().0,
                 callers: Handle::channel().0,
                 listeners: vec![listener.into()],
-                dialer: None,
+                routes: Default::default(),
             };
             let (vfs, mut log) = (MemoryVfs::new(), LogOptions::new(LogId(7)));
             log.segment_bytes = 64 << 10;

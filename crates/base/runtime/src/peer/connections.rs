@@ -14,13 +14,14 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use quorate_core::NodeId;
-use quorate_tls::Dialer;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 
+use super::dialling::{Dialling, dial};
 use super::hello::Hello;
-use super::outgoing::{Dialling, Outgoing, dial};
+use super::outgoing::Outgoing;
 use super::port::PeerPort;
+use super::routes::Routes;
 use super::{Links, PeerEvent};
 use crate::Identity;
 use crate::metrics::{Metrics, PeerBytes};
@@ -60,7 +61,7 @@ struct Caller {
 pub(crate) struct Connections<M> {
     identity: Arc<Identity>,
     event_loop: u32,
-    dialer: Option<Dialer>,
+    routes: Routes,
     events: Sender<PeerEvent<M>>,
     metrics: Arc<Metrics>,
     /// Where the protocol says that peers are.
@@ -83,7 +84,7 @@ impl<M: Send + 'static> Connections<M> {
         Connections {
             identity: port.identity.clone(),
             event_loop,
-            dialer: port.dialer.clone(),
+            routes: port.routes.clone(),
             events,
             metrics,
             named: BTreeMap::new(),
@@ -197,8 +198,8 @@ impl<M: Send + 'static> Connections<M> {
             event_loop: self.event_loop,
         };
         let is_former = Arc::<AtomicBool>::default();
-        let (dialer, former) = (self.dialer.clone(), is_former.clone());
-        let dialling = Dialling { hello, connection: number, dialer, is_former: former };
+        let (routes, former) = (self.routes.clone(), is_former.clone());
+        let dialling = Dialling { hello, connection: number, routes, is_former: former };
         let bytes = self.metrics.peer(peer);
         tokio::spawn(dial(dialling, found_at, self.events.clone(), self.metrics.clone()));
         let (bulk, urgent) = (Outgoing::new(true), Outgoing::new(false));

@@ -30,8 +30,10 @@ pub(crate) enum Kind {
     /// The first frame of a connection from a process that is no peer, or not yet one: a request. The only other frame is
     /// its answer.
     Enquiry,
-    /// The answer to an enquiry.
+    /// The answer to an enquiry, or a relay's consent to a detour.
     Answer,
+    /// The first frame of a connection to a [relay](super::routes). Its body is that of a hello to the target.
+    Detour,
 }
 
 /// Why bytes are no frame.
@@ -63,6 +65,7 @@ pub(crate) fn put(buffer: &mut BytesMut, kind: Kind, write: impl FnOnce(&mut Byt
         Kind::Message => 3,
         Kind::Enquiry => 4,
         Kind::Answer => 5,
+        Kind::Detour => 6,
     };
     header[5] = VERSION;
     header[8..12].copy_from_slice(&crc.to_le_bytes());
@@ -87,6 +90,7 @@ pub(crate) fn take(
         3 => Kind::Message,
         4 => Kind::Enquiry,
         5 => Kind::Answer,
+        6 => Kind::Detour,
         other => return Err(FrameError::Kind(other)),
     };
     if version != VERSION {

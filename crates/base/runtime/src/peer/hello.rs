@@ -26,9 +26,9 @@ pub(crate) struct Hello {
 }
 
 impl Hello {
-    pub(crate) fn encode(&self) -> BytesMut {
+    pub(crate) fn encode_as(&self, kind: Kind) -> BytesMut {
         let mut buffer = BytesMut::new();
-        frame::put(&mut buffer, Kind::Hello, |buffer| {
+        frame::put(&mut buffer, kind, |buffer| {
             buffer.put_slice(MAGIC);
             buffer.put_u64_le(self.cluster);
             buffer.put_u64_le(self.from.0);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     fn body(hello: &Hello) -> Bytes {
-        let mut buffer = hello.encode();
+        let mut buffer = hello.encode_as(Kind::Hello);
         match frame::take(&mut buffer, frame::HELLO_BYTES_MAX) {
             Ok(Some((Kind::Hello, body))) => body,
             other => panic!("no greeting: {other:?}"),

@@ -101,12 +101,15 @@ impl From<TcpListener> for PeerListener {
 enum FirstFrame {
     Hello(Hello),
     Enquiry(Bytes),
+    Detour(Hello),
 }
 
 /// Which callers are accepted.
 enum Admitted {
     Peer(OwnedSemaphorePermit, Hello),
     Enquirer(Bytes),
+    /// It wants a detour to this peer.
+    Relayed(OwnedSemaphorePermit, NodeId),
 }
 
 async fn greet(stream: &mut Stream, buffer: &mut BytesMut) -> Result<FirstFrame, String> {
@@ -128,6 +131,7 @@ async fn greet(stream: &mut Stream, buffer: &mut BytesMut) -> Result<FirstFrame,
     let greeting = match kind {
         Kind::Hello => Hello::decode(body).map(FirstFrame::Hello),
         Kind::Enquiry => Some(FirstFrame::Enquiry(body)),
+        Kind::Detour => Hello::decode(body).map(FirstFrame::Detour),
         Kind::Reject | Kind::Message | Kind::Answer => None,
     };
     greeting.ok_or_else(|| "what it says is not a peer's greeting".into())
@@ -225,6 +229,11 @@ impl<M: Send + 'static> Acceptor<M> {
                 Err(objection) => Err(objection),
             },
             Ok(FirstFrame::Enquiry(question)) => Ok(Admitted::Enquirer(question)),
+            Ok(FirstFrame::Detour(hello)) => {
+                // The caller is checked as if it wanted this node.
+                let (target, hello) = (hello.to, Hello { to: self.port.identity.me, ..hello });
+                self.admit(&hello, certificate).await.map(|it| Admitted::Relayed(it, target))
+            }
             Err(objection) => Err(objection),
         };
         match admitted {
@@ -243,6 +252,16 @@ impl<M: Send + 'static> Acceptor<M> {
                 });
             }
             Ok(Admitted::Enquirer(question)) => self.answer(question, stream, address).await,
+            Ok(Admitted::Relayed(_permit, target)) => {
+                let relayed = async {
+                    stream.tcp().set_nodelay(true)?;
+                    self.port.routes.relay(stream, target).await
+                };
+                tokio::select! {
+                    outcome = relayed => debug!(%address, %target, ?outcome, "a detour has ended"),
+                    () = self.events.closed() => {}
+                }
+            }
             Err(objection) => self.reject(stream, address, objection).await,
         }
     }

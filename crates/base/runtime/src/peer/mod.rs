@@ -13,17 +13,20 @@
 //!
 //! If a network drops all packets, connections stay open: TCP would try for a quarter of an hour, with up to two minutes
 //! between two attempts, so a peer would stay unreachable long after the network has healed. So a connection whose other
-//! side is silent for [`SILENCE_MAX`] is closed by the system ([`limit_silence`]), and the node dials again.
+//! side is silent for [`SILENCE_MAX`] is closed by the system ([`limit_silence`]), and the node dials again. If that
+//! fails, it tries to reach the peer through a third node ([`routes`]).
 //!
-//! A peer that is reached at `https://host:port` is reached over TLS ([`connect`]). If only one end uses TLS, each sends the
+//! A peer that is reached at `https://host:port` is reached over TLS ([`secure`]). If only one end uses TLS, each sends the
 //! other an explanation that it can read: a frame without encryption.
 
 pub(crate) mod connections;
+pub(crate) mod dialling;
 pub(crate) mod frame;
 pub(crate) mod hello;
 pub(crate) mod incoming;
 pub(crate) mod outgoing;
 pub(crate) mod port;
+pub(crate) mod routes;
 
 use std::io;
 use std::sync::Arc;
@@ -100,13 +103,17 @@ pub(crate) struct Links {
 /// What an address begins with whose owner is spoken to in TLS.
 const TLS_SCHEME: &str = "https://";
 
-/// Connects to a peer port: at `host:port`, or in TLS at `https://host:port`.
-pub(crate) async fn connect(address: &str, dialer: Option<&Dialer>) -> io::Result<Stream> {
-    let authority = address.strip_prefix(TLS_SCHEME);
-    let tcp = TcpStream::connect(authority.unwrap_or(address)).await?;
+/// Connects to the peer port at `host:port` or `https://host:port`.
+async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
+    let tcp = TcpStream::connect(address.strip_prefix(TLS_SCHEME).unwrap_or(address)).await?;
     tcp.set_nodelay(true)?;
     limit_silence(&tcp)?;
-    let Some(authority) = authority else { return Ok(Stream::Plain(tcp)) };
+    Ok(tcp)
+}
+
+/// Starts TLS on a connection to a peer port, if its address asks for that.
+async fn secure(tcp: TcpStream, address: &str, dialer: Option<&Dialer>) -> io::Result<Stream> {
+    let Some(authority) = address.strip_prefix(TLS_SCHEME) else { return Ok(Stream::Plain(tcp)) };
     let dialer = dialer.ok_or_else(|| {
         let what = "it is to be spoken to in TLS, for which this node needs --peer-cert-file and --peer-key-file";
         io::Error::new(io::ErrorKind::InvalidData, what)
@@ -133,22 +140,12 @@ fn limit_silence(stream: &TcpStream) -> std::io::Result<()> {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
-    use crate::peer::hello::Hello;
 
     #[tokio::test]
     async fn a_connection_to_a_peer_does_not_outlive_a_long_silence() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let hello = Hello {
-            cluster: 1,
-            from: NodeId(1),
-            to: NodeId(2),
-            address: String::new(),
-            level: 0,
-            event_loop: 0,
-        };
-        let link = outgoing::connect(&hello, &address, None).await.unwrap();
-        let stream = link.tcp();
+        let stream = &connect_tcp(&address).await.unwrap();
         assert_eq!(u128::from(sockopt::tcp_user_timeout(stream).unwrap()), SILENCE_MAX.as_millis());
         assert!(sockopt::socket_keepalive(stream).unwrap());
     }

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_tls::Dialer;
 use tokio::runtime;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{Semaphore, watch};
 
 use super::PeerEvent;
 use super::incoming::CALLS_MAX;
+use super::routes::Routes;
 use crate::Identity;
 
 /// What the event loops of a process share to talk to their peers. It is given to
@@ -21,7 +21,7 @@ use crate::Identity;
 pub struct PeerPort<M> {
     pub(crate) identity: Arc<Identity>,
     pub(crate) hang_up_after: Duration,
-    pub(crate) dialer: Option<Dialer>,
+    pub(crate) routes: Routes,
     /// A permit for each connection of a peer.
     pub(crate) calls: Arc<Semaphore>,
     /// By the number of the loop.
@@ -35,10 +35,10 @@ pub(crate) struct Inbox<M> {
 }
 
 impl<M> PeerPort<M> {
-    pub(crate) fn new(identity: Identity, hang_up_after: Duration, dialer: Option<Dialer>) -> Self {
+    pub(crate) fn new(identity: Identity, hang_up_after: Duration, routes: Routes) -> Self {
         let calls = Arc::new(Semaphore::new(0));
         let inboxes = watch::Sender::new(BTreeMap::new());
-        PeerPort { identity: Arc::new(identity), hang_up_after, dialer, calls, inboxes }
+        PeerPort { identity: Arc::new(identity), hang_up_after, routes, calls, inboxes }
     }
 
     /// Takes connections for a loop that runs on the current thread.
@@ -64,7 +64,7 @@ impl<M> Clone for PeerPort<M> {
         PeerPort {
             identity: self.identity.clone(),
             hang_up_after: self.hang_up_after,
-            dialer: self.dialer.clone(),
+            routes: self.routes.clone(),
             calls: self.calls.clone(),
             inboxes: self.inboxes.clone(),
         }

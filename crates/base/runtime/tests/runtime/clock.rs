@@ -109,7 +109,7 @@ async fn a_deadline_that_passes_while_inputs_are_taken_fires_before_the_end_of_t
         enquiries: Handle::channel().0,
         callers: Handle::channel().0,
         listeners: Vec::new(),
-        dialer: None,
+        routes: Default::default(),
     };
     let recovered = Recovered::open::<Nothing>(
         MemoryVfs::new(),

@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_core::{Input, NodeId, Out, Protocol};
 use quorate_runtime::{
     Codec, Driver, DriverError, Handle, Identity, Load, Metrics, Options, Recovered, Roster,
-    RpcError, Stopped, Undecodable, Writer, enquire,
+    Routes, RpcError, Stopped, Undecodable, Writer, enquire,
 };
 use quorate_storage::log::{LogError, LogId, LogOptions};
 use quorate_storage::vfs::MemoryVfs;
@@ -141,6 +141,7 @@ const TOTAL_MAX: u64 = 1_000_000;
 struct Running {
     handle: Handle<Request, u64>,
     metrics: Arc<Metrics>,
+    routes: Routes,
     stop: oneshot::Sender<()>,
     ended: tokio::task::JoinHandle<Result<Sum, DriverError>>,
 }
@@ -169,6 +170,7 @@ fn start(
     let members: Vec<NodeId> = addresses.keys().copied().collect();
     let mut log = LogOptions::new(LogId(7));
     log.segment_bytes = 64 << 10;
+    let routes = Routes::default();
     let options = Options {
         identity: Identity { cluster: 1, me, address: addresses[&me].clone(), level: 0 },
         addresses: addresses.iter().map(|(peer, at)| (*peer, vec![at.clone()])).collect(),
@@ -177,7 +179,7 @@ fn start(
         enquiries: echo(),
         callers: Handle::channel().0,
         listeners: vec![listener.into()],
-        dialer: None,
+        routes: routes.clone(),
     };
     let metrics = Arc::<Metrics>::default();
     let recovered = Recovered::open::<Numbers>(vfs, "log".into(), log, 0, metrics.clone());
@@ -187,7 +189,7 @@ fn start(
     let ended = tokio::spawn(driver.run(async {
         let _ = stopped.await;
     }));
-    Running { handle, metrics, stop, ended }
+    Running { handle, metrics, routes, stop, ended }
 }
 
 /// Answers every enquiry with its own text, except those that are to have no answer.
@@ -439,13 +441,62 @@ async fn a_node_that_knows_of_nobody_answers_whoever_calls() {
 async fn whoever_enquires_is_answered_without_being_a_peer() {
     let (_node, address) = start_without_peers(NodeId(1)).await;
     let within = std::time::Duration::from_secs(10);
-    let answer = enquire(&address, None, b"who am I", within).await.expect("it answers");
+    let answer =
+        enquire(&address, &Routes::default(), b"who am I", within).await.expect("it answers");
     assert_eq!(answer, "who am I");
-    let refused = enquire(&address, None, b"silence", within).await;
+    let refused = enquire(&address, &Routes::default(), b"silence", within).await;
     assert!(matches!(refused, Err(RpcError::HungUp)), "{refused:?}");
     let (listener, nobody) = listen().await;
     drop(listener);
-    let unreachable =
-        enquire(&nobody, None, b"anybody", within).await.expect_err("no node answers");
+    let unreachable = enquire(&nobody, &Routes::default(), b"anybody", within)
+        .await
+        .expect_err("no node answers");
     assert!(unreachable.did_not_happen(), "{unreachable:?}");
+}
+
+/// The first node is given a wrong address of the second, where connections are refused, or accepted and closed.
+#[tokio::test]
+async fn a_peer_whose_link_is_down_is_reached_through_a_third_node_until_the_link_works() {
+    for accepts in [false, true] {
+        let (relay, of_relay) = start_without_peers(NodeId(3)).await;
+        let (link, of_link) = listen().await;
+        let (target, of_target) = {
+            let (listener, address) = listen().await;
+            let named = BTreeMap::from([(NodeId(2), of_link.clone())]);
+            (start(NodeId(2), listener, &named, MemoryVfs::new()), address)
+        };
+        let (caller, _) = start_without_peers(NodeId(1)).await;
+        let link_address = link.local_addr().expect("the listener is bound");
+        let broken = accepts
+            .then_some(link)
+            .map(|link| tokio::spawn(async move { while link.accept().await.is_ok() {} }));
+        let peers = [(NodeId(2), vec![of_link.clone()]), (NodeId(3), vec![of_relay])];
+        caller.handle.ask(Request::Meet(peers.into())).await.expect("the caller runs");
+        let peers = [(NodeId(2), vec![of_target.clone()])];
+        relay.handle.ask(Request::Meet(peers.into())).await.expect("the relay runs");
+        tell(&caller, NodeId(2), &target).await;
+        assert_eq!(caller.metrics.detours.load(Relaxed), 1);
+        let within = std::time::Duration::from_secs(60);
+        let answer = enquire(&of_link, &caller.routes, b"by the detour", within).await;
+        assert_eq!(answer.expect("it is answered"), "by the detour");
+
+        if let Some(broken) = broken {
+            broken.abort();
+            broken.await.expect_err("it was aborted");
+        }
+        let link = tokio::net::TcpListener::bind(link_address).await.expect("the port is free");
+        tokio::spawn(async move {
+            while let Ok((mut from, _)) = link.accept().await {
+                let mut to = tokio::net::TcpStream::connect(&of_target).await.expect("it listens");
+                tokio::spawn(
+                    async move { tokio::io::copy_bidirectional(&mut from, &mut to).await },
+                );
+            }
+        });
+        while caller.metrics.detours.load(Relaxed) > 0 {
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+        relay.stop().await.expect("it stops in good order");
+        tell(&caller, NodeId(2), &target).await;
+    }
 }

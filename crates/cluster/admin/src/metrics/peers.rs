@@ -41,6 +41,13 @@ impl Collector for PeerMetrics {
             is_active.encode(family.encode_family(&labels(peer))?)?;
         }
 
+        let (name, help) = (
+            "quorate_peer_detours",
+            "The peers that this node reaches through a third member, because the link to them is down",
+        );
+        let detours = ConstGauge::new(self.runtime.detours.load(Relaxed) as i64);
+        detours.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
+
         let (name, help) =
             ("etcd_network_disconnected_peers", "How often each peer has disconnected");
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;

@@ -169,8 +169,8 @@ impl Peer {
         }
         let mut why = "it has no peer URL".to_owned();
         for address in addresses_of(&self.member) {
-            let dialer = views.dialer.as_ref();
-            match peer_rpc::ask_views(&address, dialer, views.cluster, request.clone()).await {
+            let routes = &views.routes;
+            match peer_rpc::ask_views(&address, routes, views.cluster, request.clone()).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => why = failure.to_string(),
             }

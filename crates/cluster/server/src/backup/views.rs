@@ -16,8 +16,7 @@ use quorate_node::error::Error;
 use quorate_node::event_loops::LoopRequest;
 use quorate_node::exports::{BackupRequest, Exported, Selection, StateInfo};
 use quorate_node::service::{Member, NodeResponse};
-use quorate_runtime::tasks;
-use quorate_tls::Dialer;
+use quorate_runtime::{Routes, tasks};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -37,7 +36,7 @@ pub(crate) struct Views {
     pub(super) node: NodeClient,
     pub(super) me: NodeId,
     pub(super) cluster: u64,
-    pub(super) dialer: Option<Dialer>,
+    pub(super) routes: Routes,
     pub(super) tickets: ChangeTickets,
     /// By the number of the ticket.
     backups: Arc<Mutex<BTreeMap<u64, Held>>>,
@@ -107,10 +106,10 @@ impl Views {
     pub(crate) fn new(
         node: NodeClient,
         (me, cluster): (NodeId, u64),
-        dialer: Option<Dialer>,
+        routes: Routes,
         tickets: ChangeTickets,
     ) -> Self {
-        Views { node, me, cluster, dialer, tickets, backups: Arc::default() }
+        Views { node, me, cluster, routes, tickets, backups: Arc::default() }
     }
 
     pub(crate) async fn answer(&self, request: ViewRequest) -> Result<ViewAnswer, Error> {
@@ -178,7 +177,7 @@ impl Views {
         let members = self.node.members(false).await?.members;
         let sender = members.iter().find(|member| member.node == from);
         for address in sender.map(addresses_of).unwrap_or_default() {
-            let asked = peer_rpc::ask_back(&address, self.dialer.as_ref(), self.cluster, number);
+            let asked = peer_rpc::ask_back(&address, &self.routes, self.cluster, number);
             if matches!(asked.await, Ok(Some(true))) {
                 return Ok(true);
             }

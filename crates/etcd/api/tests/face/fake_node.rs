@@ -170,7 +170,6 @@ impl FakeNode {
             is_over_quota: false,
             is_receiving_snapshot: false,
             ledger_commits: 0,
-            silent_members: Vec::new(),
             store_trouble: None,
             quota_bytes: Some(16 << 20),
             stats: Stats::default(),

@@ -1,0 +1,154 @@
+//! Detours: a peer that this node cannot reach is reached through a third node.
+//!
+//! Source: Alfatafta et al., "Toward a Generic Fault Tolerance Technique for Partial Network Partitioning", 2020.
+//!
+//! If only the link between two nodes is down, each Raft group keeps its majority and elects no other leader. But the two nodes
+//! could neither forward requests to each other, nor learn who leads. A detour hides the fault from all protocols:
+//!
+//! 1. The caller connects to a *relay*, which is a peer that it reaches directly, and names the target.
+//! 2. The relay connects to the target, if it reaches that directly too, and answers.
+//! 3. The relay copies bytes in both directions. Both ends treat the connection like a direct one.
+//!
+//! The first two steps use TLS if the relay's port does. That session then ends, and the caller starts its own with the target.
+//! So the target checks the caller's certificate, and the relay can read nothing.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::BytesMut;
+use quorate_core::NodeId;
+use quorate_tls::{Dialer, Stream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::TcpStream;
+use tokio::time::{Duration, Instant, timeout};
+
+use super::dialling::DIAL_TIMEOUT;
+use super::frame::{self, Kind};
+use super::hello::Hello;
+use super::{connect_tcp, secure};
+
+/// A connection that ends sooner may never have reached the peer: a proxy accepts it before it connects to its own target.
+pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(1);
+
+/// How a node connects to the peer ports of other nodes. Clones share what is known of the network.
+#[derive(Clone, Debug, Default)]
+pub struct Routes {
+    dialer: Option<Dialer>,
+    /// The present routes of the first event loop.
+    in_use: Arc<Mutex<BTreeMap<NodeId, Arc<Route>>>>,
+}
+
+/// A way to one peer.
+#[derive(Clone, Debug)]
+pub(crate) struct Route {
+    /// The peer's address.
+    pub(crate) address: String,
+    /// None for a direct connection.
+    pub(crate) detour: Option<Detour>,
+    chosen_at: Instant,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Detour {
+    pub(crate) relay: NodeId,
+    relay_address: String,
+    /// Names the cluster, the caller and the target.
+    request: Hello,
+}
+
+/// Keeps a route among those in use, until it is dropped.
+pub(crate) struct InUse {
+    routes: Routes,
+    peer: NodeId,
+    route: Arc<Route>,
+}
+
+impl Routes {
+    /// Without a dialer, no node that listens with TLS can be reached.
+    pub fn new(dialer: Option<Dialer>) -> Self {
+        Routes { dialer, in_use: Arc::default() }
+    }
+
+    /// Connects to a peer port: at `host:port`, or in TLS at `https://host:port`. It takes the detour that is in use, if any.
+    pub(crate) async fn connect(&self, address: &str) -> io::Result<Stream> {
+        let known = self.lock().values().find(|it| it.address == address).cloned();
+        self.open(&known.unwrap_or_else(|| Arc::new(Route::direct(address)))).await
+    }
+
+    /// Connects by one route.
+    pub(crate) async fn open(&self, route: &Route) -> io::Result<Stream> {
+        let tcp = match &route.detour {
+            Some(detour) => self.ask_relay(detour).await?,
+            None => connect_tcp(&route.address).await?,
+        };
+        secure(tcp, &route.address, self.dialer.as_ref()).await
+    }
+
+    /// A detour to the receiver of a hello. The peers that are reached directly take turns as its relay.
+    pub(crate) fn detour(&self, hello: &Hello, address: &str, turn: usize) -> Option<Route> {
+        let in_use = self.lock();
+        let relays = in_use.iter().filter(|(peer, it)| **peer != hello.to && it.is_proven());
+        let (relay, route) = relays.clone().nth(turn % relays.count().max(1))?;
+        let detour =
+            Detour { relay: *relay, relay_address: route.address.clone(), request: hello.clone() };
+        Some(Route { address: address.into(), detour: Some(detour), chosen_at: Instant::now() })
+    }
+
+    pub(crate) fn note_in_use(&self, peer: NodeId, route: Route) -> InUse {
+        let route = Arc::new(route);
+        self.lock().insert(peer, route.clone());
+        InUse { routes: self.clone(), peer, route }
+    }
+
+    /// Connects a caller with a peer, until one of them hangs up. A peer that is not reached directly is refused by hanging up.
+    pub(crate) async fn relay(&self, mut caller: Stream, target: NodeId) -> io::Result<()> {
+        let route = self.lock().get(&target).filter(|it| it.is_proven()).cloned();
+        let Some(route) = route else { return Ok(()) };
+        let mut called = timeout(DIAL_TIMEOUT, connect_tcp(&route.address)).await??;
+        let mut answer = BytesMut::new();
+        frame::put(&mut answer, Kind::Answer, |_| {});
+        caller.write_all(&answer).await?;
+        caller.flush().await?;
+        copy_bidirectional(&mut caller.into_tcp(), &mut called).await.map(|_| ())
+    }
+
+    /// A connection whose bytes the relay copies. Neither side sends anything between the relay's answer and its use.
+    async fn ask_relay(&self, detour: &Detour) -> io::Result<TcpStream> {
+        let tcp = connect_tcp(&detour.relay_address).await?;
+        let mut stream = secure(tcp, &detour.relay_address, self.dialer.as_ref()).await?;
+        stream.write_all(&detour.request.encode_as(Kind::Detour)).await?;
+        stream.flush().await?;
+        let mut answer = BytesMut::zeroed(frame::HEADER_BYTES);
+        stream.read_exact(&mut answer).await?;
+        match frame::take(&mut answer, 0) {
+            Ok(Some((Kind::Answer, _))) => Ok(stream.into_tcp()),
+            _ => Err(io::Error::new(ErrorKind::ConnectionRefused, "the relay has refused")),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Route>>> {
+        self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Route {
+    pub(crate) fn direct(address: &str) -> Self {
+        Route { address: address.into(), detour: None, chosen_at: Instant::now() }
+    }
+
+    /// Whether a route that is in use shows that its peer is reached directly.
+    fn is_proven(&self) -> bool {
+        self.detour.is_none() && self.chosen_at.elapsed() >= STABLE_AFTER
+    }
+}
+
+impl Drop for InUse {
+    fn drop(&mut self) {
+        let mut in_use = self.routes.lock();
+        // A newer connection to the peer may have replaced it.
+        if in_use.get(&self.peer).is_some_and(|it| Arc::ptr_eq(it, &self.route)) {
+            in_use.remove(&self.peer);
+        }
+    }
+}
