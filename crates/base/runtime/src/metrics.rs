@@ -24,6 +24,8 @@ pub struct PeerBytes {
     pub received: AtomicU64,
     /// Messages that were not sent, because there was no connection or it was too slow.
     pub messages_dropped: AtomicU64,
+    /// How often it has called.
+    pub(crate) calls: AtomicU64,
     /// How often the last of its calls has ended.
     pub disconnects: AtomicU64,
     /// The time from a request to its answer.

@@ -76,7 +76,7 @@ pub async fn enquire_timed(
     Ok((answer.unwrap_or(Err(RpcError::Late))?, began.elapsed()))
 }
 
-async fn converse(mut stream: Stream, question: &[u8]) -> Result<Bytes, RpcError> {
+pub(crate) async fn converse(mut stream: Stream, question: &[u8]) -> Result<Bytes, RpcError> {
     let mut buffer = BytesMut::new();
     frame::put(&mut buffer, Kind::Enquiry, |buffer| buffer.extend_from_slice(question));
     stream.write_all(&buffer).await?;

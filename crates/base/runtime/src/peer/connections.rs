@@ -132,6 +132,7 @@ impl<M: Send + 'static> Connections<M> {
     /// A peer has called, and says that it is to be called back at `address`.
     pub(crate) fn called(&mut self, peer: NodeId, address: String) {
         let calls = self.callers.get(&peer).map_or(0, |caller| caller.calls);
+        Metrics::count(&self.metrics.peer(peer).calls);
         self.note_calls_from(peer, Some(address.clone()));
         self.callers.insert(peer, Caller { address, calls: calls + 1 });
         self.line_up(peer);

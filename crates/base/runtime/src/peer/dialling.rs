@@ -18,7 +18,7 @@ use super::frame::{self, Kind};
 use super::hello::Hello;
 use super::routes::{Route, Routes, STABLE_AFTER};
 use super::{Links, PeerEvent};
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, PeerBytes};
 
 /// How long it may take to connect to an address, in TLS if that is spoken there.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,6 +32,8 @@ const UNREACHABLE_AGAIN_AFTER: Duration = Duration::from_secs(600);
 const DETOUR_EVERY: Duration = Duration::from_secs(1);
 /// The pause between two attempts to end a detour.
 const DIRECT_EVERY: Duration = Duration::from_secs(1);
+/// How often a direct connection is looked at, to see whether the peer has gone silent.
+const WATCH_EVERY: Duration = Duration::from_secs(2);
 
 /// Whom to dial, and how.
 pub(crate) struct Dialling {
@@ -48,8 +50,8 @@ enum Ended {
     Broken,
     /// The peer has refused this node, for this reason.
     Refused(String),
-    /// They were a detour, and these direct ones work.
-    Replaced(Links),
+    /// These connections by another route are better.
+    Replaced((Route, Links)),
 }
 
 /// Decides when a detour is tried.
@@ -80,7 +82,7 @@ pub(crate) async fn dial<M: Send + 'static>(
             addresses.get(attempt % addresses.len().max(1)).cloned().unwrap_or_default()
         };
         let reached = match replacement.take() {
-            Some(direct) => Ok(direct),
+            Some(better) => Ok(better),
             None => dialling.reach(&address, &mut detours).await,
         };
         match reached {
@@ -104,9 +106,8 @@ pub(crate) async fn dial<M: Send + 'static>(
                         let what = "the node there does not take this one for a peer";
                         complain(&mut last_objection, objection, what, peer, &address);
                     }
-                    Ended::Replaced(links) => {
-                        replacement = Some((Route::direct(&address), links));
-                        detours = Detours::default();
+                    Ended::Replaced(better) => {
+                        (replacement, detours) = (Some(better), Detours::default());
                         continue;
                     }
                     Ended::Broken => {
@@ -184,10 +185,17 @@ impl Dialling {
             warn!(%peer, address, %relay, "the link to a peer is down; reaching it through another member");
             metrics.detours.fetch_add(1, Ordering::Relaxed);
         }
+        let (all, traffic) = (addresses.clone(), metrics.peer(peer));
+        let better = async {
+            match relay {
+                Some(_) => self.await_direct(&all).await,
+                None => self.await_stall(&address, &traffic).await,
+            }
+        };
         let ended = tokio::select! {
             objection = listen_to_both(links) => objection.map_or(Ended::Broken, Ended::Refused),
             () = moved(addresses, &address) => Ended::Broken,
-            direct = self.await_direct(&address), if relay.is_some() => Ended::Replaced(direct),
+            better = better => Ended::Replaced(better),
         };
         if is_told {
             metrics.detours.fetch_sub(1, Ordering::Relaxed);
@@ -198,14 +206,48 @@ impl Dialling {
         ended
     }
 
-    /// Waits until direct connections have proved stable.
-    async fn await_direct(&self, address: &str) -> Links {
+    /// Waits until the peer answers at one of its addresses, and direct connections to that have proved stable.
+    async fn await_direct(&self, addresses: &watch::Receiver<Vec<String>>) -> (Route, Links) {
         loop {
             sleep(DIRECT_EVERY).await;
-            if let Ok(links) = self.connect(&Route::direct(address)).await
-                && timeout(STABLE_AFTER, listen_to_both(&links)).await.is_err()
+            let addresses = addresses.borrow().clone();
+            for address in &addresses {
+                let direct = Route::direct(address);
+                if self.routes.answers(&direct).await
+                    && let Ok(links) = self.connect(&direct).await
+                    && timeout(STABLE_AFTER, listen_to_both(&links)).await.is_err()
+                {
+                    return (direct, links);
+                }
+            }
+        }
+    }
+
+    /// Waits until the peer answers only by a detour, although the direct connections stand. They may end at a proxy.
+    ///
+    /// The peer is asked only if there is a doubt: the connections are new, it has not answered what was sent, or it has called
+    /// anew, perhaps by a detour of its own.
+    async fn await_stall(&self, address: &str, traffic: &PeerBytes) -> (Route, Links) {
+        let counters = [&traffic.sent, &traffic.received, &traffic.calls];
+        let count = || counters.map(|it| it.load(Ordering::Relaxed));
+        let (direct, mut before) = (Route::direct(address), count());
+        let (mut is_in_doubt, mut turn) = (true, 0);
+        loop {
+            sleep(WATCH_EVERY).await;
+            let now = count();
+            let [has_sent, has_received, has_called] = [0, 1, 2].map(|it| now[it] > before[it]);
+            is_in_doubt |= (has_sent && !has_received) || has_called;
+            (before, turn) = (now, turn + 1);
+            let detour = self.routes.detour(&self.hello, address, turn);
+            let Some(detour) = detour.filter(|_| is_in_doubt) else { continue };
+            is_in_doubt = !self.routes.answers(&direct).await;
+            // Both are asked at once, or a peer that has only paused would seem to answer by the detour alone.
+            if is_in_doubt
+                && tokio::join!(self.routes.answers(&direct), self.routes.answers(&detour))
+                    == (false, true)
+                && let Ok(links) = self.connect(&detour).await
             {
-                return links;
+                return (detour, links);
             }
         }
     }

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::BytesMut;
 use quorate_core::NodeId;
 use quorate_tls::{Dialer, Stream};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant, timeout};
 
@@ -27,6 +27,7 @@ use super::dialling::DIAL_TIMEOUT;
 use super::frame::{self, Kind};
 use super::hello::Hello;
 use super::{connect_tcp, secure};
+use crate::rpc::converse;
 
 /// A connection that ends sooner may never have reached the peer: a proxy accepts it before it connects to its own target.
 pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(1);
@@ -85,6 +86,13 @@ impl Routes {
         secure(tcp, &route.address, self.dialer.as_ref()).await
     }
 
+    /// Whether the peer itself answers by a route. A connection does not show that, because a proxy may have accepted it.
+    /// Every version answers the empty enquiry.
+    pub(crate) async fn answers(&self, route: &Route) -> bool {
+        let asked = async { converse(self.open(route).await.ok()?, &[]).await.ok() };
+        matches!(timeout(DIAL_TIMEOUT, asked).await, Ok(Some(_)))
+    }
+
     /// A detour to the receiver of a hello. The peers that are reached directly take turns as its relay.
     pub(crate) fn detour(&self, hello: &Hello, address: &str, turn: usize) -> Option<Route> {
         let in_use = self.lock();
@@ -110,7 +118,15 @@ impl Routes {
         frame::put(&mut answer, Kind::Answer, |_| {});
         caller.write_all(&answer).await?;
         caller.flush().await?;
-        copy_bidirectional(&mut caller.into_tcp(), &mut called).await.map(|_| ())
+        let mut caller = caller.into_tcp();
+        let ((mut from_caller, mut to_caller), (mut from_called, mut to_called)) =
+            (caller.split(), called.split());
+        // The first end suffices: a target that hangs would never close its side.
+        let copied = tokio::select! {
+            copied = copy(&mut from_caller, &mut to_called) => copied,
+            copied = copy(&mut from_called, &mut to_caller) => copied,
+        };
+        copied.map(drop)
     }
 
     /// A connection whose bytes the relay copies. Neither side sends anything between the relay's answer and its use.

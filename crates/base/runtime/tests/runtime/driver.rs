@@ -373,14 +373,14 @@ async fn tell_until_heard(one: &Running, two: &Running) {
 /// Says something to a node until it has heard it.
 async fn tell(one: &Running, node: NodeId, two: &Running) {
     let before = two.handle.ask(Request::Heard).await.expect("the second node runs");
-    for _ in 0..2_000 {
+    for _ in 0..12_000 {
         one.handle.ask(Request::Tell(node, 1)).await.expect("the first node runs");
         if two.handle.ask(Request::Heard).await.expect("the second node runs") > before {
             return;
         }
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
-    panic!("nothing was heard in ten seconds");
+    panic!("nothing was heard in a minute");
 }
 
 /// A node that knows of no peers.
@@ -454,10 +454,10 @@ async fn whoever_enquires_is_answered_without_being_a_peer() {
     assert!(unreachable.did_not_happen(), "{unreachable:?}");
 }
 
-/// The first node is given a wrong address of the second, where connections are refused, or accepted and closed.
+/// The first node is given a wrong address of the second, where connections are refused, accepted and closed, or held.
 #[tokio::test]
 async fn a_peer_whose_link_is_down_is_reached_through_a_third_node_until_the_link_works() {
-    for accepts in [false, true] {
+    for (accepts, holds) in [(false, false), (true, false), (true, true)] {
         let (relay, of_relay) = start_without_peers(NodeId(3)).await;
         let (link, of_link) = listen().await;
         let (target, of_target) = {
@@ -467,9 +467,14 @@ async fn a_peer_whose_link_is_down_is_reached_through_a_third_node_until_the_lin
         };
         let (caller, _) = start_without_peers(NodeId(1)).await;
         let link_address = link.local_addr().expect("the listener is bound");
-        let broken = accepts
-            .then_some(link)
-            .map(|link| tokio::spawn(async move { while link.accept().await.is_ok() {} }));
+        let broken = accepts.then_some(link).map(|link| {
+            tokio::spawn(async move {
+                let mut held = Vec::new();
+                while let Ok(connection) = link.accept().await {
+                    held.extend(holds.then_some(connection));
+                }
+            })
+        });
         let peers = [(NodeId(2), vec![of_link.clone()]), (NodeId(3), vec![of_relay])];
         caller.handle.ask(Request::Meet(peers.into())).await.expect("the caller runs");
         let peers = [(NodeId(2), vec![of_target.clone()])];
