@@ -94,16 +94,37 @@ def test_a_backup_under_load_restores_topics_and_offsets_to_another_cluster(clus
     empty.check()
 
 
+def test_a_topic_with_two_replicas_shows_two_and_survives_a_node(cluster):
+    nodes = cluster.start_kafka(3)
+    topic = Topic(cluster, "pair", partitions=3, replicas=2)
+    topic.advance()
+    await_health(cluster, nodes[0])
+    assert len(first_shard(nodes[0], topic)["members"]) == 3
+
+    def shown():
+        return [(len(it["ReplicaNodes"]), len(it["IsrNodes"])) for it in topic.metadata()["Partitions"]]
+
+    cluster.until("two replicas are shown", lambda: shown() == [(2, 2)] * 3)
+    nodes[2].kill()
+    topic.advance()
+    topic.check()
+    assert [replicas for replicas, _ in shown()] == [2] * 3
+
+
 def test_a_dead_partition_is_reported_and_recovered(cluster):
     nodes = cluster.start_kafka(3)
     cluster.until("the balancer is off", lambda: nodes[0].command("shards", "placement", "--balancer", "off") is not None)
-    topic = Topic(cluster, "orders", replicas=2)
+    on_voters = Topic(cluster, "on-voters")
+    data_node = cluster.add_data_node()
+    cluster.await_ready(data_node)
+    on_voters.all_ports()
+    topic = Topic(cluster, "orders", replicas=4)
     topic.advance(3)
     await_health(cluster, nodes[0])
     epoch, old = topic.epoch(), first_shard(nodes[0], topic)
-    lost = next(node for node in nodes if node.member_id() in old["members"])
-    lost.kill()
-    node = next(node for node in nodes if node is not lost)
+    node = nodes[0]
+    nodes[2].kill()
+    data_node.kill()
 
     def unavailable():
         return [(it["keyspace"], it["id"]) for it in shards_in(node, "unavailable") or []]

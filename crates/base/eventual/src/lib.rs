@@ -3,7 +3,7 @@
 //! Source: DeCandia and others, "Dynamo: Amazon's highly available key-value store", 2007; Shapiro, Preguiça, Baquero and
 //! Zawirski, "Conflict-free replicated data types", 2011.
 //! Model: crash and recovery, asynchronous; messages are lost, repeated and reordered; disks are lost; members come and go.
-//! Safety: an acknowledged write is on W disks, which are in two zones if W > 1 and two zones answer. No increment is lost or
+//! Safety: an acknowledged write is on W disks, which are in two zones if W > 1 and two answer in time. No increment is lost or
 //! doubled. A removal removes only what it has seen, and what it has removed never returns.
 //! Liveness: a write succeeds if its node reaches any W members of the ring, and a read with any R. In the end all homes of a key
 //! are equal, and hints and tombstones are gone. Needs: members that come back or are removed, messages that arrive.

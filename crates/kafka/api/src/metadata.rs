@@ -150,16 +150,18 @@ fn describe(
             shard.replicas.iter().filter_map(|node| catalog.broker_of(*node)).collect();
         // To Kafka's tools, the first replica is the preferred leader.
         let order = |it: &Broker| (Some(it.node) != shard.preferred_leader, it.id);
+        let works = |it: &Broker| {
+            let is_broken = broken.contains(&(shard.group, it.node));
+            is_up(cx, it) && shard.joining != Some(it.node) && !is_broken
+        };
         if topic.has_spare_replicas {
-            replicas.sort_by_key(|it| (it.id != answer.leader_id, order(it)));
+            replicas.sort_by_key(|it| (it.id != answer.leader_id, !works(it), order(it)));
             replicas.truncate(topic.replicas as usize);
         }
         replicas.sort_by_key(|it| order(it));
         for broker in replicas {
             answer.replica_nodes.push(broker.id);
-            let works =
-                shard.joining != Some(broker.node) && !broken.contains(&(shard.group, broker.node));
-            if broker.id == answer.leader_id || (is_up(cx, broker) && works) {
+            if broker.id == answer.leader_id || works(broker) {
                 answer.isr_nodes.push(broker.id);
             } else if !is_up(cx, broker) {
                 answer.offline_replicas.push(broker.id);

@@ -269,7 +269,11 @@ impl Slots {
         self.advance_transactions(group, cx);
         self.advance_waiters(group, cx);
         self.begin_round(group, cx);
-        self.advance_postponed_reads(group, cx);
+        if self.shards.get(group).is_some_and(|it| !it.state.expiry.is_idle()) {
+            self.advance_postponed_reads(group, cx);
+            // One of them may have turned out to be long.
+            self.advance_long_reads(group, cx);
+        }
         self.take_answers(group, cx);
     }
 

@@ -133,7 +133,8 @@ impl Slots {
         let workspace = state.participant.workspaces.get_mut(&id)?;
         let mut entry = workspace.time_entry.take();
         let at = workspace.fork.as_ref()?.now().max(run.at).min(self.now);
-        if !run.commands.iter().any(|command| state.is_ahead_of_log(at, command)) {
+        let watched = Command::Guarded { versions: run.versions.clone(), commands: Vec::new() };
+        if !run.commands.iter().chain([&watched]).any(|it| state.is_ahead_of_log(at, it)) {
             return None;
         }
         if !self.log_time(group, at, &mut entry, cx) {

@@ -118,7 +118,9 @@ impl Store {
             _ => {
                 let is_due = |value: Value| {
                     let times = [value.next_removal(), value.next_sweep()];
-                    value.is_live(self.meta.now) && times.iter().flatten().any(|time| *time <= at)
+                    let has_lease = value.lease().is_some_and(|it| it.until > self.meta.now);
+                    (value.is_live(self.meta.now) || has_lease)
+                        && times.iter().flatten().any(|time| *time <= at)
                 };
                 let mut may = false;
                 read.for_each_key(&mut |key| {

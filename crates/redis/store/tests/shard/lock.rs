@@ -66,6 +66,14 @@ fn split_off(store: &mut Store) -> Store {
 }
 
 #[test]
+fn a_look_at_an_ended_lease_waits_for_the_log() {
+    let mut store = Store::in_memory();
+    lease(&mut store, 1);
+    let peek = Extended::Lock(Lock::Peek { key: KEY.into() }).into();
+    assert_eq!([10, 11].map(|at| store.may_see_expiry(UnixMillis(at), &peek)), [false, true]);
+}
+
+#[test]
 fn tokens_rise_however_a_lock_was_lost() {
     let mut store = Store::in_memory();
     let mut tokens = vec![acquire(&mut store, 1, "a"), acquire(&mut store, 11, "a")];
