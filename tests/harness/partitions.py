@@ -1,7 +1,7 @@
 """A network between the nodes of a test that can be split, or lose one link. Clients reach all nodes all the time.
 
 Each node advertises a relay in place of its peer port. A split holds the bytes between its sides back, and they arrive late when
-it heals, as with TCP.
+it heals, as with TCP. A cut link closes connections instead, so the nodes notice it and take a detour through a third node.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ import re
 import threading
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from functools import partial
+from dataclasses import dataclass
+from functools import cached_property, partial
 from pathlib import Path
 
 from clusters import Cluster
@@ -34,11 +35,31 @@ class RelayedNode(Node):
         super().start()
 
 
+@dataclass(eq=False)
+class Call:
+    """One connection to the relay of `target`."""
+
+    nodes: Sequence[Node]
+    target: Node
+    to_caller: asyncio.StreamWriter
+    # The node that the first frame names. A single call names none.
+    origin: Node | None = None
+
+    @cached_property
+    def owner(self) -> Node | None:
+        """The node whose process has connected. On the second leg of a detour, that is not the origin."""
+        ports = (self.to_caller.get_extra_info(end)[1] for end in ("peername", "sockname"))
+        names = socket_names(*ports)
+        return next((node for node in self.nodes if has_socket(node, names)), None)
+
+
 class Network:
     """Starts the nodes of a cluster behind relays."""
 
     def __init__(self, cluster: Cluster, count: int, arguments: Sequence[str]) -> None:
-        self.nodes, self.side, self.link = cluster.nodes, set[Node](), set[Node]()
+        self.nodes, self.side, self.calls = cluster.nodes, set[Node](), set[Call]()
+        # Pairs of a caller and its target.
+        self.cuts = set[tuple[Node, Node]]()
         base = free_base_port(count)
         ports = [base + PORTS_PER_NODE * index for index in range(count)]
         is_listening, is_over = threading.Event(), threading.Event()
@@ -57,13 +78,20 @@ class Network:
         """Cuts some nodes off from the others."""
         self.healed, self.side = asyncio.Event(), set(side)
 
-    def cut(self, one: Node, other: Node) -> None:
-        """Cuts only the link between two nodes."""
-        self.healed, self.link = asyncio.Event(), {one, other}
+    def cut(self, caller: Node, target: Node) -> None:
+        """Closes the connections that one node has opened to another, now and until `heal`. The opposite direction stays."""
+
+        async def close_calls() -> None:
+            self.cuts.add((caller, target))
+            for call in filter(self.is_cut, self.calls):
+                call.to_caller.transport.abort()
+
+        asyncio.run_coroutine_threadsafe(close_calls(), self.loop).result()
 
     def heal(self) -> None:
-        self.side, self.link = set(), set()
-        self.loop.call_soon_threadsafe(self.healed.set)
+        was_split, self.side, self.cuts = bool(self.side), set(), set()
+        if was_split:
+            self.loop.call_soon_threadsafe(self.healed.set)
 
     async def serve(self, ports: Sequence[int], is_listening: threading.Event, is_over: threading.Event) -> None:
         relays = [await asyncio.start_server(partial(self.relay, port), "127.0.0.1", port + RELAY_PORT_OFFSET) for port in ports]
@@ -77,36 +105,54 @@ class Network:
         async def pass_on(source: asyncio.StreamReader, target: asyncio.StreamWriter, data: bytes = b"") -> None:
             with suppress(OSError):
                 while data := data or await source.read(1 << 16):
-                    if self.is_cut(caller, port):
+                    if self.is_held(call):
                         await self.healed.wait()
                     target.write(data)
                     await target.drain()
                     data = b""
             target.close()
 
+        # A relay listens before its node is started.
+        node = next((it for it in self.nodes if it.port == port), None)
+        if node is None or self.is_cut(call := Call(self.nodes, node, to_caller)):
+            to_caller.transport.abort()
+            return
+        self.calls.add(call)
         with suppress(OSError, asyncio.CancelledError):
             # A node's first frame has the address that it advertises.
             hello = await from_caller.read(1 << 16)
-            caller = next((it for it in self.nodes if b"127.0.0.1:%d" % (it.port + RELAY_PORT_OFFSET) in hello), None)
-            if self.link and not caller:
-                caller = next((it for it in self.link if has_socket(it, to_caller.get_extra_info("peername")[1])), None)
+            call.origin = next((it for it in self.nodes if b"127.0.0.1:%d" % (it.port + RELAY_PORT_OFFSET) in hello), None)
             from_node, to_node = await asyncio.open_connection("127.0.0.1", port + 1)
             await asyncio.gather(pass_on(from_caller, to_node, hello), pass_on(from_node, to_caller))
+        self.calls.remove(call)
         to_caller.close()
 
-    def is_cut(self, caller: Node | None, port: int) -> bool:
-        """A single call does not say who makes it, so a split holds all of those back."""
-        if caller in self.link and any(node.port == port for node in self.link):
-            return True
-        return bool(self.side) if caller is None else (caller in self.side) != any(node.port == port for node in self.side)
+    def is_cut(self, call: Call) -> bool:
+        return any(target is call.target and caller is call.owner for caller, target in self.cuts)
+
+    def is_held(self, call: Call) -> bool:
+        """A split holds back all single calls, and a detour if any of its three nodes is on the other side."""
+        if not (side := self.side):
+            return False
+        return call.origin is None or len({node in side for node in (call.origin, call.owner, call.target) if node}) > 1
 
 
-def has_socket(node: Node, port: int) -> bool:
-    """Whether a node's process has a TCP socket with this local port."""
-    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines())
-    sockets = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}")}
-    for descriptor in Path(f"/proc/{node.process.pid}/fd").iterdir():
-        with suppress(OSError):
-            if str(descriptor.readlink()) in sockets:
-                return True
+def socket_names(local_port: int, remote_port: int) -> set[str]:
+    """The TCP sockets between these ports, as the links in /proc/PID/fd name them."""
+    local, remote = f":{local_port:04X}", f":{remote_port:04X}"
+    # A read of the table may skip a row while other sockets close.
+    for _ in range(3):
+        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines())
+        if names := {f"socket:[{row[9]}]" for row in rows if row[1].endswith(local) and row[2].endswith(remote)}:
+            return names
+    return set()
+
+
+def has_socket(node: Node, names: Collection[str]) -> bool:
+    """Whether a node's process has one of these sockets. The process may have ended."""
+    with suppress(OSError):
+        for descriptor in Path(f"/proc/{node.process.pid}/fd").iterdir():
+            with suppress(OSError):
+                if str(descriptor.readlink()) in names:
+                    return True
     return False
