@@ -10,7 +10,7 @@ from local_cluster import ROOT
 
 # The command `serve` or `up` after a program, or one of the older starters.
 STARTS_NODES = re.compile(
-    r"""[\[(,]\s*(?<!"lab", )(?<!metric\()["'](serve|up)["'](?!, "--version")"""
+    r"""[\[(,]\s*(?<!"lab", )(?<!metric\()["'](serve|up)["'](?!, "(--version|-h)")"""
     r"""|\$\{?\w+\}?"? (serve|up)\b"""
     r"|\bQuorateCluster\b|(?<![\w.])Node\([^\n]*,|from servers import .*\bquorate\b"
 )

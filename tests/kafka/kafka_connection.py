@@ -110,6 +110,13 @@ def produce_request(topic: str, records: bytes | None, partition: int = 0, acks:
     return {"Acks": acks, "TimeoutMs": WITHIN_S * 1000, "TopicData": data}
 
 
+def error_codes(reply: object) -> set[int]:
+    """The error codes in all parts of an answer."""
+    parts = reply.values() if isinstance(reply, dict) else reply if isinstance(reply, list) else []
+    codes = {reply.get("ErrorCode", 0), reply.get("PartitionErrorCode", 0)} if isinstance(reply, dict) else set()
+    return codes.union(*map(error_codes, parts)) - {0}
+
+
 def until(what: str, is_so: Callable[[], object]) -> None:
     deadline = time.monotonic() + WITHIN_S
     while not is_so():

@@ -9,7 +9,7 @@ from contextlib import closing
 
 import pytest
 from clusters import http
-from kafka_connection import SECRET, WITHIN_S, Connection, produce_request
+from kafka_connection import SECRET, WITHIN_S, Connection, error_codes, produce_request
 from kafka_programs import HERE, java, kcat, python_clients
 from kafka_protocol import batch, specification
 from nodes import KAFKA_PORT_OFFSET
@@ -74,12 +74,6 @@ def own(cluster, node, user, words, code=0):
 def audited(node):
     lines = [json.loads(line)["fields"] for line in node.log.read_text().splitlines(keepends=True) if line.endswith("}\n")]
     return [(it["method"], it["user"], it["subject"], it["code"]) for it in lines if "subject" in it]
-
-
-def error_codes(reply):
-    parts = reply.values() if isinstance(reply, dict) else reply if isinstance(reply, list) else []
-    codes = {reply.get("ErrorCode", 0), reply.get("PartitionErrorCode", 0)} if isinstance(reply, dict) else set()
-    return codes.union(*map(error_codes, parts)) - {0}
 
 
 def test_a_client_is_served_only_while_its_login_is_valid(cluster):

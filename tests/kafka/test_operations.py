@@ -1,4 +1,4 @@
-"""What every keyspace has, for topics and groups: durability, planned stops, backups, health, recovery, space and repair."""
+"""Operations on topics and groups, beyond the table in `tests/guarantees`: planned stops, backups, health, recovery and space."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
-from kafka_connection import EARLIEST, Connection, produce_request
+from kafka_connection import EARLIEST, Connection
 from kafka_protocol import batch
 from oracle_cases import commit, stable_member
 from restoring import at, restore, run
 from steady_load import load
-from tracked_topic import COVERED, GROUP, RETENTION, Topic, await_health, first_shard, shards_in
+from tracked_topic import COVERED, GROUP, Topic, await_health, first_shard, shards_in
 
 TWO_LOOPS = ("--event-loops", "2")
 KAFKA_STORAGE_ERROR, NOT_LEADER_OR_FOLLOWER = 56, 6
@@ -30,39 +30,6 @@ def partition_files(node):
         with suppress(FileNotFoundError):
             sizes[file] = file.stat().st_size
     return sizes
-
-
-def flip_a_bit(path):
-    with path.open("r+b") as file:
-        byte = file.read(5000)[-1]
-        file.seek(4999)
-        file.write(bytes([byte ^ 1]))
-
-
-def test_killing_all_nodes_loses_no_record_offset_topic_or_broker_id(cluster):
-    nodes = cluster.start_kafka(3, TWO_LOOPS)
-    topic = Topic(cluster, "orders", 3)
-    topic.advance(5)
-    cluster.until("all brokers are listed", lambda: sorted(topic.metadata()["ports"]) == [1, 2, 3])
-    before, ports = topic.identity(), topic.metadata()["ports"]
-    assert before[1:] == (3, RETENTION)
-    in_flight = [topic.next_batch(partition) for partition in range(3)]
-    for partition, records in enumerate(in_flight):
-        leader = topic.at_leader(partition, lambda it: {"ErrorCode": 0, "port": it.port})
-        broker = cluster.cleanup.enter_context(closing(Connection(leader["port"])))
-        broker.send("Produce", 12, **produce_request(topic.name, records, partition))
-    for node in nodes:
-        node.process.kill()
-    for node in nodes:
-        node.kill()
-        node.start()
-    # Each of these is written once, whether or not its first copy has survived.
-    for partition, records in enumerate(in_flight):
-        topic.write(partition, records)
-    topic.check()
-    topic.change_producer()
-    assert topic.identity() == before
-    cluster.until("the brokers have their ids", lambda: topic.metadata()["ports"] == ports)
 
 
 def test_a_backup_under_load_restores_topics_and_offsets_to_another_cluster(cluster):
@@ -232,43 +199,6 @@ def test_retention_and_deleted_records_give_their_space_back(cluster):
 
 
 @pytest.mark.full
-def test_a_flipped_bit_in_a_partition_is_found_and_repaired(cluster):
-    nodes = cluster.start_kafka(3, ("--corrupt-check-time", "200ms"))
-    topic, victim = Topic(cluster, "orders"), nodes[2]
-    topic.write(0, topic.next_batch(0, 200_000))
-    topic.advance()
-
-    def segments():
-        return [file for file, size in partition_files(victim).items() if size > 200_000]
-
-    cluster.until("the records are in a file", lambda: victim.command("defrag") and segments())
-    flip_a_bit(segments()[0])
-    cluster.until("the repair is logged", lambda: "a damaged replica is repaired" in victim.log.read_text())
-    cluster.until("shards are compared", lambda: sum(node.metric("quorate_shard_comparisons_total") for node in nodes) > 50)
-    assert [node.metric("quorate_damage_found_total") for node in nodes] == [0, 0, 1]
-    topic.check()
-
-
-@pytest.mark.full
-def test_a_flipped_bit_in_a_coordinator_is_found_and_repaired(cluster):
-    nodes = cluster.start_kafka(3, ("--corrupt-check-time", "200ms"))
-    topic, victim = Topic(cluster, "orders", 16), nodes[2]
-    notes = [{"PartitionIndex": it, "CommittedOffset": 1, "CommittedMetadata": random.randbytes(2000).hex()} for it in range(16)]
-    topics = [{"Name": topic.name, "Partitions": notes}]
-    topic.at_coordinator(lambda it: it.ask("OffsetCommit", 8, GroupId=GROUP, Topics=topics)["Topics"][0]["Partitions"][0])
-
-    def tables():
-        return [it for it in Path(victim.flags["--data-dir"]).glob("engine/*/*/tables/*") if it.stat().st_size > 30_000]
-
-    cluster.until("the offsets are in a file", lambda: victim.command("defrag") and tables())
-    flip_a_bit(tables()[0])
-    cluster.until("the repair is logged", lambda: "a damaged replica is repaired" in victim.log.read_text())
-    assert [node.metric("quorate_damage_found_total") for node in nodes] == [0, 0, 1]
-    (read,) = topic.at_coordinator(lambda it: it.ask("OffsetFetch", 7, GroupId=GROUP, Topics=None))["Topics"]
-    assert [it["Metadata"] for it in read["Partitions"]] == [it["CommittedMetadata"] for it in notes]
-
-
-@pytest.mark.full
 def test_a_rolling_restart_a_wiped_node_and_a_move_lose_nothing(cluster):
     nodes = cluster.start_kafka(3, TWO_LOOPS)
     topic, single = Topic(cluster, "orders", 3), Topic(cluster, "single", replicas=1)
@@ -334,21 +264,6 @@ def test_a_rolling_restart_gives_no_error_to_the_clients_of_another_node(cluster
             node.start()
             cluster.await_ready(node)
     topic.check()
-
-
-@pytest.mark.full
-def test_disks_are_replaced_as_soon_as_each_node_is_ready(cluster):
-    nodes = cluster.start_kafka(3, TWO_LOOPS)
-    topic = Topic(cluster, "orders", 3)
-    topic.advance(3)
-    ports = topic.all_ports()
-    for node in nodes:
-        node.kill()
-        shutil.rmtree(node.flags["--data-dir"])
-        node.start()
-        cluster.await_ready(node)
-    topic.check()
-    assert topic.all_ports() == ports
 
 
 @pytest.mark.full

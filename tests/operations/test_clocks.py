@@ -1,7 +1,6 @@
 """Wrong system clocks end no Redis key, lease or Kafka record early, and do not stop expiry. libfaketime sets the clocks."""
 
 import time
-from pathlib import Path
 
 import pytest
 from eventual_keys import await_replies, declare
@@ -10,32 +9,11 @@ from nodes import PatientConnection, ask, leader_of
 from tracked_orders import QUEUE
 from tracked_topic import Topic
 from wire import Status
+from wrong_clocks import Clocks
 
 DAY_S = 86_400
 HOUR_MS = 3_600_000
 ONE_SHARD = ["--redis", "--redis-shards", "1"]
-
-
-class Clocks:
-    """The system clocks of the nodes, by index."""
-
-    def __init__(self, directory):
-        self.directory = directory
-        self.library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
-        assert self.library, "these tests need libfaketime: apt-get install libfaketime"
-
-    def environment(self, index):
-        self.set(index, 0)
-        return {
-            "LD_PRELOAD": str(self.library),
-            "FAKETIME_TIMESTAMP_FILE": str(self.directory / f"clock{index}"),
-            "FAKETIME_NO_CACHE": "1",
-            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-        }
-
-    def set(self, index, ahead_s):
-        (self.directory / "next").write_text(f"{ahead_s:+}")
-        (self.directory / "next").rename(self.directory / f"clock{index}")
 
 
 @pytest.fixture

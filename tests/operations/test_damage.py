@@ -7,6 +7,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 from clusters import FOUR_SHARDS, http
+from disks import data_directory, flip_a_bit
 from eventual_keys import await_replies, declare
 from nodes import PatientConnection, ask
 from tracked_orders import Orders
@@ -28,13 +29,8 @@ def write(cluster, values):
         assert node.command("defrag")
 
 
-def flip_a_bit(cluster, node):
-    """Damages the data in the node's largest table."""
-    table = max((cluster.directory / node.name).glob("engine/*/*/tables/*"), key=lambda table: table.stat().st_size)
-    with table.open("r+b") as file:
-        byte = file.read(5000)[-1]
-        file.seek(4999)
-        file.write(bytes([byte ^ 1]))
+def damage_the_largest_table(node):
+    flip_a_bit(max(data_directory(node).glob("engine/*/*/tables/*"), key=lambda table: table.stat().st_size), 4999)
 
 
 def await_repair(cluster, node):
@@ -57,7 +53,7 @@ def test_the_scrub_finds_a_flipped_bit_and_the_cluster_repairs_it_and_takes_writ
     orders = Orders(cluster)
     orders.advance(first)
     write(cluster, VALUES)
-    flip_a_bit(cluster, third)
+    damage_the_largest_table(third)
     alarm = f"memberID:{third.member_id()} alarm:CORRUPT \n"
     cluster.until("the alarm is raised", lambda: first.command("alarm", "list") == alarm)
     cluster.until("writes go on", lambda: ask(third, "SET", "new", "v") == OK and third.command("put", "new", "v"))
@@ -76,7 +72,7 @@ def test_a_flipped_bit_in_eventual_keys_is_found_and_repaired(cluster):
     declare(cluster, "key:", 3, 1, 3)
     assert cluster.connect().pipeline([("SET", *pair) for pair in VALUES.items()]) == [OK] * len(VALUES)
     assert third.command("defrag")
-    flip_a_bit(cluster, third)
+    damage_the_largest_table(third)
     await_repair(cluster, third)
     for node in cluster.nodes[:2]:
         node.kill()
@@ -86,7 +82,7 @@ def test_a_flipped_bit_in_eventual_keys_is_found_and_repaired(cluster):
 def test_a_single_node_names_the_damage_and_serves_its_other_shards(cluster):
     (node,) = cluster.start(1, (*FOUR_SHARDS, *OFTEN))
     write(cluster, VALUES)
-    flip_a_bit(cluster, node)
+    damage_the_largest_table(node)
     cluster.until("the alarm is raised", lambda: "CORRUPT" in node.command("alarm", "list"))
     assert node.metric("quorate_replicas_damaged") == 1
     assert "the only replica of a shard is damaged" in node.log.read_text()

@@ -1,23 +1,17 @@
 """A quota or a full disk gives a clear error, and deleting data ends it."""
 
-import os
 import random
-import re
-import shutil
-import subprocess
 from contextlib import closing, suppress
-from pathlib import Path
 
 import pytest
 from clusters import FOUR_SHARDS, http
+from disks import data_directory, free_space_as_documented, on_a_small_disk
 from kafka_connection import Connection
 from kafka_protocol import batch
 from nodes import WITHIN_S
 from tracked_orders import DONE, QUEUE, Orders, fields
-from tracked_topic import Topic
 from wire import Error, Status
 
-RUNBOOK = Path(__file__).parents[2] / "docs/operate/space.md"
 VALUE_BYTES = 100_000
 QUOTA_BYTES = 2_000_000
 OK = Status("OK")
@@ -90,24 +84,10 @@ def test_the_redis_quota_of_one_member_stops_only_redis_writes_until_keys_are_de
     cluster.until("writes are accepted", lambda: connection.ask("SET", "again", "v") == OK)
 
 
-def on_a_small_disk(cluster, size_mib=DISK_MIB):
-    """Has the first node mount a small disk as its data directory. The mount is its own, and ends with it."""
-    if subprocess.run(["unshare", "-rm", "true"], check=False).returncode != 0:
-        pytest.skip("this user may not mount a small disk")
-    data, program = cluster.directory / "n1", cluster.directory / "on-a-small-disk"
-    data.mkdir()
-    program.write_text(f"""#!/bin/sh
-case "$*" in serve*" --name n1 "*) ;; *) exec '{cluster.binary}' "$@" ;; esac
-exec unshare -rm sh -c 'mount -t tmpfs -o size={size_mib}m small "$0" && exec "$@"' '{data}' '{cluster.binary}' "$@"
-""")
-    program.chmod(0o755)
-    cluster.binary = str(program)
-
-
-def test_the_runbook_for_a_full_disk(cluster, binary):
-    on_a_small_disk(cluster)
+def test_the_runbook_for_a_full_disk(cluster):
+    on_a_small_disk(cluster, DISK_MIB)
     (node,) = cluster.start(1, FOUR_SHARDS)
-    log = Path(f"/proc/{node.process.pid}/root{cluster.directory}/n1/log")
+    log = data_directory(node) / "log"
     cluster.until("the log has its next file", lambda: any(log.glob("next*")))
     connection = cluster.connect()
     assert connection.ask("MSET", "{a}small", "v", "{b}small", "v", "kept", "v") == OK
@@ -119,12 +99,7 @@ def test_the_runbook_for_a_full_disk(cluster, binary):
     check_that_only_growth_is_refused(connection, keys, refusal)
     assert node.command("put", "new", "v") is None
 
-    (tools := cluster.directory / "bin").mkdir()
-    (tools / "quorate").symlink_to(binary)
-    environment = os.environ | {"PATH": f"{tools}:{os.environ['PATH']}", "QUORATE_ENDPOINTS": f"127.0.0.1:{node.port}"}
-    commands = re.search(r"## A full disk.*?```sh\n(.*?)```", RUNBOOK.read_text(), re.DOTALL)[1]
-    for command in commands.replace("6379", str(node.redis_port)).splitlines():
-        subprocess.run(["bash", "-o", "pipefail", "-c", command], env=environment, check=True, timeout=WITHIN_S)
+    free_space_as_documented(cluster, node)
 
     assert node.command("alarm", "list") == ""
     assert connection.ask("KEYS", "*") == [b"kept"]
@@ -133,34 +108,11 @@ def test_the_runbook_for_a_full_disk(cluster, binary):
         assert connection.ask("SET", key, random.randbytes(VALUE_BYTES)) == OK
 
 
-def test_a_node_with_a_full_disk_transfers_its_shards_and_says_so(cluster):
-    on_a_small_disk(cluster, 512)
-    full, *others = nodes = cluster.start_kafka(3, ("--redis", "--redis-shards", "3"))
-    topic = Topic(cluster, "orders", 6)
-    topic.await_leaders(nodes)
-    cluster.until("it leads a Redis shard", lambda: full.metric("quorate_shards_led") > 0)
-    assert (full.metric("quorate_disk_is_full"), full.metric("quorate_disk_size_bytes")) == (0, 512 << 20)
-
-    # Half of the reserve stays free, so the node can still follow.
-    other = Path(f"/proc/{full.process.pid}/root{cluster.directory}/n1/other")
-    with other.open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(other).free - (64 << 20))
-    cluster.until("the metric shows it", lambda: full.metric("quorate_disk_is_full") == 1)
-    topic.advance()
-    cluster.until("it leads no Redis shard", lambda: full.metric("quorate_shards_led") == 0)
-    assert [it.metric("quorate_disk_is_full") for it in others] == [0, 0]
-
-    other.unlink()
-    topic.await_leaders(nodes)
-    topic.advance()
-    topic.check()
-
-
 @pytest.mark.full
 def test_a_trim_and_a_deleted_topic_free_a_disk_without_any_room(cluster):
-    on_a_small_disk(cluster)
+    on_a_small_disk(cluster, DISK_MIB)
     (node,) = cluster.start_kafka()
-    data, records = Path(f"/proc/{node.process.pid}/root{cluster.directory}/n1"), batch(random.randbytes(VALUE_BYTES))
+    data, records = data_directory(node), batch(random.randbytes(VALUE_BYTES))
 
     def stored():
         with suppress(FileNotFoundError):

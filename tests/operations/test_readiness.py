@@ -1,56 +1,21 @@
 """An operator who waits for `/readyz` loses no data."""
 
-import shutil
 
-import pytest
 from clusters import http
-from eventual_keys import OK, await_replies, declare
+from disks import replace_disk
+from eventual_keys import OK, await_replies
 from nodes import PatientConnection
 
-KEYS = [f"key{number}" for number in range(64)]
-MODES = {
-    "etcd": [],
-    "etcd-shards": ["--shards", "2"],
-    "redis": ["--redis"],
-    "event-loops": ["--redis", "--event-loops", "2"],
-}
 
-
-def replace_disk(node):
-    node.kill()
-    shutil.rmtree(node.flags["--data-dir"])
-    node.start()
-
-
-@pytest.mark.parametrize("arguments", MODES.values(), ids=MODES)
-def test_disks_are_replaced_one_by_one(cluster, arguments):
-    nodes = cluster.start(3, arguments)
-    if "--shards" in arguments:
-        cluster.until("the keys are in shards", lambda: nodes[0].metric("quorate_etcd_shards ") > 0)
+def test_disks_are_replaced_one_by_one_in_a_cluster_without_shards(cluster):
+    """Such a cluster stays at feature level 0. The clusters of `tests/guarantees` do not."""
+    nodes = cluster.start(3, [])
     cluster.until("a key is written", lambda: nodes[0].command("put", "key", "value"))
-    if "--redis" in arguments:
-        PatientConnection(nodes[0].redis_port).ask_all([("SET", key, key) for key in KEYS])
     for node in nodes:
         replace_disk(node)
         cluster.await_ready(node)
         assert node.metric("quorate_member_is_counted") == 1
     cluster.until("the key is read", lambda: nodes[0].command("get", "key") == "key\nvalue\n")
-    if "--redis" in arguments:
-        values = PatientConnection(nodes[0].redis_port).ask_all([("GET", key) for key in KEYS])
-        assert values == [key.encode() for key in KEYS]
-
-
-def test_a_new_disk_has_its_eventual_keys_when_the_node_is_ready(cluster):
-    nodes, members = cluster.start(3), range(500)
-    declare(cluster, "cart:", 3, 2, 2)
-    PatientConnection(nodes[0].redis_port).ask_all([("SADD", f"cart:{key}", *members) for key in KEYS])
-    total = len(KEYS) * len(members)
-    cluster.until("each node has all", lambda: all(it.metric("quorate_eventual_elements") == total for it in nodes))
-    for node in nodes:
-        replace_disk(node)
-        cluster.await_ready(node)
-        assert node.metric("quorate_eventual_elements") == total
-    await_replies(cluster, nodes[0], [("SCARD", f"cart:{key}") for key in KEYS], [len(members)] * len(KEYS))
 
 
 def test_a_dead_member_holds_back_only_a_node_that_has_lost_its_eventual_keys(cluster):

@@ -1,0 +1,355 @@
+"""The guarantees: each row is a fault or an operation that all columns of `guarantee_columns.py` must get through.
+
+A row starts the cluster, and leaves all nodes running. The row "health" is a part of `Table.serves`, and so of every row.
+"""
+
+import json
+import os
+import random
+import re
+import shutil
+from base64 import b64encode
+from functools import partial
+
+import pytest
+from clusters import NO_ELECTIONS
+from disks import data_directory, flip_a_bit, free_space_as_documented, on_a_small_disk, replace_disk
+from guarantee_clients import FAILURES
+from guarantee_columns import DAY_S, ROOT, EventualKeys, Feeds, Topics
+from guarantee_table import ALL_APIS, LAYOUTS, Table
+from kafka_connection import SECRET
+from nodes import ask
+from partitions import Network
+from restoring import at, b64, restore, run
+from wrong_clocks import Clocks
+
+MIB = 1 << 20
+
+
+def power_cut(table):
+    """`kill -9` of all nodes under load loses nothing that was acknowledged."""
+    nodes = table.start()
+    with table.load(nodes[0]) as (await_progress, _):
+        for node in nodes:
+            node.process.kill()
+        for node in nodes:
+            node.kill()
+            node.start()
+        await_progress()
+
+
+def planned_stop(table):
+    """A rolling restart gives the clients of other nodes no error."""
+    nodes = table.start(3, NO_ELECTIONS)
+    for node, other in zip(nodes, nodes[1:] + nodes[:1]):
+        give_it_work(table, node)
+        with table.load(other) as (await_progress, errors):
+            assert node.stop() == 0
+            await_progress()
+            table.await_health([other], down=[node])
+            node.start()
+            table.cluster.await_ready(node)
+            await_progress()
+        assert errors == []
+
+
+def new_disks(table):
+    """All disks are replaced in turn, waiting only for `/readyz`. Nothing is lost."""
+    nodes = table.start()
+    # Enough eventual keys that a node needs many messages to fetch them.
+    keys, members = [f"cart:bulk:{number}" for number in range(64)], range(500)
+    table.ask(nodes[0], "the sets are written", lambda it: it.redis(*(("SADD", key, *members) for key in keys)))
+    total = len(keys) * len(members) + len(EventualKeys.KEYS) * len(table[EventualKeys].acknowledged)
+    table.cluster.until("each node has all", lambda: all(it.metric("quorate_eventual_elements") == total for it in nodes))
+    for node in nodes:
+        replace_disk(node)
+        table.cluster.await_ready(node)
+        assert (node.metric("quorate_member_is_counted"), node.metric("quorate_eventual_elements")) == (1, total)
+    table.check(nodes[:1])
+
+
+def two_of_five(table):
+    """With two of five nodes dead, the cluster serves, compacts and is backed up."""
+    nodes = table.start(5)
+    table.cluster.until("all shards have five replicas", lambda: replica_counts(nodes[0]) == {5})
+    table.await_health(nodes[:1])
+    dead, alive = nodes[:2], nodes[2:]
+    table.lead_root(dead[0])
+    for node in dead:
+        node.kill()
+    table.serves(alive, down=dead)
+
+    def compact(client):
+        # A compaction that fails may still happen. A new revision keeps the next attempt valid.
+        client.command("compact", client.post("/v3/kv/put", key=b64("newest"))["header"]["revision"])
+
+    table.ask(alive[0], "the history is compacted", compact)
+    save_backup(table, alive[0])
+    start_again(table, dead)
+
+
+def one_cut_link(table, from_leader=True, to_leader=True):
+    """The link between root's leader and a member is cut. The clients of all nodes are served."""
+    network = Network(table.cluster, 3, table.arguments)
+    leader, member, _ = nodes = table.fill(3)
+    give_it_work(table, leader)
+    cuts = [(leader, member)] * from_leader + [(member, leader)] * to_leader
+    for caller, target in cuts:
+        network.cut(caller, target)
+    table.cluster.until("the callers take a detour", lambda: all(it.metric("quorate_peer_detours") == 1 for it, _ in cuts))
+    table.serves(nodes)
+    network.heal()
+    table.cluster.until("the detours end", lambda: not any(it.metric("quorate_peer_detours") for it in nodes))
+
+
+def one_full_disk(table):
+    """The other nodes serve, and the documented steps free the space."""
+    # Each event loop has a log of 128 MiB. A quarter of the disk is the reserve.
+    size_mib, garbage_mib = {"root": 256, "shards": 512}[table.layout], 6
+    on_a_small_disk(table.cluster, size_mib)
+    full, *others = nodes = table.start()
+
+    def write_garbage(client):
+        for number in range(garbage_mib):
+            client.redis(("SET", f"cache:{number}", random.randbytes(MIB)))
+            client.post("/v3/kv/put", key=b64(f"old/{number}"), value=b64encode(random.randbytes(MIB)).decode())
+
+    table.ask(full, "data for the steps to delete is written", write_garbage)
+    give_it_work(table, full)
+    table.command(full, "defrag")
+    assert (full.metric("quorate_disk_is_full"), full.metric("quorate_disk_size_bytes")) == (0, size_mib * MIB)
+
+    # The reserve lacks more than either kind of garbage, so the steps must free both.
+    with (data_directory(full) / "other").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(file.name).free - (size_mib // 4 - garbage_mib - 1) * MIB)
+    table.cluster.until("the metric shows it", lambda: full.metric("quorate_disk_is_full") == 1)
+    table.serves(others, down=[full])
+    table.cluster.until("it leads no Redis shard", lambda: full.metric("quorate_shards_led") == 0)
+    assert [it.metric("quorate_disk_is_full") for it in nodes] == [1, 0, 0]
+    assert "NOSPACE" in table.command(others[0], "status")
+    assert "its disk is full" in table.ask(full, "the console answers", lambda it: it.post("/console/api/report"))["troubles"]
+
+    free_space_as_documented(table.cluster, full)
+    table[Topics].topic.await_leaders(nodes)
+
+
+def one_lost_zone(table):
+    """Each of three zones has a voter and a data node, and each shard has three replicas. Two zones serve."""
+    cluster = table.cluster
+
+    def in_zone(index):
+        return {"QUORATE_ZONE": "abc"[index % 3]}
+
+    first, *_ = cluster.start(3, table.arguments, in_zone)
+    table.command(first, "shards", "placement", "--replicas", 3)
+    for index in range(3, 6):
+        cluster.await_ready(cluster.add_data_node(in_zone(index)))
+    nodes = table.fill(3)
+    lost, others = nodes[::3], [node for node in nodes if node not in nodes[::3]]
+    cluster.until("each zone may be lost", lambda: replica_counts(first) == {3} and first.metric("quorate_zones_critical") == 0)
+    table.lead_root(first)
+    for node in lost:
+        node.kill()
+    table.serves(others, down=lost)
+    start_again(table, lost)
+
+
+def damage(table):
+    """A flipped bit in each keyspace is found, reported and repaired."""
+    first, _, victim = nodes = table.start(3, ("--corrupt-check-time", "200ms"))
+    alarm = f"memberID:{victim.member_id()} alarm:CORRUPT"
+    keyspaces = sorted({name for column in table.columns.values() for name in column.keyspaces})
+    for count, keyspace in enumerate(keyspaces, 1):
+        table.cluster.until(f"{keyspace} has a file", lambda it=keyspace: victim.command("defrag") and data_files(victim, it))
+        flip_a_bit(data_files(victim, keyspace)[-1], 500)
+        table.cluster.until(f"{keyspace} is found damaged", lambda n=count: victim.metric("quorate_damage_found_total") == n)
+        table.cluster.until("the alarm is raised", lambda: alarm in (first.command("alarm", "list") or ""))
+        table.write([first])
+        table.cluster.until("the repair is logged", lambda n=count: victim.log.read_text().count("a damaged replica is repaired") == n)
+        table.check([victim])
+    assert [node.metric("quorate_damage_found_total") for node in nodes] == [0, 0, len(keyspaces)]
+    assert victim.metric("quorate_replicas_damaged") == 0
+
+
+def one_wrong_clock(table):
+    """A node's clock jumps a month ahead, and the node restarts with that clock. Nothing is destroyed."""
+    clocks, ahead_s = Clocks(table.cluster.directory), 30 * DAY_S
+    wrong, right, _ = nodes = table.start(3, (), clocks.environment)
+    offset = f'quorate_clock_offset_seconds{{member="{wrong.member_id():x}"}}'
+    clocks.set(0, ahead_s)
+    for restarts in (False, True):
+        if restarts:
+            assert wrong.stop() == 0
+            start_again(table, [wrong])
+        give_it_work(table, wrong)
+        table.cluster.until("the metric shows the clock", lambda: abs(right.metric(offset) - ahead_s) < DAY_S)
+        await_expiry(table, wrong)
+        table.serves(nodes)
+
+
+def access(table):
+    """The deletion of a user ends its access on open connections, and stops its feeds."""
+    nodes = table.start(3, ("--bcrypt-cost", "4"))
+    for user in ("root", "app"):
+        run(table.cluster, "user", "add", f"{user}:{SECRET}", *at(nodes[0]))
+        run(table.cluster, "user", "grant-role", user, "root", *at(nodes[0]))
+    run(table.cluster, "auth", "enable", *at(nodes[0]))
+    table.user, feeds = "app", table[Feeds]
+    feeds.replace(table.client(nodes[0]))
+    # A refusal may close a connection, so reads and writes each have their own.
+    cells = [(column, table.client(node), table.client(node)) for node in nodes for column in table.columns.values()]
+    for column, writer, reader in cells:
+        column.write(writer)
+        column.check(reader)
+
+    table.user = "root"
+    run(table.cluster, "user", "delete", "app", "--user", f"root:{SECRET}", *at(nodes[0]))
+    for column, writer, reader in cells:
+        for _connections in ("open", "new"):
+            with pytest.raises(FAILURES):
+                column.put(writer, max(column.acknowledged) + 1)
+            with pytest.raises(FAILURES):
+                column.get(reader)
+            writer.close()
+            reader.close()
+    table.check(nodes[:1])
+
+    root, delivered = table.client(nodes[0]), set(feeds.acknowledged)
+    feeds.write(root)
+    table.cluster.until("the user's feeds have stopped", lambda: root.patiently("the feeds are listed", feeds.has_stopped))
+    assert [set(part) for part in root.patiently("the topics are read", feeds.get)] == [delivered] * 2
+    feeds.replace(root)
+
+
+def backup(table):
+    """A backup under load restores whole, with all that was acknowledged before it began."""
+    nodes = table.start()
+    with table.load(nodes[0]) as (await_progress, _):
+        before = {column: set(column.acknowledged) for column in table.columns.values()}
+        file = save_backup(table, nodes[1])
+        await_progress()
+    nodes = restore(table.cluster, file, 3, table.arguments)
+    for column, kept in before.items():
+        column.roll_back(kept)
+        table.ask(nodes[0], f"{column.name} resumes", column.resume_after_restore)
+    table.check(nodes)
+
+
+def upgrade(table):
+    """Mixed versions agree, and the way back is open until the feature level rises."""
+    cluster, earlier = table.cluster, os.environ.get("EARLIER_QUORATE") or pytest.skip("EARLIER_QUORATE is not set")
+    newer, cluster.binary = cluster.binary, earlier
+    first, second, third = nodes = table.start()
+    level = third.metric("quorate_feature_level ")
+
+    def switch(node, program):
+        assert node.stop() == 0
+        node.program = program
+        start_again(table, [node])
+        give_it_work(table, node)
+        table.serves(nodes)
+
+    for node, program in ((first, newer), (second, newer), (first, earlier), (first, newer)):
+        switch(node, program)
+        assert node.metric("quorate_feature_level ") == level
+    switch(third, newer)
+    known = third.metric("quorate_feature_level_known")
+    cluster.until("the level has risen", lambda: all(it.metric("quorate_feature_level ") == known for it in nodes))
+
+
+# Each row, with the layout in which the first tier of CI runs it.
+ROWS = {
+    "power-cut": (power_cut, None),
+    "planned-stop": (planned_stop, None),
+    "new-disks": (new_disks, "shards"),
+    "two-of-five": (two_of_five, "root"),
+    "one-cut-link": (one_cut_link, "shards"),
+    "one-cut-link-from-the-leader": (partial(one_cut_link, to_leader=False), None),
+    "one-cut-link-to-the-leader": (partial(one_cut_link, from_leader=False), None),
+    "one-full-disk": (one_full_disk, "root"),
+    "one-lost-zone": (one_lost_zone, None),
+    "damage": (damage, None),
+    "one-wrong-clock": (one_wrong_clock, None),
+    "access": (access, None),
+    "backup": (backup, None),
+    "upgrade": (upgrade, None),
+}
+CASES = [
+    pytest.param(row, layout, id=f"{name}-{layout}", marks=() if layout == first_tier else pytest.mark.full)
+    for name, (row, first_tier) in ROWS.items()
+    for layout in LAYOUTS
+]
+
+
+@pytest.mark.parametrize(("row", "layout"), CASES)
+def test_the_guarantee_holds_for_all_columns(cluster, row, layout):
+    table = Table(cluster, layout)
+    row(table)
+    table.serves(cluster.nodes)
+
+
+def test_the_clusters_of_the_table_serve_every_api(cluster):
+    """A cluster lists only the keyspaces of its APIs, so `Table.check_keyspaces` would miss those of a new flag."""
+    flags = re.findall(r"(--[\w-]+)\[=<BOOL>]\s+Serve ", run(cluster, "serve", "-h").stdout)
+    assert "--redis" in flags and set(flags) <= set(ALL_APIS)
+
+
+def give_it_work(table, node):
+    """Has a node lead root, and waits until it leads a Redis shard and a partition."""
+    table[Topics].topic.await_leaders(table.cluster.nodes)
+    table.cluster.until(f"{node.name} leads a Redis shard", lambda: node.metric("quorate_shards_led") > 0)
+    table.lead_root(node)
+
+
+def start_again(table, nodes):
+    for node in nodes:
+        node.start()
+    for node in nodes:
+        table.cluster.await_ready(node)
+
+
+def save_backup(table, node):
+    file = table.cluster.directory / "backup"
+    saved = json.loads(table.command(node, "snapshot", "save", file, "--json"))
+    assert not saved["salvaged"] and not saved["warnings"], saved
+    return file
+
+
+def await_expiry(table, node):
+    """Lets a lease, a check, and a key in each Redis shard expire. Data that wrongly counts as expired would be gone too."""
+    keys = [f"{{{tag}}}brief" for tag in "abcd"]
+
+    def create(client):
+        client.redis(*(("SET", key, "v", "PX", 500) for key in keys))
+        client.consul("PUT", "agent/service/register", {"Name": "brief", "Check": {"TTL": "1s", "Status": "passing"}})
+        return client.post("/v3/lease/grant", TTL=2)["ID"]
+
+    def has_expired(client):
+        leases = [it["ID"] for it in client.post("/v3/lease/leases").get("leases", [])]
+        return lease not in leases and not client.consul("GET", "health/service/brief?passing") and ask(node, "EXISTS", *keys) == 0
+
+    lease = table.ask(node, "brief data is written", create)
+    table.cluster.until("the brief data expires", lambda: table.ask(node, "the brief data is read", has_expired))
+
+
+def shards(node):
+    """The shards of all keyspaces, each with the name of its keyspace."""
+    listed = {name: json.loads(node.command("shards", "list", "--json", "--keyspace", name) or "[]") for name in ("etcd", "redis", "kafka")}
+    return [{"keyspace": name} | shard for name, found in listed.items() for shard in found] if listed["redis"] and listed["kafka"] else []
+
+
+def replica_counts(node):
+    """The numbers of replicas that the shards have; None for a shard that is changing."""
+    return {None if shard["is_moving"] else len(shard["members"]) for shard in shards(node)}
+
+
+def data_files(node, keyspace):
+    """The node's files that are large enough to have an entry of a keyspace, the largest last."""
+    ids = {ROOT: [1], "eventual": [1023]}.get(keyspace) or [it["id"] for it in shards(node) if it["keyspace"] == keyspace]
+    patterns = [pattern for it in ids for pattern in (f"engine/{it}/*/tables/*", f"partitions/{it}/*.log")]
+    data = data_directory(node)
+    try:
+        sizes = {file: file.stat().st_size for loop in (data, *data.glob("loop-*")) for it in patterns for file in loop.glob(it)}
+    except FileNotFoundError:
+        return []
+    return sorted((file for file, size in sizes.items() if size > 2000), key=sizes.get)
