@@ -88,7 +88,8 @@ def test_the_printed_commands_use_each_api_and_restart_a_killed_node(cluster):
     cluster.until(f"{name} serves again", lambda: shell(f"redis-cli -p {port} get greeting || true") == "hello")
 
 
-def test_the_commands_of_the_readme_work_beside_a_cluster_on_the_default_ports(cluster):
+@pytest.mark.parametrize("runs_checks", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_the_commands_of_the_readme_work_beside_a_cluster_on_the_default_ports(cluster, runs_checks):
     if subprocess.run(["unshare", "-rn", "true"], check=False).returncode != 0:
         pytest.skip("this user may not make a network of its own")
     tools = [etcd_binaries(), Path(kcat()).parent, Path(consul_program()).parent]
@@ -106,6 +107,11 @@ def test_the_commands_of_the_readme_work_beside_a_cluster_on_the_default_ports(c
     lab = cluster.cleanup.enter_context(subprocess.Popen([*beside, cluster.binary, "lab", "serve"], stdout=subprocess.PIPE, text=True))
     cluster.cleanup.callback(lab.kill)
     assert "http://127.0.0.1:8640/" in lab.stdout.readline()
+
+    checks = [it for it in re.findall(r"`cargo run --release -- ([^`]+)`", README.read_text()) if it != "lab serve"]
+    assert {it.split()[0] for it in checks} == {"torture", "simulate", "explore"}
+    for check in checks if runs_checks else []:
+        subprocess.run([*beside, cluster.binary, *check.split()], cwd=cluster.directory, check=True, timeout=10 * WITHIN_S)
 
 
 def test_a_taken_port_moves_the_redis_ports_of_all_nodes_for_good(cluster):

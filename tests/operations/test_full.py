@@ -84,9 +84,12 @@ def test_the_redis_quota_of_one_member_stops_only_redis_writes_until_keys_are_de
     cluster.until("writes are accepted", lambda: connection.ask("SET", "again", "v") == OK)
 
 
-def test_the_runbook_for_a_full_disk(cluster):
+@pytest.mark.parametrize("has_feed", [False, True])
+def test_the_runbook_for_a_full_disk(cluster, has_feed):
     on_a_small_disk(cluster, DISK_MIB)
-    (node,) = cluster.start(1, FOUR_SHARDS)
+    (node,) = (cluster.start_kafka if has_feed else cluster.start)(1, FOUR_SHARDS)
+    if has_feed:
+        assert node.command("feed", "create", "--keyspace", "etcd", "--prefix", "old/", "--topic", "changes") is not None
     log = data_directory(node) / "log"
     cluster.until("the log has its next file", lambda: any(log.glob("next*")))
     connection = cluster.connect()
