@@ -91,7 +91,8 @@ def two_of_five(table):
 def one_cut_link(table, from_leader=True, to_leader=True):
     """The link between root's leader and a member is cut. The clients of all nodes are served."""
     network = Network(table.cluster, 3, table.arguments)
-    leader, member, _ = nodes = table.fill(3)
+    nodes = table.fill(3)
+    _, leader, member = sorted(nodes, key=lambda it: it.metric("quorate_shards_led"))
     give_it_work(table, leader)
     cuts = [(leader, member)] * from_leader + [(member, leader)] * to_leader
     for caller, target in cuts:
@@ -295,9 +296,8 @@ def test_the_clusters_of_the_table_serve_every_api(cluster):
 
 
 def give_it_work(table, node):
-    """Has a node lead root, and waits until it leads a Redis shard and a partition."""
+    """Has a node lead root, and waits until it leads a partition. The balancer need not give it a Redis shard."""
     table[Topics].topic.await_leaders(table.cluster.nodes)
-    table.cluster.until(f"{node.name} leads a Redis shard", lambda: node.metric("quorate_shards_led") > 0)
     table.lead_root(node)
 
 
