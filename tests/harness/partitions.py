@@ -7,19 +7,22 @@ it heals, as with TCP. A cut link closes connections instead, so the nodes notic
 from __future__ import annotations
 
 import asyncio
+import os
 import re
+import socket
+import struct
 import threading
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property, partial
-from pathlib import Path
+from functools import partial
 
 from clusters import Cluster
 from local_cluster import free_base_port
 from nodes import PORTS_PER_NODE, Node
 
 RELAY_PORT_OFFSET = 9
+NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, INODE_OFFSET = 4, 20, 84
 
 
 class RelayedNode(Node):
@@ -39,18 +42,15 @@ class RelayedNode(Node):
 class Call:
     """One connection to the relay of `target`."""
 
-    nodes: Sequence[Node]
     target: Node
     to_caller: asyncio.StreamWriter
     # The node that the first frame names. A single call names none.
     origin: Node | None = None
 
-    @cached_property
-    def owner(self) -> Node | None:
-        """The node whose process has connected. On the second leg of a detour, that is not the origin."""
+    def is_from(self, node: Node) -> bool:
+        """Whether this node's process has connected. On the second leg of a detour, that is not the origin."""
         ports = (self.to_caller.get_extra_info(end)[1] for end in ("peername", "sockname"))
-        names = socket_names(*ports)
-        return next((node for node in self.nodes if has_socket(node, names)), None)
+        return has_socket(node, socket_name(*ports))
 
 
 class Network:
@@ -114,7 +114,7 @@ class Network:
 
         # A relay listens before its node is started.
         node = next((it for it in self.nodes if it.port == port), None)
-        if node is None or self.is_cut(call := Call(self.nodes, node, to_caller)):
+        if node is None or self.is_cut(call := Call(node, to_caller)):
             to_caller.transport.abort()
             return
         self.calls.add(call)
@@ -128,31 +128,35 @@ class Network:
         to_caller.close()
 
     def is_cut(self, call: Call) -> bool:
-        return any(target is call.target and caller is call.owner for caller, target in self.cuts)
+        return any(target is call.target and call.is_from(caller) for caller, target in self.cuts)
 
     def is_held(self, call: Call) -> bool:
-        """A split holds back all single calls, and a detour if any of its three nodes is on the other side."""
-        if not (side := self.side):
-            return False
-        return call.origin is None or len({node in side for node in (call.origin, call.owner, call.target) if node}) > 1
+        """A split holds back all single calls. Both legs of a detour name its origin, so a detour does not cross a split."""
+        side = self.side
+        return bool(side) and (call.origin is None or (call.origin in side) != (call.target in side))
 
 
-def socket_names(local_port: int, remote_port: int) -> set[str]:
-    """The TCP sockets between these ports, as the links in /proc/PID/fd name them."""
-    local, remote = f":{local_port:04X}", f":{remote_port:04X}"
-    # A read of the table may skip a row while other sockets close.
-    for _ in range(3):
-        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines())
-        if names := {f"socket:[{row[9]}]" for row in rows if row[1].endswith(local) and row[2].endswith(remote)}:
-            return names
-    return set()
+def socket_name(local_port: int, remote_port: int) -> str | None:
+    """The TCP socket between these ports, as the links in /proc/PID/fd name it.
+
+    It asks the kernel for this one socket, as sock_diag(7) describes. Reading /proc/net/tcp would hold up all relays for too long.
+    """
+    loopback = socket.inet_aton("127.0.0.1")
+    request = struct.pack("=BBxxi", socket.AF_INET, socket.IPPROTO_TCP, -1)
+    request += struct.pack("!HH16s16sIq", local_port, remote_port, loopback, loopback, 0, -1)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(struct.pack("=IHH8x", 16 + len(request), SOCK_DIAG_BY_FAMILY, 1) + request)
+        answer = kernel.recv(4096)
+    is_found = struct.unpack_from("=H", answer, 4)[0] == SOCK_DIAG_BY_FAMILY
+    return f"socket:[{struct.unpack_from('=I', answer, INODE_OFFSET)[0]}]" if is_found else None
 
 
-def has_socket(node: Node, names: Collection[str]) -> bool:
-    """Whether a node's process has one of these sockets. The process may have ended."""
+def has_socket(node: Node, name: str | None) -> bool:
+    """Whether a node's process has a socket. The process may have ended."""
+    folder = f"/proc/{node.process.pid}/fd"
     with suppress(OSError):
-        for descriptor in Path(f"/proc/{node.process.pid}/fd").iterdir():
+        for descriptor in reversed(os.listdir(folder)):
             with suppress(OSError):
-                if str(descriptor.readlink()) in names:
+                if os.readlink(f"{folder}/{descriptor}") == name:
                     return True
     return False
