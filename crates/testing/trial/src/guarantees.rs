@@ -33,7 +33,7 @@ pub struct Scenario {
 pub const SCENARIOS: [Scenario; 5] = [
     Scenario::of("leads_with_a_full_disk", 3, |_| {}, FULL_DISK),
     Scenario::of("is_ready_without_its_keys", 3, |it| it.eventual.page_elements = 1, NEW_DISK),
-    Scenario::of("keeps_the_given_replica_counts", 5, |_| {}, TWO_OF_FIVE),
+    Scenario::of("keeps_the_given_replica_counts", 5, |it| it.placement.interval /= 4, TWO_OF_FIVE),
     Scenario::of("shows_an_expiry_without_the_log", 3, |_| {}, SEEN_EXPIRY),
     Scenario::of("repairs_no_shard_with_a_planned_split", 4, give_up_soon, DEATH_IN_A_SPLIT),
 ];
@@ -112,16 +112,23 @@ const TWO_OF_FIVE: &[Step] = &[
             .for_each(|next| it.ask_leader(RequestBody::Loops(LoopRequest::Propose(next))));
         directory.feeds().count() == 1
     }),
-    ("ten seconds pass", |it| it.clients.now().since_start() > Duration::from_secs(10)),
+    ("five seconds pass", |it| it.clients.now().since_start() > Duration::from_secs(5)),
+    ("the balancer has made its copies", |it| {
+        it.directory().keyspaces().all(|keyspace| {
+            let count = keyspace.replicas as usize;
+            keyspace.shards.iter().all(|shard| !shard.is_moving() && shard.nodes().count() == count)
+        })
+    }),
     ("a replica of the topic, and one of the feed die", |it| {
         let directory = it.directory();
         let nodes = |name| directory.topic(name).into_iter().flat_map(|it| it.shards[0].nodes());
         let (of_pair, of_feed) = (Vec::from_iter(nodes("pair")), nodes("feed"));
         let victims = of_feed.filter(|node| !of_pair.contains(node)).take(1).chain([of_pair[0]]);
         victims.for_each(|node| it.kill(node));
+        it.notes.count = now(it).0;
         true
     }),
-    ("two seconds pass", |it| it.clients.now().since_start() > Duration::from_secs(12)),
+    ("two seconds pass", |it| now(it).0 > it.notes.count + 2_000),
     ("all shards have leaders", |it| {
         it.directory().placed().all(|shard| leader_of(shard.group(), it).is_some())
     }),

@@ -362,12 +362,12 @@ fn a_write_is_in_two_zones_while_two_answer(mutants: Mutants) {
     cluster.reconfigure(|topology| topology.zones = zones.clone());
     cluster.converge();
     let zone = move |node: NodeId| (node.0 - 1) / 3;
-    // Of the three homes, the first and the last are in one zone.
-    let [first, second, third] = cluster.machine(NodeId(1)).homes(b"q:a")[..] else {
-        panic!("a key has three homes")
-    };
-    assert_eq!([zone(third), zone(second)], [zone(first), 1 - zone(first)]);
-    cluster.hold(move |_, to, body| to == second && matches!(body, Body::Store(..)));
+    let mut homes = cluster.machine(NodeId(1)).homes(b"q:a").to_vec();
+    homes.sort();
+    // Two of the three homes are in one zone, and so is the middle one.
+    let first = homes[1];
+    let lone = homes.into_iter().find(|node| zone(*node) != zone(first)).expect("two zones");
+    cluster.hold(move |_, to, body| to == lone && matches!(body, Body::Store(..)));
     cluster.set(first, "q:a", "v");
     let mut elsewhere = cluster.ids().into_iter().filter(|node| zone(*node) != zone(first));
     assert!(elsewhere.any(|node| !cluster.elements(node).is_empty()), "{LOST} with its zone");

@@ -11,6 +11,7 @@ use quorate_node::{Config, DEFAULT_GROUP, Node};
 use quorate_raft::Membership;
 use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Ruin, Workload};
 
+use crate::kafka::files;
 use crate::members;
 use crate::testbed::Testbed;
 
@@ -112,6 +113,7 @@ impl Workload<Node> for Script {
         else {
             return;
         };
+        files::run_threads();
         self.polls += 1;
         let is_tick = self.polls.is_multiple_of(POLLS_PER_TICK);
         for node in clients.machines().into_iter().filter(|_| is_tick) {

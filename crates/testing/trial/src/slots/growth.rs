@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
-use quorate_node::directory::{Directory, PlacementChange, REPLICAS, ShardEntry};
+use quorate_node::directory::{Directory, Kind, PlacementChange, REPLICAS, ShardEntry};
 use quorate_node::service::{MemberChange, RequestBody};
 use quorate_node::{Config, DEFAULT_GROUP, Node, PlacementConfig};
 use quorate_raft::{Index, Membership, Raft};
@@ -333,9 +333,13 @@ pub(crate) fn unbalanced(
     let directories = cluster.live().map(|(_, node)| node.directory());
     let directory = directories.max_by_key(|directory| directory.version)?;
     let zone_of = zones::holders(root(cluster)?.committed_membership());
-    let replicas = zone_of.len().min(if replicas == 0 { REPLICAS } else { replicas } as usize);
+    let given = if replicas == 0 { REPLICAS } else { replicas };
     let zones: BTreeSet<&String> = zone_of.values().collect();
     for shard in directory.placed() {
+        // The cluster may give Kafka's shards more replicas than they were created with.
+        let keyspace = directory.keyspaces().find(|it| it.shards.contains(shard));
+        let kafka = keyspace.filter(|it| [Kind::COORDINATORS, Kind::TOPIC].contains(&it.kind));
+        let replicas = zone_of.len().min(kafka.map_or(given, |it| given.max(it.replicas)) as usize);
         let nodes: BTreeSet<NodeId> = shard.nodes().collect();
         let holders =
             cluster.live().filter(|(_, node)| members::raft_in(node, shard.group()).is_some());

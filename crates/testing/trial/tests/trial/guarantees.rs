@@ -5,10 +5,13 @@ use quorate_trial::guarantees::SCENARIOS;
 
 #[test]
 fn each_scenario_holds_and_catches_its_mutant() {
+    let mut faults = Vec::new();
     for scenario in &SCENARIOS {
-        assert_eq!(scenario.run(Mutants::NONE), Ok(()), "the scenario of {}", scenario.mutant);
-        let caught = scenario.run(Mutants::only(scenario.mutant));
-        let is_caught = caught.as_ref().is_err_and(|it| it.contains(scenario.broken_step));
-        assert!(is_caught, "{}: {caught:?}", scenario.mutant);
+        let sound = scenario.run(Mutants::NONE);
+        let mutated = scenario.run(Mutants::only(scenario.mutant));
+        if sound.is_err() || !mutated.as_ref().is_err_and(|it| it.contains(scenario.broken_step)) {
+            faults.push(format!("{}: {sound:?} without it, {mutated:?} with it", scenario.mutant));
+        }
     }
+    assert!(faults.is_empty(), "{faults:#?}");
 }
