@@ -247,7 +247,11 @@ impl Growth {
         if members.get(node).is_some() {
             let mut shards = directory.placed().chain(directory.retired());
             let waits = match self.departure {
-                Departure::LostAndReplaced => has_replicas,
+                // A shard that is to have a replica on every member has no place for a replacement.
+                Departure::LostAndReplaced => directory
+                    .keyspaces()
+                    .filter(|it| (it.replicas as usize) < zones::holders(members).len())
+                    .any(|it| it.shards.iter().any(|shard| shard.nodes().any(|at| at == node))),
                 Departure::DrainedFirst => {
                     !directory.placement().is_some_and(|it| it.is_draining(node))
                         || shards.any(|it| it.nodes().chain(it.leaving()).any(|at| at == node))
