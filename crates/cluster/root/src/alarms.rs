@@ -59,6 +59,7 @@ fn is_change(command: &Command) -> bool {
         | Command::DeleteRange(_)
         | Command::Txn(_)
         | Command::Compact(_)
+        | Command::CompactPrefix(_)
         | Command::LeaseGrant(_)
         | Command::LeaseRevoke(_) => true,
         Command::LeaseRenew(_)
@@ -77,6 +78,7 @@ pub fn takes_room(command: &Command) -> bool {
         Command::Txn(txn) => has_put(txn),
         Command::DeleteRange(_)
         | Command::Compact(_)
+        | Command::CompactPrefix(_)
         | Command::LeaseRevoke(_)
         | Command::LeaseRenew(_)
         | Command::Tick(_)

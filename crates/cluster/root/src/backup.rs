@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_engine::EngineError;
 use quorate_kv::request::{Event, KeyRange, LeaseId, Level, Revision};
+use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::dump::{Dump, Dumped, MEMORY_BYTES};
 use quorate_kv::store::{AuthDump, Store};
 
@@ -18,6 +19,7 @@ pub struct Backup {
     term: u64,
     revision: Revision,
     compact_revision: Revision,
+    prefix_compaction: PrefixCompaction,
     level: Level,
     directory: Bytes,
     gaps: Gaps,
@@ -42,6 +44,9 @@ pub struct Gaps {
 pub trait Contents: Send {
     /// The oldest revision that can be read; -1 before the first compaction.
     fn compact_revision(&self) -> Revision;
+
+    /// The last compaction of the reserved prefix.
+    fn prefix_compaction(&self) -> PrefixCompaction;
 
     /// Each lease with its time to live in seconds.
     ///
@@ -85,6 +90,10 @@ impl Contents for Dump {
         self.compact_revision
     }
 
+    fn prefix_compaction(&self) -> PrefixCompaction {
+        self.prefix_compaction
+    }
+
     fn leases(&self) -> Result<Vec<(LeaseId, i64)>, EngineError> {
         Dump::leases(self)
     }
@@ -113,6 +122,7 @@ impl Backup {
             term,
             revision: store.revision(),
             compact_revision: store.compact_revision(),
+            prefix_compaction: store.prefix_compaction(),
             level: store.level(),
             directory: store.directory().clone(),
             gaps: Gaps::default(),
@@ -147,6 +157,11 @@ impl Backup {
     /// The revision that root was last compacted to.
     pub fn compact_revision(&self) -> Revision {
         self.compact_revision
+    }
+
+    /// Root's last compaction of the reserved prefix.
+    pub fn prefix_compaction(&self) -> PrefixCompaction {
+        self.prefix_compaction
     }
 
     /// The cluster's feature level.

@@ -51,7 +51,8 @@ use crate::{Config, Root};
 /// | 13 | for eventual keys: zones on the ring, and names of disks |
 /// | 14 | the participants of Kafka transactions store their verdicts, and a recovered coordinator asks for them |
 /// | 15 | replica counts that the cluster chooses: of coordinators, of the topics of feeds, and of topics with two replicas |
-pub const LEVEL: Level = Level(15);
+/// | 16 | compactions of the service registry's prefix |
+pub const LEVEL: Level = Level(16);
 
 /// The level from which on there may be a Redis keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -90,6 +91,9 @@ pub const KAFKA_VERDICTS: Level = Level(14);
 /// The level from which on the cluster chooses some replica counts. A cluster with topics rises to it.
 pub const REPLICA_COUNTS: Level = Level(15);
 
+/// The level from which on the registry's history is compacted. A cluster rises to it if any member serves the registry.
+pub const REGISTRY: Level = quorate_kv::reserved::LEVEL;
+
 /// The level from which on a prefix of Redis keys may be eventual.
 pub const EVENTUAL: Level = Level(12);
 
@@ -117,7 +121,16 @@ impl Root {
                 needed.fold(KEYSPACES, Level::max)
             }
         };
-        self.config.level.min(self.config.level_needed.max(of_shards))
+        let needed = self.config.level_needed.max(of_shards);
+        let follows_others =
+            needed.max(self.store().level()) < REGISTRY && self.is_announced(REGISTRY);
+        self.config.level.min(if follows_others { REGISTRY } else { needed })
+    }
+
+    /// Whether some member has announced a level, or a higher one.
+    fn is_announced(&self, level: Level) -> bool {
+        let mut members = self.raft().committed_membership().members.values();
+        members.any(|member| MemberInfo::decode_or_default(&member.context).level >= level.0)
     }
 
     /// What the leader is yet to note about this node, so that the cluster's level can be raised.

@@ -14,7 +14,7 @@ use quorate_raft as raft;
 use crate::Root;
 use crate::backup::Backup;
 use crate::error::Error;
-use crate::levels::{KAFKA, KEYSPACES, REDIS_USERS};
+use crate::levels::{KAFKA, KEYSPACES, REDIS_USERS, REGISTRY};
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::members::{DATA_NODE_TOO_EARLY, MemberChange, Members};
 
@@ -172,6 +172,11 @@ impl Root {
                 | Command::Ledger(_)
         ) {
             return Err(Error::Unsupported("what is for nodes alone to propose"));
+        }
+        if matches!(command, Command::CompactPrefix(_)) && self.store().level() < REGISTRY {
+            return Err(Error::Unsupported(
+                "a compaction of the registry before all members are upgraded",
+            ));
         }
         if matches!(command, Command::Auth(AuthCommand::SetPassword { .. } | AuthCommand::Kafka(_)))
             && self.store().level() < KAFKA

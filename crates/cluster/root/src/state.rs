@@ -8,6 +8,7 @@ use quorate_engine::{BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, CompactResponse, Query, Response, Revision};
+use quorate_kv::reserved;
 use quorate_kv::store::{Allowance, Answered, Applied, Read, Store};
 use quorate_kv::wire::{self, WireError};
 use quorate_multiraft::directory::Directory;
@@ -91,6 +92,12 @@ impl State {
                     Response::Compact(CompactResponse { revision: self.store.revision() });
                 self.store.authorize(user, command).map(|()| Applied::whole(response))
             }
+            Command::CompactPrefix(revision) => {
+                self.store.authorize(user, command).and_then(|()| {
+                    let allowed = Command::CompactPrefix(self.prefix_hold().min(*revision));
+                    self.change(|store, next| store.apply_within(&allowed, next, None))
+                })
+            }
             // Permission is decided here: by all entries before this one, and by none after it.
             _ => self.store.authorize(user, command).and_then(|()| {
                 let reads = entry.id.map(|_| Allowance::SHORT);
@@ -106,6 +113,17 @@ impl State {
             && revision <= self.store.revision()
             && hold().is_some_and(|hold| hold < revision.0)
             && !self.config.mutants().has("compacts_past_a_feed")
+    }
+
+    /// The revision up to which the feeds of reserved keys have delivered.
+    fn prefix_hold(&self) -> Revision {
+        let Ok(directory) = Directory::read(self.store.directory().clone()) else {
+            return Revision(0);
+        };
+        let feeds = directory.feeds().map(|(_, feed)| feed);
+        let feeds =
+            feeds.filter(|it| it.is_live() && !it.is_redis && reserved::meets_prefix(&it.prefix));
+        feeds.map(|feed| Revision(feed.hold)).min().unwrap_or(Revision::LAST)
     }
 
     /// Where a revision comes from is decided here, and only here: it is counted, also for the writes of shards.
@@ -166,7 +184,7 @@ impl StateMachine for State {
             Err(StoreError::Storage(error)) => return Err(error.into()),
             Err(error) => return Ok(Some(Answer::Done { term, outcome: Err(error.into()) })),
         };
-        self.has_compacted |= matches!(command, Command::Compact(_));
+        self.has_compacted |= matches!(command, Command::Compact(_) | Command::CompactPrefix(_));
         self.expiries.note(&self.config, entry.raft, &command, &applied.response);
         let Some(id) = entry.id else { return Ok(None) };
         if !applied.is_whole() {

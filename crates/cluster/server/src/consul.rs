@@ -8,7 +8,7 @@ use quorate_agent::Agent;
 use quorate_api_consul::{BODY_BYTES_MAX, Config as ApiConfig, Service};
 use quorate_api_etcd::Face;
 use quorate_frontend::password::Passwords;
-use quorate_registry::layout::{PREFIX, Section};
+use quorate_registry::layout::Section;
 use tokio::sync::watch;
 
 use crate::auth_cache::AuthCache;
@@ -24,7 +24,7 @@ pub(crate) fn attach(
     stopped: &watch::Receiver<()>,
 ) -> (Face, Option<Arc<dyn DataView>>) {
     // Other members may serve the registry, or this one did earlier.
-    let face = face.with_reserved_prefix(PREFIX, (!config.consul).then(|| Section::Used.key("")));
+    let face = face.with_reserved_prefix((!config.consul).then(|| Section::Used.key("")));
     if !config.consul {
         return (face, None);
     }

@@ -606,6 +606,9 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     if config.kafka.is_some() {
         node.level_needed = node.level_needed.max(levels::REPLICA_COUNTS);
     }
+    if config.consul {
+        node.level_needed = node.level_needed.max(levels::REGISTRY);
+    }
     node
 }
 

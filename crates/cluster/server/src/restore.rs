@@ -201,6 +201,7 @@ pub fn restore_backend(
 ) -> Result<Restored, RestoreError> {
     fill(config, beginning, |engines, config| {
         found(engines, config, beginning, shards, backend.compact_revision(), |load| {
+            load.set_prefix_compaction(backend.prefix_compaction());
             for event in backend.changes() {
                 engines.add(load, &event?)?;
             }

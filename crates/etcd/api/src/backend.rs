@@ -7,6 +7,7 @@
 //! | `auth` | `authEnabled`, `authRevision` | |
 //! | `authUsers`, `authRoles` | the name | password and roles, or permissions |
 //! | `meta` | `finishedCompactRev`, `scheduledCompactRev` | a revision |
+//! | | `quoratePrefixCompactRev` | the compacted revision of the reserved prefix, which etcd ignores |
 //! | | `consistent_index`, `term`, `confState` | how much of etcd's log was applied |
 //! | `alarm`, `cluster`, `members`, `members_removed` | | |
 //!

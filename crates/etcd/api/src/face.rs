@@ -280,10 +280,10 @@ impl Face {
         Face { redis_passwords: Some(passwords), ..self }
     }
 
-    /// The same, but a deletion that does not name this prefix leaves its keys alone. The prefix must end with a slash.
+    /// The same, but a deletion that does not name the [reserved prefix](quorate_kv::reserved) leaves its keys alone.
     /// With a `marker`, that holds only while this key exists.
-    pub fn with_reserved_prefix(self, prefix: &'static str, marker: Option<bytes::Bytes>) -> Self {
-        Face { reserved: Some(Reserved::new(prefix, marker)), ..self }
+    pub fn with_reserved_prefix(self, marker: Option<bytes::Bytes>) -> Self {
+        Face { reserved: Some(Reserved { marker }), ..self }
     }
 
     /// The same, for a node that may also serve Kafka's clients. New passwords then get SCRAM verifiers.

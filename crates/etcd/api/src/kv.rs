@@ -55,7 +55,8 @@ impl Face {
         request: wire::DeleteRangeRequest,
     ) -> Result<wire::DeleteRangeResponse, Error> {
         let request = convert::delete_range_request(request);
-        let reserved = self.reserved.as_ref().filter(|it| it.is_covered_by(&request.range));
+        let reserved =
+            self.reserved.as_ref().filter(|_| quorate_kv::reserved::is_covered_by(&request.range));
         let answer = if let Some(reserved) = reserved
             && self.is_used(reserved).await?
         {
@@ -86,7 +87,7 @@ impl Face {
         &self,
         request: TxnRequest,
     ) -> Result<(Option<wire::ResponseHeader>, TxnResponse), Error> {
-        let reserved = match self.reserved.as_ref().filter(|it| it.is_covered_in(&request)) {
+        let reserved = match self.reserved.as_ref().filter(|_| Reserved::is_covered_in(&request)) {
             Some(reserved) if self.is_used(reserved).await? => Some(reserved),
             _ => None,
         };
@@ -104,7 +105,7 @@ impl Face {
         mut request: TxnRequest,
         reserved: Option<&Reserved>,
     ) -> Result<(u64, TxnResponse), Error> {
-        let splits = reserved.map(|it| it.split(&mut request)).unwrap_or_default();
+        let splits = reserved.map(|_| Reserved::split(&mut request)).unwrap_or_default();
         let answer = match reads_of(&request) {
             Reads::Writes => self.command(Command::Txn(request)).await?,
             Reads::Linearizable => self.query(Query::Txn(request), false).await?,

@@ -10,16 +10,14 @@ use quorate_kv::request::{
     DeleteRangeRequest, KeyRange, Operation, Query, RangeEnd, RangeRequest, Response, TxnRequest,
     TxnResponse,
 };
+use quorate_kv::reserved;
 use quorate_node::error::Error;
 
-/// The keys below a prefix that ends with a slash.
+/// Guards the [reserved] keys.
 #[derive(Clone, Debug)]
 pub(crate) struct Reserved {
-    prefix: Bytes,
-    /// The first key after them.
-    end: Bytes,
     /// The key that exists once the prefix is in use. None if it counts as used from the start.
-    marker: Option<Bytes>,
+    pub(crate) marker: Option<Bytes>,
 }
 
 /// The deletions that were split in the two blocks of a transaction, by their places in the client's request.
@@ -36,29 +34,11 @@ enum Split {
 }
 
 impl Reserved {
-    pub(crate) fn new(prefix: &'static str, marker: Option<Bytes>) -> Self {
-        let name = prefix.strip_suffix('/').expect("a reserved prefix ends with a slash");
-        // The character after the slash.
-        Reserved { prefix: prefix.into(), end: format!("{name}0").into(), marker }
-    }
-
-    /// Whether a range has all reserved keys, and does not name them. The prefix without its last slash names them too.
-    pub(crate) fn is_covered_by(&self, range: &KeyRange) -> bool {
-        let name = &self.prefix[..self.prefix.len() - 1];
-        range.start < self.prefix
-            && range.start != name
-            && match &range.end {
-                RangeEnd::Single => false,
-                RangeEnd::Before(end) => *end >= self.end,
-                RangeEnd::Unbounded => true,
-            }
-    }
-
     /// Whether a transaction has a deletion that covers the reserved keys.
-    pub(crate) fn is_covered_in(&self, txn: &TxnRequest) -> bool {
+    pub(crate) fn is_covered_in(txn: &TxnRequest) -> bool {
         txn.success.iter().chain(&txn.failure).any(|operation| match operation {
-            Operation::DeleteRange(delete) => self.is_covered_by(&delete.range),
-            Operation::Txn(nested) => self.is_covered_in(nested),
+            Operation::DeleteRange(delete) => reserved::is_covered_by(&delete.range),
+            Operation::Txn(nested) => Self::is_covered_in(nested),
             Operation::Range(_) | Operation::Put(_) => false,
         })
     }
@@ -73,22 +53,22 @@ impl Reserved {
     }
 
     /// Splits the deletions that cover the reserved keys.
-    pub(crate) fn split(&self, txn: &mut TxnRequest) -> Splits {
+    pub(crate) fn split(txn: &mut TxnRequest) -> Splits {
         Splits {
-            success: self.split_block(&mut txn.success),
-            failure: self.split_block(&mut txn.failure),
+            success: Self::split_block(&mut txn.success),
+            failure: Self::split_block(&mut txn.failure),
         }
     }
 
-    fn split_block(&self, block: &mut Vec<Operation>) -> Vec<(usize, Split)> {
+    fn split_block(block: &mut Vec<Operation>) -> Vec<(usize, Split)> {
         let mut splits = Vec::new();
         // From the end, so that an insertion moves no operation that is still to come.
         for place in (0..block.len()).rev() {
             match &mut block[place] {
-                Operation::DeleteRange(before) if self.is_covered_by(&before.range) => {
-                    let prefix = RangeEnd::Before(self.prefix.clone());
+                Operation::DeleteRange(before) if reserved::is_covered_by(&before.range) => {
+                    let prefix = RangeEnd::Before(reserved::PREFIX.into());
                     let end = std::mem::replace(&mut before.range.end, prefix);
-                    let range = KeyRange { start: self.end.clone(), end };
+                    let range = KeyRange { start: reserved::END.into(), end };
                     if range.is_empty() {
                         continue;
                     }
@@ -97,7 +77,7 @@ impl Reserved {
                     splits.push((place, Split::Deletion));
                 }
                 Operation::Txn(nested) => {
-                    let nested = self.split(nested);
+                    let nested = Self::split(nested);
                     if !(nested.success.is_empty() && nested.failure.is_empty()) {
                         splits.push((place, Split::Nested(nested)));
                     }

@@ -3,12 +3,14 @@
 use quorate_core::GroupId;
 use quorate_kv::ledger::Advance;
 use quorate_kv::request::Revision;
+use quorate_kv::reserved;
+use quorate_multiraft::directory::Directory;
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, FIRST_INDEX};
 use quorate_root::Root;
 
 use crate::machine::Entry;
-use crate::{RangeShard, Ranges};
+use crate::{KeyMap, RangeShard, Ranges};
 
 /// How many commits one entry names at most.
 const COMMITS_MAX: usize = 2048;
@@ -66,7 +68,9 @@ impl Ranges {
     /// Advances a shard if it is led from here, or its leader has not done it for a while: that node's replica of root may be
     /// stuck. With `tidies`, also if there is only something to remove.
     fn advance(&mut self, group: GroupId, tidies: bool, root: Option<&Root>, cx: &mut Context<'_>) {
-        let Some(advance) = self.due_advance(group, tidies, root) else { return };
+        let Some(advance) = self.due_advance(group, tidies, root, cx.host.directory()) else {
+            return;
+        };
         if let Some(replica) = self.shards.get_mut(group) {
             replica.state.is_advancing = true;
         }
@@ -76,13 +80,26 @@ impl Ranges {
 
     /// Any state of root will do, however old: a commit leaves the ledger only after the shard has applied it, and so before
     /// this entry.
-    fn due_advance(&self, group: GroupId, tidies: bool, root: Option<&Root>) -> Option<Advance> {
+    fn due_advance(
+        &self,
+        group: GroupId,
+        tidies: bool,
+        root: Option<&Root>,
+        directory: &Directory,
+    ) -> Option<Advance> {
         let replica = self.shards.get(group)?;
         let (ledger, store) = (self.commits(root)?, &replica.state.store);
         let (head, last, is_live) = (ledger.head(), ledger.last(group)?, ledger.is_live(group));
-        let kept = head.kept.min(head.kept_for_backups.unwrap_or(Revision::LAST));
+        let kept_for_backups = head.kept_for_backups.unwrap_or(Revision::LAST);
+        let kept = head.kept.min(kept_for_backups);
+        // Like the compaction of all keys, that of the reserved prefix follows the floor. Other shards are spared its entries.
+        let kept_in_prefix = Some(head.prefix_compacted.min(head.floor).min(kept_for_backups))
+            .filter(|kept| store.prefix_compaction().0 < *kept)
+            .filter(|_| directory.keys_of(group).is_some_and(|keys| reserved::meets(&keys)));
         let has_garbage = || {
-            store.compact_revision() < kept || store.has_staged_below(head.floor).unwrap_or(false)
+            store.compact_revision() < kept
+                || kept_in_prefix.is_some()
+                || store.has_staged_below(head.floor).unwrap_or(false)
         };
         let is_leader = replica.raft().is_leader();
         let is_left_behind = store.revision() < replica.state.last_commits[1];
@@ -99,7 +116,7 @@ impl Ranges {
         let commits = ledger.due(group, store.revision(), COMMITS_MAX);
         if commits.len() == COMMITS_MAX {
             let upto = commits.last()?.revision;
-            return Some(Advance { commits, upto, floor: 0, compacted: -1 });
+            return Some(Advance { commits, upto, compacted: -1, ..Advance::default() });
         }
         if commits.is_empty() && self.config.mutants().has("idle_shard_never_settles") {
             return None;
@@ -107,6 +124,7 @@ impl Ranges {
         // The children of a retired shard begin with its revision, and have all commits after it.
         let upto = if is_live { head.revision } else { last };
         let (floor, compacted) = (head.floor.0, kept.0);
-        Some(Advance { commits, upto: upto.0, floor, compacted })
+        let prefix_compacted = kept_in_prefix.unwrap_or_default().0;
+        Some(Advance { commits, upto: upto.0, floor, compacted, prefix_compacted })
     }
 }

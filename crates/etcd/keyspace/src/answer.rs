@@ -18,7 +18,7 @@ use quorate_kv::request::{
 use quorate_kv::store::Allowance;
 use quorate_root::error::Error;
 
-use crate::read::{self, Selection};
+use crate::read::{self, ReadPoint, Selection};
 use crate::tasks::Task;
 use crate::write::{Plan, write_of};
 
@@ -42,8 +42,9 @@ pub(crate) async fn read_past(task: &Task, plan: &Plan<'_>) -> Result<Past, Erro
     let mut past = Past { ranges: BTreeMap::new(), room: Allowance::TXN.bytes };
     for (place, operation) in plan.operations().into_iter().enumerate() {
         if let Operation::Range(request) = operation
-            && let Some(at) = request.revision.filter(|at| at.0 > 0)
+            && let Some(revision) = request.revision.filter(|at| at.0 > 0)
         {
+            let at = ReadPoint { revision, prefix_compaction: plan.prefix_compaction };
             past.ranges.insert(place, read::range(task, request, at, &mut past.room).await?);
         }
     }
@@ -121,15 +122,16 @@ impl Outcome<'_> {
         let writes_to = |operations: &[&Operation]| {
             operations.iter().filter_map(|it| write_of(it)).any(|write| write.span.meets(&span))
         };
+        let base = ReadPoint::exact(self.base);
         let (earlier, later) = self.operations.split_at(place);
         let Some(made) = self.made.filter(|_| writes_to(earlier)) else {
-            return read::range(task, request, self.base, &mut self.room).await;
+            return read::range(task, request, base, &mut self.room).await;
         };
         if !writes_to(later) {
-            return read::range(task, request, made, &mut self.room).await;
+            return read::range(task, request, ReadPoint::exact(made), &mut self.room).await;
         }
         let all = RangeRequest::of(request.range.clone());
-        let all = read::range(task, &all, self.base, &mut self.room).await?.kvs;
+        let all = read::range(task, &all, base, &mut self.room).await?.kvs;
         let kvs = replay(all, earlier, &request.range, made);
         let mut selection = Selection::new(request);
         let count = kvs.len();

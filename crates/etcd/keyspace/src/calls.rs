@@ -165,7 +165,7 @@ impl Ranges {
                     let needs = match &kind {
                         Kind::Keys(_) if mutants.has("reads_before_it_is_settled") => 0,
                         Kind::Changes(_) if mutants.has("reports_progress_before_events") => 0,
-                        Kind::Keys(wanted) => last.min(wanted.at),
+                        Kind::Keys(wanted) => last.min(wanted.at.max(wanted.prefix_compacted)),
                         Kind::Changes(wanted) => last.min(wanted.upto),
                         Kind::Bindings(_) => last,
                         Kind::Stage(_)
@@ -200,6 +200,7 @@ fn view_of(
     Ok(View {
         revision: store.revision(),
         compacted: store.compact_revision(),
+        prefix_compaction: store.prefix_compaction(),
         floor: store.ledger().map(Ledger::floor).unwrap_or_default(),
         level: store.level(),
         auth: store.auth().clone(),

@@ -13,6 +13,7 @@ use quorate_root::error::Error;
 
 use crate::KeyMap;
 use crate::messages::{ChangesWanted, Cursor, Item, Kind, Reply};
+use crate::read::ReadPoint;
 use crate::tasks::{Call, Task};
 
 /// The keys that some revisions have changed.
@@ -60,7 +61,7 @@ impl Written {
 /// room for, and at least one. It is `Conflict` if a shard was split or compacted meanwhile.
 pub(crate) async fn read(
     task: &Task,
-    (from, upto): (Revision, Revision),
+    (from, upto): (ReadPoint, Revision),
     portion: Portion,
     detail: Detail,
     keys: &[KeyRange],
@@ -81,11 +82,12 @@ pub(crate) async fn read(
     }
     let ask = |group| {
         let wanted = ChangesWanted {
-            from: Cursor { revision: from.0, ..Cursor::default() },
+            from: Cursor { revision: from.revision.0, ..Cursor::default() },
             upto: upto.0,
             prev_kv: detail == Detail::PreviousValues,
             spans: spans.remove(&group).filter(|_| keys != [KeyRange::all()]).unwrap_or_default(),
             keys_only: detail == Detail::Keys,
+            prefix_compacted: from.prefix_compaction.0.0,
         };
         let call = if is_urgent { Call::Probe } else { Call::Shard };
         (group, task.ask_by(call(group, Kind::Changes(wanted.clone()))), wanted)
@@ -131,6 +133,7 @@ pub(crate) async fn silent(task: &Task) -> Result<Vec<SilentShard>, Error> {
             prev_kv: false,
             spans: vec![Span::of(&KeyRange::only(&keys.start))],
             keys_only: true,
+            prefix_compacted: 0,
         };
         Some((SilentShard { keys, last }, task.ask_by(Call::Probe(group, Kind::Changes(wanted)))))
     };

@@ -18,6 +18,7 @@ pub(crate) struct Head {
     pub(crate) revision: Revision,
     pub(crate) floor: Revision,
     pub(crate) compacted: Revision,
+    pub(crate) prefix_compacted: Revision,
     /// See [`Store::kept_revision`].
     pub(crate) kept: Revision,
     /// The oldest revision that a backup still reads.
@@ -56,6 +57,7 @@ impl Head {
             revision: root.revision(),
             floor: root.ledger()?.floor(),
             compacted: root.compact_revision(),
+            prefix_compacted: root.prefix_compaction().0,
             kept: root.kept_revision(),
             kept_for_backups,
         })

@@ -6,7 +6,7 @@ use quorate_root::error::Error;
 
 use crate::KeyMap;
 use crate::messages::{KeysWanted, Kind};
-use crate::read::Scan;
+use crate::read::{ReadPoint, Scan};
 use crate::tasks::Task;
 
 /// The keys of so many conditions are read at one time. Each may have a long value.
@@ -58,7 +58,7 @@ pub(crate) async fn all_hold(
 }
 
 async fn scan(task: &Task, compare: &Compare, at: Revision) -> Result<Finding, Error> {
-    let (mut scan, mut is_empty) = (Scan::new(&compare.range, at), true);
+    let (mut scan, mut is_empty) = (Scan::new(&compare.range, ReadPoint::exact(at)), true);
     while let Some((kvs, _)) = scan.next(task, usize::MAX, !needs_value(compare)).await? {
         is_empty &= kvs.is_empty();
         if !kvs.iter().all(|kv| compare.holds_for(Some(kv))) {

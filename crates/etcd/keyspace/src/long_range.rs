@@ -24,7 +24,7 @@ use quorate_root::long_read::{LongRead, Reader};
 
 use crate::background::Job;
 use crate::messages::Kind;
-use crate::read::{KEYS_AT_ONCE, Selection};
+use crate::read::{KEYS_AT_ONCE, ReadPoint, Selection};
 use crate::remote::{self, Fetch};
 use crate::{KeyMap, Ranges, RangesRequest};
 
@@ -36,7 +36,7 @@ const HELD_FOR: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LongRange {
     request: RangeRequest,
-    at: Revision,
+    at: ReadPoint,
     /// Root's revision and term, for the answer's header.
     now: Revision,
     term: u64,
@@ -72,7 +72,7 @@ enum Rest {
 }
 
 impl LongRange {
-    pub(crate) fn new(request: RangeRequest, at: Revision, now: Revision) -> Self {
+    pub(crate) fn new(request: RangeRequest, at: ReadPoint, now: Revision) -> Self {
         LongRange { request, at, now, term: 0, mark: Arc::default() }
     }
 
@@ -92,7 +92,7 @@ impl Ranges {
         root.pass_on(Ok(Response::Range(counted)));
         read.term = root.raft().term().0;
         if root.store().level() >= RESERVATIONS {
-            let wanted = (read.at, read.request.range.clone(), Arc::downgrade(&read.mark));
+            let wanted = (read.at.revision, read.request.range.clone(), Arc::downgrade(&read.mark));
             self.holds.wanted.push(wanted);
             self.ask_for_holds(self.holds.wanted.len() - 1, root);
         }
@@ -146,7 +146,8 @@ impl Paged {
         keys_only: bool,
     ) -> Result<Option<Page>, Error> {
         let Some(range) = rest.take() else { return Ok(None) };
-        let request = PageRequest { range: range.clone(), at: self.read.at, take, keys_only };
+        let ReadPoint { revision: at, prefix_compaction } = self.read.at;
+        let request = PageRequest { range: range.clone(), at, prefix_compaction, take, keys_only };
         let page = remote::page(&self.fetch, RangesRequest::Page(request))?;
         *rest = page.next.clone().map(|start| KeyRange { start, ..range });
         Ok(Some(page))
@@ -168,7 +169,8 @@ impl Paged {
                     return Ok(None);
                 };
                 *fetched += keys.len();
-                let wanted = RangesRequest::Fetch { keys: keys.to_vec(), at: self.read.at };
+                let ReadPoint { revision: at, prefix_compaction } = self.read.at;
+                let wanted = RangesRequest::Fetch { keys: keys.to_vec(), at, prefix_compaction };
                 remote::page(&self.fetch, wanted)?.kvs
             }
         };
@@ -298,10 +300,11 @@ mod tests {
             STORE.with(|store| {
                 let page = match request {
                     RangesRequest::Page(request) => store.page(&request, PAGE)?,
-                    RangesRequest::Fetch { keys, at } => {
+                    RangesRequest::Fetch { keys, at, prefix_compaction } => {
                         let only = |key| PageRequest {
                             range: KeyRange::only(key),
                             at,
+                            prefix_compaction,
                             take: 1,
                             keys_only: false,
                         };
@@ -338,7 +341,8 @@ mod tests {
             let Response::Range(expected) = store.query(&Query::Range(request.clone()))? else {
                 unreachable!("a read has a range for its answer");
             };
-            let read = LongRange::new(request.clone(), at, now).read_by(fetch.clone());
+            let read =
+                LongRange::new(request.clone(), ReadPoint::exact(at), now).read_by(fetch.clone());
             let bytes = expected.kvs.iter().map(|kv| kv.value.len()).sum();
             let RangeResponse { revision, count, more, .. } = expected;
             let measure = Measure { revision, count, more, kvs: expected.kvs.len(), bytes };

@@ -70,6 +70,9 @@ pub(crate) struct KeysWanted {
     pub(crate) take: u64,
     #[prost(bool, tag = "4")]
     pub(crate) keys_only: bool,
+    /// Since level 16.
+    #[prost(int64, tag = "5")]
+    pub(crate) prefix_compacted: i64,
 }
 
 /// A page of the keys that are bound to leases.
@@ -98,6 +101,9 @@ pub(crate) struct ChangesWanted {
     pub(crate) spans: Vec<Span>,
     #[prost(bool, tag = "5")]
     pub(crate) keys_only: bool,
+    /// The compaction of the reserved prefix that the reader knows of. Since level 16.
+    #[prost(int64, tag = "6")]
+    pub(crate) prefix_compacted: i64,
 }
 
 /// Where a page begins: at a key, at a lease and a key, or at a revision and a place in it.

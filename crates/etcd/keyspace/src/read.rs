@@ -8,6 +8,7 @@ use quorate_kv::ledger::Span;
 use quorate_kv::request::{
     KeyRange, KeyValue, RangeEnd, RangeRequest, RangeResponse, Revision, SortOrder, SortTarget,
 };
+use quorate_kv::reserved::{self, PrefixCompaction};
 use quorate_kv::store::Allowance;
 use quorate_multiraft::ROOT;
 use quorate_root::error::Error;
@@ -22,14 +23,37 @@ const GATHERED_BYTES_MAX: usize = 4 << 20;
 /// How many single keys are asked for at one time.
 pub(crate) const KEYS_AT_ONCE: usize = 64;
 
+/// The revision of a read, and the compaction of the reserved prefix that the reader knows of. A shard refuses the read if it has
+/// dropped more than that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReadPoint {
+    pub(crate) revision: Revision,
+    pub(crate) prefix_compaction: PrefixCompaction,
+}
+
+impl ReadPoint {
+    /// For a read that needs every key as it was at a revision.
+    pub(crate) fn exact(revision: Revision) -> Self {
+        ReadPoint { revision, prefix_compaction: PrefixCompaction::NONE }
+    }
+
+    fn question(self, keys: &KeyRange, take: usize, keys_only: bool) -> Kind {
+        let compacted = self.prefix_compaction.0;
+        let is_affected = self.revision < compacted && reserved::meets(keys);
+        let prefix_compacted = if is_affected { compacted.0 } else { 0 };
+        let (span, at, take) = (Span::of(keys), self.revision.0, take as u64);
+        Kind::Keys(KeysWanted { span, at, take, keys_only, prefix_compacted })
+    }
+}
+
 /// A pass over a range at one revision, page by page. It goes on in the new shards if one is split meanwhile.
 pub(crate) struct Scan {
     rest: Option<KeyRange>,
-    at: Revision,
+    at: ReadPoint,
 }
 
 impl Scan {
-    pub(crate) fn new(range: &KeyRange, at: Revision) -> Self {
+    pub(crate) fn new(range: &KeyRange, at: ReadPoint) -> Self {
         Scan { rest: (!range.is_empty()).then(|| range.clone()), at }
     }
 
@@ -48,9 +72,8 @@ impl Scan {
         while let Some(rest) = self.rest.clone() {
             let first = task.directory().ranges_over(&rest).next();
             let (group, part) = first.unwrap_or((ROOT, rest.clone()));
-            let (span, at) = (Span::of(&part), self.at.0);
-            let wanted = KeysWanted { span, at, take: take as u64, keys_only };
-            let Some(reply) = task.ask(group, Kind::Keys(wanted)).await? else {
+            let Some(reply) = task.ask(group, self.at.question(&part, take, keys_only)).await?
+            else {
                 // Without shards, root itself was asked, and has shards now that this node can't read.
                 if group == ROOT && task.directory().ranges().is_empty() {
                     return Err(Error::NoLeader);
@@ -74,7 +97,7 @@ pub(crate) async fn first(
     range: &KeyRange,
     at: Revision,
 ) -> Result<Option<KeyValue>, Error> {
-    let mut scan = Scan::new(range, at);
+    let mut scan = Scan::new(range, ReadPoint::exact(at));
     while let Some((mut kvs, _)) = scan.next(task, 1, true).await? {
         if !kvs.is_empty() {
             return Ok(kvs.pop());
@@ -87,15 +110,14 @@ pub(crate) async fn first(
 pub(crate) async fn keys(
     task: &Task,
     keys: &[Bytes],
-    at: Revision,
+    at: ReadPoint,
 ) -> Result<Vec<KeyValue>, Error> {
     let mut kvs = Vec::new();
     for some in keys.chunks(KEYS_AT_ONCE) {
         let ask = |key| {
             let range = KeyRange::only(key);
             let group = task.directory().ranges_over(&range).next().map_or(ROOT, |it| it.0);
-            let wanted = KeysWanted { span: Span::of(&range), at: at.0, take: 1, keys_only: false };
-            (task.ask(group, Kind::Keys(wanted)), range)
+            (task.ask(group, at.question(&range, 1, false)), range)
         };
         for (reply, range) in some.iter().map(ask).collect::<Vec<_>>() {
             match reply.await? {
@@ -115,29 +137,29 @@ pub(crate) async fn keys(
 pub(crate) async fn range(
     task: &Task,
     request: &RangeRequest,
-    at: Revision,
+    at: ReadPoint,
     room: &mut usize,
 ) -> Result<RangeResponse, Error> {
     let selection = select(task, request, at, Allowance::TXN.bytes - *room, *room).await?;
     let selection = selection.ok_or(StoreError::AnswerTooLarge)?;
     *room -= selection.bytes;
-    Ok(selection.finish(at))
+    Ok(selection.finish(at.revision))
 }
 
 /// Executes a read at a revision; none if its answer is too long to be gathered.
 pub(crate) async fn short_range(
     task: &Task,
     request: &RangeRequest,
-    at: Revision,
+    at: ReadPoint,
 ) -> Result<Option<RangeResponse>, Error> {
-    Ok(select(task, request, at, 0, GATHERED_BYTES_MAX).await?.map(|it| it.finish(at)))
+    Ok(select(task, request, at, 0, GATHERED_BYTES_MAX).await?.map(|it| it.finish(at.revision)))
 }
 
 /// Passes over a read's range, for a task that holds so many bytes already. It gives up when the answer outgrows the room.
 async fn select<'a>(
     task: &Task,
     request: &'a RangeRequest,
-    at: Revision,
+    at: ReadPoint,
     held: usize,
     room: usize,
 ) -> Result<Option<Selection<'a>>, Error> {

@@ -68,7 +68,7 @@ impl RangeState {
             self.delete(range)?;
         }
         let (upto, floor, compacted) = (first.0, first.0, first.0);
-        self.store.advance(&Advance { commits: Vec::new(), upto, floor, compacted })?;
+        self.store.advance(&Advance { upto, floor, compacted, ..Advance::default() })?;
         Ok(true)
     }
 

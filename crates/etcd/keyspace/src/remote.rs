@@ -12,6 +12,7 @@ use quorate_core::CollectMap;
 use quorate_engine::EngineError;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Event, KeyRange, KeyValue, LeaseId, RangeEnd, Revision, after};
+use quorate_kv::reserved::{self, PrefixCompaction};
 use quorate_kv::store::dump::{Dumped, MEMORY_BYTES};
 use quorate_kv::store::{
     Allowance, AuthDump, Changes, Detail, Page, PageRequest, Portion, Store, hash_of_event,
@@ -22,6 +23,7 @@ use quorate_root::backup::{Backup, Contents};
 use quorate_root::error::Error;
 use quorate_root::long_read::LongDigest;
 
+use crate::read::ReadPoint;
 use crate::{RangesReply, RangesRequest, Written};
 
 /// Asks the node, and waits for the answer.
@@ -43,25 +45,36 @@ const RANGES_MAX: usize = 4096;
 fn changes(
     fetch: &Fetch,
     (from, upto): (Revision, Revision),
+    prefix_compaction: PrefixCompaction,
     portion: Portion,
     detail: Detail,
     keys: Vec<KeyRange>,
     is_urgent: bool,
 ) -> Result<Changes, Error> {
-    match fetch(RangesRequest::Changes { from, upto, portion, detail, keys, is_urgent })? {
+    match fetch(RangesRequest::Changes {
+        from,
+        upto,
+        portion,
+        detail,
+        keys,
+        is_urgent,
+        prefix_compaction,
+    })? {
         RangesReply::Changes(changes) => Ok(changes),
         other => unreachable!("the node answered a request for changes with {other:?}"),
     }
 }
 
 /// The changes of some keys, as [`History::read_wanted`] gives them. It first finds out which keys were written, so that no other
-/// value travels to this node. A shard without a wanted change is not waited for.
+/// value travels to this node. A shard without a wanted change is not waited for. The changes that `prefix_compaction` drops
+/// are left out.
 ///
 /// # Errors
 /// `Compacted`, or why a shard could not be read.
 pub fn wanted_changes(
     fetch: &Fetch,
     (from, upto): (Revision, Revision),
+    prefix_compaction: PrefixCompaction,
     portion: Portion,
     prev_kv: bool,
     wanted: Wanted<'_>,
@@ -72,7 +85,7 @@ pub fn wanted_changes(
             other => unreachable!("the node answered a request for written keys with {other:?}"),
         };
     let read = |revisions, detail, keys| {
-        changes(fetch, revisions, portion, detail, keys, wanted.is_urgent)
+        changes(fetch, revisions, prefix_compaction, portion, detail, keys, wanted.is_urgent)
     };
     let written = match written {
         Some(written) => written,
@@ -133,9 +146,10 @@ pub fn history(history: History, fetch: impl FnOnce() -> Fetch) -> History {
     if !history.is_sharded {
         return history;
     }
-    let fetch = fetch();
+    let (fetch, prefix_compaction) = (fetch(), history.prefix_compaction);
     history.read_by(move |from, upto, portion, prev_kv, wanted| {
-        wanted_changes(&fetch, (from, upto), portion, prev_kv, wanted).map_err(unread)
+        wanted_changes(&fetch, (from, upto), prefix_compaction, portion, prev_kv, wanted)
+            .map_err(unread)
     })
 }
 
@@ -156,7 +170,7 @@ pub fn digest(digest: LongDigest, fetch: Fetch) -> LongDigest {
 struct Versions {
     fetch: Fetch,
     keys: KeyRange,
-    compacted: Revision,
+    compacted: ReadPoint,
     /// Where the next page of keys begins.
     key: Option<Bytes>,
     /// The revisions whose changes are yet to be read.
@@ -168,11 +182,11 @@ impl Versions {
     fn new(
         fetch: Fetch,
         keys: KeyRange,
-        compacted: Revision,
+        compacted: ReadPoint,
         from: Revision,
         upto: Revision,
     ) -> Self {
-        let key = (compacted.0 > 0).then(|| keys.start.clone());
+        let key = (compacted.revision.0 > 0).then(|| keys.start.clone());
         Versions { fetch, keys, compacted, key, from: from.max(Revision(1)), upto }
     }
 
@@ -180,8 +194,9 @@ impl Versions {
     fn next(&mut self) -> Result<Option<Vec<Event>>, EngineError> {
         if let Some(start) = self.key.clone() {
             let range = KeyRange { start, end: self.keys.end.clone() };
+            let ReadPoint { revision: at, prefix_compaction } = self.compacted;
             let request =
-                PageRequest { range, at: self.compacted, take: usize::MAX, keys_only: false };
+                PageRequest { range, at, prefix_compaction, take: usize::MAX, keys_only: false };
             let Page { kvs, next, .. } =
                 page(&self.fetch, RangesRequest::Page(request)).map_err(unread)?;
             self.key = next;
@@ -195,6 +210,7 @@ impl Versions {
         let changes = changes(
             &self.fetch,
             (self.from, self.upto),
+            self.compacted.prefix_compaction,
             PORTION,
             Detail::Values,
             vec![self.keys.clone()],
@@ -211,10 +227,14 @@ impl Versions {
 
 /// A sum over all that can be read from one revision to another. It does not depend on where shards end.
 fn digest_of_shards(fetch: Fetch, compacted: Revision, upto: Revision) -> Result<u64, EngineError> {
-    let mut versions = Versions::new(fetch, KeyRange::all(), compacted, compacted.next(), upto);
     let mut sum = hash_of_revisions(compacted, upto);
-    while let Some(events) = versions.next()? {
-        sum = events.iter().map(hash_of_event).fold(sum, u64::wrapping_add);
+    // The reserved keys come first, because their next compaction may be only seconds away.
+    for keys in [reserved::keys()].into_iter().chain(reserved::other_keys()) {
+        let mut versions =
+            Versions::new(fetch.clone(), keys, ReadPoint::exact(compacted), compacted.next(), upto);
+        while let Some(events) = versions.next()? {
+            sum = events.iter().map(hash_of_event).fold(sum, u64::wrapping_add);
+        }
     }
     Ok(sum)
 }
@@ -274,10 +294,13 @@ impl Oldest {
 
 impl Merged {
     pub(crate) fn new(root: Box<dyn Contents>, revision: Revision, fetch: Fetch) -> Self {
-        let compacted = root.compact_revision();
+        let compacted = ReadPoint {
+            revision: root.compact_revision(),
+            prefix_compaction: root.prefix_compaction(),
+        };
         Merged::of(
             root,
-            Versions::new(fetch, KeyRange::all(), compacted, compacted, revision),
+            Versions::new(fetch, KeyRange::all(), compacted, compacted.revision, revision),
             MEMORY_BYTES,
         )
     }
@@ -285,15 +308,16 @@ impl Merged {
     /// The versions of some keys between two revisions, without leases and users.
     pub(crate) fn of_range(
         keys: KeyRange,
-        (compacted, upto): (Revision, Revision),
+        (compacted, upto): (ReadPoint, Revision),
         memory_bytes: usize,
         fetch: Fetch,
     ) -> Self {
         let mut empty = Store::in_memory().dump();
-        empty.compact_revision = compacted;
+        empty.compact_revision = compacted.revision;
+        empty.prefix_compaction = compacted.prefix_compaction;
         Merged::of(
             Box::new(empty),
-            Versions::new(fetch, keys, compacted, compacted, upto),
+            Versions::new(fetch, keys, compacted, compacted.revision, upto),
             memory_bytes,
         )
     }
@@ -307,16 +331,21 @@ impl Merged {
     }
 
     fn end_pass(&mut self) {
-        let Versions { fetch, keys, compacted: at, .. } = self.survey.clone();
+        let Versions { fetch, keys, compacted, .. } = self.survey.clone();
+        let at = compacted.revision;
         let has_more;
         (self.old, has_more) = self.oldest.take();
-        self.pass = has_more.then(|| Versions::new(fetch, keys, at, at, Revision(at.0 - 1)));
+        self.pass = has_more.then(|| Versions::new(fetch, keys, compacted, at, Revision(at.0 - 1)));
     }
 }
 
 impl Contents for Merged {
     fn compact_revision(&self) -> Revision {
         self.root.compact_revision()
+    }
+
+    fn prefix_compaction(&self) -> PrefixCompaction {
+        self.root.prefix_compaction()
     }
 
     fn leases(&self) -> Result<Vec<(LeaseId, i64)>, EngineError> {
@@ -334,7 +363,7 @@ impl Contents for Merged {
         };
         for event in &events {
             show(event);
-            if event.kv.mod_revision < self.survey.compacted {
+            if event.kv.mod_revision < self.survey.compacted.revision {
                 self.oldest.add(event);
             }
         }
@@ -364,7 +393,8 @@ impl Contents for Merged {
             let Some(events) = self.changes.next()? else { return Ok(Dumped::All) };
             events.into()
         } else {
-            let request = RangesRequest::Fetch { keys: wanted, at: self.survey.compacted };
+            let ReadPoint { revision: at, prefix_compaction } = self.survey.compacted;
+            let request = RangesRequest::Fetch { keys: wanted, at, prefix_compaction };
             page(&self.survey.fetch, request).map_err(unread)?.kvs.into_iter().map(put).collect()
         };
         Ok(Dumped::Nothing)

@@ -10,6 +10,7 @@ use quorate_kv::ledger::Commit;
 use quorate_kv::request::{
     Command, KeyRange, LeasesResponse, Query, RangeResponse, Response, Revision,
 };
+use quorate_kv::reserved::{self, PrefixCompaction};
 use quorate_kv::store::{Changes, Detail, Page, PageRequest, Portion};
 use quorate_kv::watch::SilentShard;
 use quorate_root::error::Error;
@@ -19,7 +20,7 @@ use quorate_root::{KeyOperation, KeyRequest, Root};
 use crate::changes::Written;
 use crate::endings::{self, Ender};
 use crate::long_range::LongRange;
-use crate::read::{self, Scan};
+use crate::read::{self, ReadPoint, Scan};
 use crate::tasks::{Output, Task, View};
 use crate::write::{self, Plan};
 use crate::{Contention, KeyMap, Ranges, answer, background, changes, leases, splits};
@@ -69,6 +70,8 @@ pub enum RangesRequest {
         keys: Vec<KeyRange>,
         /// Whether to give up soon if a shard does not answer.
         is_urgent: bool,
+        /// The compaction of the reserved prefix that the reader knows of.
+        prefix_compaction: PrefixCompaction,
     },
     /// Give the keys of such changes, if root's ledger has them. No shard is asked.
     Written {
@@ -91,6 +94,8 @@ pub enum RangesRequest {
         keys: Vec<Bytes>,
         /// The revision.
         at: Revision,
+        /// The compaction of the reserved prefix that the reader knows of.
+        prefix_compaction: PrefixCompaction,
     },
 }
 
@@ -252,7 +257,8 @@ async fn answer_query(
     let revision = view.revision;
     Ok(Outcome::Whole(match query {
         Query::Range(request) => {
-            let at = readable(&view, request.revision.filter(|at| at.0 > 0).unwrap_or(revision))?;
+            let at = request.revision.filter(|at| at.0 > 0).unwrap_or(revision);
+            let at = readable(&view, &request.range, at)?;
             let Some(range) = read::short_range(task, request, at).await? else {
                 return Ok(Outcome::Long(Box::new(LongRange::new(request.clone(), at, revision))));
             };
@@ -280,11 +286,11 @@ async fn answer_query(
 }
 
 /// Refuses a revision that can't be read.
-fn readable(view: &View, at: Revision) -> Result<Revision, StoreError> {
+fn readable(view: &View, keys: &KeyRange, at: Revision) -> Result<ReadPoint, StoreError> {
     match at {
         at if at > view.revision => Err(StoreError::FutureRevision),
-        at if at < view.compacted => Err(StoreError::Compacted),
-        at => Ok(at),
+        at if at < view.compacted_in(keys) => Err(StoreError::Compacted),
+        revision => Ok(ReadPoint { revision, prefix_compaction: view.prefix_compaction }),
     }
 }
 
@@ -311,7 +317,16 @@ async fn answer_request(
         RangesRequest::Confirm { member } => {
             return background::confirm(task, member).await.map(|()| RangesReply::Done);
         }
-        RangesRequest::Changes { from, upto, portion, detail, keys, is_urgent } => {
+        RangesRequest::Changes {
+            from,
+            upto,
+            portion,
+            detail,
+            keys,
+            is_urgent,
+            prefix_compaction,
+        } => {
+            let from = ReadPoint { revision: from, prefix_compaction };
             let changes = read_changes(task, (from, upto), portion, detail, &keys, is_urgent).await;
             return changes.map(RangesReply::Changes);
         }
@@ -325,14 +340,14 @@ async fn answer_request(
             return Ok(RangesReply::Written { written, parts });
         }
         RangesRequest::Silent => return changes::silent(task).await.map(RangesReply::Silent),
-        RangesRequest::Page(PageRequest { range, at, take, keys_only }) => {
-            let mut scan = Scan::new(&range, at);
+        RangesRequest::Page(PageRequest { range, at, prefix_compaction, take, keys_only }) => {
+            let mut scan = Scan::new(&range, ReadPoint { revision: at, prefix_compaction });
             let page = scan.next(task, take, keys_only).await.map(Option::unwrap_or_default);
             let next = scan.rest().map(|rest| rest.start.clone());
             page.map(|(kvs, count)| RangesReply::Page(Page { kvs, count, next }))
         }
-        RangesRequest::Fetch { keys, at } => {
-            let kvs = read::keys(task, &keys, at).await;
+        RangesRequest::Fetch { keys, at, prefix_compaction } => {
+            let kvs = read::keys(task, &keys, ReadPoint { revision: at, prefix_compaction }).await;
             kvs.map(|kvs| RangesReply::Page(Page { count: kvs.len(), kvs, next: None }))
         }
     };
@@ -345,7 +360,7 @@ async fn answer_request(
 
 async fn read_changes(
     task: &Task,
-    (from, upto): (Revision, Revision),
+    (from, upto): (ReadPoint, Revision),
     portion: Portion,
     detail: Detail,
     keys: &[KeyRange],
@@ -354,7 +369,15 @@ async fn read_changes(
     task.attempts(async |before| {
         match changes::read(task, (from, upto), portion, detail, keys, is_urgent).await {
             Err(Error::Store(StoreError::Conflict)) if before > 0 => {
-                readable(&task.view(true, Some(Vec::new())).await?, from)?;
+                let view = task.view(true, Some(Vec::new())).await?;
+                readable(&view, &KeyRange::all(), from.revision)?;
+                if keys.iter().any(reserved::meets) {
+                    readable(
+                        &view,
+                        &reserved::keys(),
+                        from.revision.max(from.prefix_compaction.0),
+                    )?;
+                }
                 Err(StoreError::Conflict.into())
             }
             outcome => outcome,

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use quorate_core::GroupId;
 use quorate_engine::EngineError;
 use quorate_kv::request::{Event, KeyRange, LeaseId, Revision};
+use quorate_kv::reserved::{self, PrefixCompaction};
 use quorate_kv::store::AuthDump;
 use quorate_kv::store::dump::{Dump, Dumped, MEMORY_BYTES};
 use quorate_multiraft::directory::ShardEntry;
@@ -18,6 +19,7 @@ use quorate_multiraft::{FIRST_INDEX, ROOT};
 use quorate_root::Root;
 use quorate_root::backup::{Backup, Contents, Gaps, read_through};
 
+use crate::read::ReadPoint;
 use crate::remote::{Fetch, Merged};
 use crate::{KeyMap, Ranges};
 
@@ -33,14 +35,14 @@ pub struct Source {
     pub bytes: u64,
     /// It has applied all commits up to this revision.
     applied: Revision,
-    compacted: Revision,
+    compacted: ReadPoint,
     open: Arc<dyn Fn(Wanted) -> Box<dyn Contents> + Send + Sync>,
 }
 
 /// The versions that are read of a source. It may give more.
 struct Wanted {
     keys: KeyRange,
-    compacted: Revision,
+    compacted: ReadPoint,
     upto: Revision,
     memory_bytes: usize,
 }
@@ -56,7 +58,7 @@ struct Part {
 /// The leases and users of root, and the versions of all parts in the order of their revisions.
 struct Salvaged {
     root: Box<dyn Contents>,
-    compacted: Revision,
+    compacted: ReadPoint,
     upto: Revision,
     unsurveyed: VecDeque<Part>,
     parts: Vec<Part>,
@@ -65,8 +67,12 @@ struct Salvaged {
 }
 
 impl Source {
-    /// A shard that other members serve, and that keeps its history from `compacted` on.
-    pub fn remote(group: GroupId, compacted: Revision, fetch: Fetch) -> Self {
+    /// A shard that other members serve, and that keeps as much history as this backup of root.
+    pub fn remote(group: GroupId, root: &Backup, fetch: Fetch) -> Self {
+        let compacted = ReadPoint {
+            revision: root.compact_revision(),
+            prefix_compaction: root.prefix_compaction(),
+        };
         let open = move |Wanted { keys, compacted, upto, memory_bytes }| -> Box<dyn Contents> {
             Box::new(Merged::of_range(keys, (compacted, upto), memory_bytes, fetch.clone()))
         };
@@ -74,10 +80,15 @@ impl Source {
     }
 
     fn local(group: GroupId, dump: Dump, bytes: u64) -> Self {
-        let (applied, compacted) = (dump.revision, dump.compact_revision);
+        let applied = dump.revision;
+        let compacted = ReadPoint {
+            revision: dump.compact_revision,
+            prefix_compaction: dump.prefix_compaction,
+        };
         let open = move |wanted: Wanted| -> Box<dyn Contents> {
             let mut dump = dump.clone().within(wanted.memory_bytes);
-            dump.compact_revision = wanted.compacted;
+            dump.compact_revision = wanted.compacted.revision;
+            dump.prefix_compaction = wanted.compacted.prefix_compaction;
             Box::new(dump)
         };
         Source { group, bytes, applied, compacted, open: Arc::new(open) }
@@ -124,9 +135,14 @@ pub fn salvage(backup: Backup, root: &mut Root, sources: &[Source]) -> Backup {
         }
     }
     let upto = parts.iter().map(|(_, settled, _)| *settled).fold(newest, Revision::min);
-    let compacted = parts.iter().map(|(.., source)| source.compacted);
+    let compacted = parts.iter().map(|(.., source)| source.compacted.revision);
     let compacted = compacted.fold(backup.compact_revision().min(upto), Revision::max);
-    let (upto, memory_bytes) = (upto.max(compacted), MEMORY_BYTES / parts.len().max(1));
+    let of_prefix = parts.iter().filter(|(keys, ..)| reserved::meets(keys));
+    let prefix_compaction =
+        of_prefix.map(|(.., source)| source.compacted.prefix_compaction).max().unwrap_or_default();
+    let upto = upto.max(prefix_compaction.of_all_keys(compacted));
+    let compacted = ReadPoint { revision: compacted, prefix_compaction };
+    let memory_bytes = MEMORY_BYTES / parts.len().max(1);
     let stale = parts.iter().filter(|(_, settled, _)| *settled < upto);
     let stale = stale.map(|(keys, settled, _)| (keys.clone(), *settled)).collect();
     let is_behind = upto < newest || parts.iter().any(|(_, settled, _)| *settled < upto);
@@ -193,7 +209,11 @@ impl Eq for Source {}
 
 impl Contents for Salvaged {
     fn compact_revision(&self) -> Revision {
-        self.compacted
+        self.compacted.revision
+    }
+
+    fn prefix_compaction(&self) -> PrefixCompaction {
+        self.compacted.prefix_compaction
     }
 
     fn leases(&self) -> Result<Vec<(LeaseId, i64)>, EngineError> {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_core::{GroupId, RequestId};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, LeaseId, Revision};
+use quorate_kv::reserved::{self, PrefixCompaction};
 use quorate_kv::store::{Allowance, Detail, PageRequest, Portion, Store};
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, FIRST_INDEX, Failure};
@@ -30,6 +31,7 @@ pub(crate) fn read(store: &Store, kind: &Kind) -> Result<Reply, StoreError> {
             let request = PageRequest {
                 range: wanted.span.range(),
                 at: Revision(wanted.at),
+                prefix_compaction: PrefixCompaction(Revision(wanted.prefix_compacted)),
                 take: usize::try_from(wanted.take).unwrap_or(usize::MAX),
                 keys_only: wanted.keys_only,
             };
@@ -69,8 +71,20 @@ pub(crate) fn read(store: &Store, kind: &Kind) -> Result<Reply, StoreError> {
                 wanted.spans.is_empty()
                     || wanted.spans[..behind].last().is_some_and(|it| it.holds(key))
             };
-            let page =
-                store.page_of_changes(from, Revision(wanted.upto), CHANGES, detail, &is_wanted)?;
+            let wants_reserved = wanted.spans.is_empty()
+                || wanted.spans.iter().any(|span| reserved::meets(&span.range()));
+            let known = match wants_reserved {
+                true => PrefixCompaction(Revision(wanted.prefix_compacted)),
+                false => store.prefix_compaction(),
+            };
+            let page = store.page_of_changes(
+                from,
+                Revision(wanted.upto),
+                known,
+                CHANGES,
+                detail,
+                &is_wanted,
+            )?;
             let changes = page.events.into_iter().map(|(order, event)| Item {
                 prev_kv: event.prev_kv.map(Version::from),
                 is_deletion: event.is_deletion,

@@ -11,7 +11,7 @@ use quorate_root::levels::RESERVATIONS;
 
 use crate::KeyMap;
 use crate::messages::Kind;
-use crate::read::Scan;
+use crate::read::{ReadPoint, Scan};
 use crate::tasks::{Task, View};
 
 /// A sample has between so many keys and twice as many.
@@ -136,7 +136,7 @@ async fn sample(
 ) -> Result<(Vec<(u64, Bytes)>, u64), Error> {
     // The step between two kept keys doubles whenever there are too many.
     let (mut sample, mut step, mut total) = (Vec::<(u64, Bytes)>::new(), 1, 0);
-    let mut scan = Scan::new(range, Revision::LAST);
+    let mut scan = Scan::new(range, ReadPoint::exact(Revision::LAST));
     while let Some((kvs, _)) = scan.next(task, usize::MAX, !is_by_size).await? {
         for kv in kvs {
             if sample.last().is_none_or(|(before, _)| total >= before + step) {

@@ -11,7 +11,8 @@ use quorate_core::{GroupId, Mutants, RequestId};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{BATCHES, Cover, Holder, Verdict};
-use quorate_kv::request::{Command, LeaseId, LeaseStatus, Level, Response, Revision};
+use quorate_kv::request::{Command, KeyRange, LeaseId, LeaseStatus, Level, Response, Revision};
+use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::{Allowance, AuthTable};
 use quorate_kv::wire;
 use quorate_multiraft::directory::Directory;
@@ -75,6 +76,7 @@ pub(crate) enum Answer {
 pub(crate) struct View {
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
+    pub(crate) prefix_compaction: PrefixCompaction,
     pub(crate) floor: Revision,
     pub(crate) level: Level,
     pub(crate) auth: Arc<AuthTable>,
@@ -89,6 +91,11 @@ pub(crate) struct View {
 }
 
 impl View {
+    /// The revision before which a range cannot be read.
+    pub(crate) fn compacted_in(&self, range: &KeyRange) -> Revision {
+        self.prefix_compaction.of_range(range, self.compacted)
+    }
+
     /// Whether a key may be bound to a lease that was asked for.
     pub(crate) fn has_lease(&self, id: LeaseId) -> bool {
         id == LeaseId(0) || self.leases.get(&id).is_some_and(|it| it.left_seconds.is_some())

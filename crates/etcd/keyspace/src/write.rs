@@ -15,6 +15,7 @@ use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyRange, LeaseId, Operation, PutRequest, Response, Revision,
     TxnRequest, TxnResponse,
 };
+use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::wire;
 use quorate_root::error::Error;
 use quorate_root::levels::NEEDS;
@@ -52,6 +53,8 @@ pub(crate) struct Plan<'a> {
     operations: &'a [Operation],
     /// One for each transaction among the operations, in order.
     nested: Vec<Plan<'a>>,
+    /// The compaction against which the revisions of its reads were checked.
+    pub(crate) prefix_compaction: PrefixCompaction,
 }
 
 impl<'a> Plan<'a> {
@@ -71,7 +74,9 @@ impl<'a> Plan<'a> {
                 Operation::Range(range) => match range.revision {
                     None | Some(Revision(0)) => {}
                     Some(at) if at > view.revision => return Err(StoreError::FutureRevision.into()),
-                    Some(at) if at < view.compacted => return Err(StoreError::Compacted.into()),
+                    Some(at) if at < view.compacted_in(&range.range) => {
+                        return Err(StoreError::Compacted.into());
+                    }
                     Some(_) => {}
                 },
                 Operation::Put(put) => check_put(task, view, put, commit).await?,
@@ -81,7 +86,7 @@ impl<'a> Plan<'a> {
                 }
             }
         }
-        Ok(Plan { succeeded, operations, nested })
+        Ok(Plan { succeeded, operations, nested, prefix_compaction: view.prefix_compaction })
     }
 
     /// The reads, puts and deletions in the order in which they are executed.

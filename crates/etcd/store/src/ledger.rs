@@ -257,6 +257,9 @@ pub struct Advance {
     /// The oldest revision that is still read.
     #[prost(int64, tag = "4")]
     pub compacted: i64,
+    /// The oldest revision at which the reserved keys are still read. Since level 16.
+    #[prost(int64, tag = "5")]
+    pub prefix_compacted: i64,
 }
 
 /// A commit that a shard is to apply.

@@ -15,6 +15,7 @@ pub mod error;
 pub mod ledger;
 pub mod lock_queue;
 pub mod request;
+pub mod reserved;
 pub mod store;
 pub mod validate;
 pub mod watch;

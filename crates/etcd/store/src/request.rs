@@ -441,6 +441,8 @@ pub enum Command {
     Txn(TxnRequest),
     /// A compaction.
     Compact(CompactRequest),
+    /// A compaction of the [reserved prefix](crate::reserved) alone, at this revision.
+    CompactPrefix(Revision),
     /// A lease is granted.
     LeaseGrant(LeaseGrantRequest),
     /// A lease ends, with the keys that are bound to it.

@@ -61,6 +61,7 @@ pub fn validate<'a>(request: impl Into<Request<'a>>, operations_max: usize) -> R
         },
         Request::Command(
             Command::Compact(_)
+            | Command::CompactPrefix(_)
             | Command::LeaseRevoke(_)
             | Command::LeaseRenew(_)
             | Command::Tick(_)

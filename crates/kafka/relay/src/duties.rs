@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use quorate_kv::request::{Command, CompactRequest, Revision};
+use quorate_kv::reserved;
 use quorate_node::directory::Feed;
 
 use crate::delivery::Target;
@@ -15,6 +16,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// Without a compaction that waits, history is released in so many steps for each bound. Each is a change of the directory.
 const STEPS_OF_A_BOUND: u64 = 8;
+/// The registry compacts its history by itself, so a feed of its keys also releases history at every so many checks.
+const CHECKS_PER_REGISTRY_RELEASE: u32 = 100;
 
 /// Runs until it is dropped. A step that fails is taken again.
 pub async fn run(host: &impl Host) {
@@ -26,8 +29,8 @@ pub async fn run(host: &impl Host) {
         }
     };
     let history = async {
-        loop {
-            release_history(host).await.ok();
+        for check in (1..=CHECKS_PER_REGISTRY_RELEASE).cycle() {
+            release_history(host, check == CHECKS_PER_REGISTRY_RELEASE).await.ok();
             host.sleep(CHECK_EVERY).await;
         }
     };
@@ -67,12 +70,16 @@ async fn configure(host: &impl Host, configured: u64) -> Result<u64, Interruptio
 }
 
 /// Moves the holds of etcd's feeds, and makes the compaction that they have put off.
-async fn release_history(host: &impl Host) -> Result<(), Interruption> {
+async fn release_history(host: &impl Host, releases_registry: bool) -> Result<(), Interruption> {
     let (status, directory) = (host.status().await?, host.directory(false).await?);
     let (deferred, mut feeds) = (directory.deferred_compaction(), Vec::new());
     for (_, feed) in directory.feeds() {
         if feed.is_live() && !feed.is_redis && feed.start.is_some() {
-            feeds.push(move_hold(host, feed, status.revision.0, deferred));
+            let is_awaited = releases_registry
+                && status.level >= reserved::LEVEL
+                && reserved::meets_prefix(&feed.prefix);
+            let wanted = if is_awaited { status.revision.0 } else { deferred };
+            feeds.push(move_hold(host, feed, status.revision.0, wanted));
         }
     }
     join_all(feeds).await;

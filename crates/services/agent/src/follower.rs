@@ -15,6 +15,7 @@ use quorate_frontend::node_client::Ranged;
 use quorate_frontend::tasks;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, RangeRequest, Revision};
+use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::{Changes, Portion};
 use quorate_kv::watch::{History, Known, Wanted};
 use quorate_node::error::Error;
@@ -88,7 +89,8 @@ impl Follower {
         while let from = self.agent.read(View::revision).next()
             && from <= history.now
         {
-            let is_kept = from > history.compacted || from > history.whole_after;
+            let is_kept = (from > history.compacted || from > history.whole_after)
+                && from > history.prefix_compaction.0;
             let read = (self.has_seen_keys && is_kept).then(|| self.changes(&history, from));
             match read {
                 None | Some(Err(Error::Store(StoreError::Compacted))) => {
@@ -115,7 +117,14 @@ impl Follower {
         let (upto, wanted) = (history.now, Wanted::new(&layout::everything, &holds));
         if history.is_sharded {
             // This tells a compaction from other errors, which the history does not.
-            remote::wanted_changes(&self.agent.node().fetch(), (from, upto), PORTION, false, wanted)
+            remote::wanted_changes(
+                &self.agent.node().fetch(),
+                (from, upto),
+                PrefixCompaction::NONE,
+                PORTION,
+                false,
+                wanted,
+            )
         } else {
             Ok(history.read_wanted(from, upto, PORTION, false, wanted)?)
         }
@@ -127,7 +136,8 @@ impl Follower {
         if !history.is_sharded || self.agent.read(View::is_loaded) {
             return Ok(());
         }
-        let (mut low, mut high, mut newest) = (history.compacted.0.max(1), history.now.0, None);
+        let compacted = history.prefix_compaction.of_all_keys(history.compacted);
+        let (mut low, mut high, mut newest) = (compacted.0.max(1), history.now.0, None);
         while low <= high {
             let middle = low + (high - low) / 2;
             let count = RangeRequest { count_only: true, ..local_read(Some(Revision(middle))) };

@@ -10,9 +10,11 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_frontend::node_client::Ranged;
 use quorate_frontend::tasks;
-use quorate_kv::request::RangeRequest;
+use quorate_kv::request::{Command, RangeRequest, Revision};
+use quorate_node::error::Error;
 use quorate_registry::duties::{Duties, TOMBSTONES_MAX};
 use quorate_registry::layout;
+use quorate_registry::retention::{Retention, Sample};
 use quorate_registry::write::Write;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -27,6 +29,7 @@ const DUTIES_EVERY_MAX: Duration = Duration::from_secs(1);
 /// The search for duties shares its thread with the node. After a long one, the pause is so many times as long.
 const DUTIES_PAUSE_FACTOR: u32 = 20;
 const DUTIES_IN_FLIGHT_MAX: usize = 128;
+const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
 /// Root's leader, as one node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,8 +87,35 @@ async fn lead(agent: Arc<Agent>) {
         tokio::select! {
             _ = leadership.changed() => {}
             () = run_duties(&agent, leader == Some(agent.me())), if leader.is_some() => {}
+            () = compact_history(&agent), if leader == Some(agent.me()) => {}
         }
     }
+}
+
+/// Never returns.
+async fn compact_history(agent: &Agent) {
+    let (mut retention, began) = (Retention::default(), Instant::now());
+    loop {
+        let (revision, replaced_bytes) =
+            agent.read(|view| (view.revision(), view.replaced_bytes()));
+        let at_ms = began.elapsed().as_millis() as u64;
+        if let Some(due) = retention.due(Sample { at_ms, revision, replaced_bytes }) {
+            match compact(agent, due.revision).await {
+                Ok(true) => retention.compacted(due),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::debug!(%error, "the registry's history is not compacted yet")
+                }
+            }
+        }
+        sleep(SAMPLE_EVERY).await;
+    }
+}
+
+/// Returns whether the compaction has reached the revision. A change feed may hold it back.
+async fn compact(agent: &Agent, revision: Revision) -> Result<bool, Error> {
+    agent.node().command(Command::CompactPrefix(revision)).await?;
+    Ok(agent.node().history(None).await?.prefix_compaction.0 >= revision)
 }
 
 /// Never returns. A duty that fails is due again in the next round.

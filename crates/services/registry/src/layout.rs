@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_kv::request::{KeyRange, RangeEnd};
 
 /// The beginning of every key of the registry.
-pub const PREFIX: &str = "/quorate/registry/";
+pub const PREFIX: &str = quorate_kv::reserved::PREFIX;
 
 /// The longest id, service name or configuration key, in bytes.
 pub const NAME_BYTES_MAX: usize = 2048;

@@ -8,6 +8,7 @@
 //! | [`topic`] | says which queries a change concerns |
 //! | [`mod@write`] | the writes, and the [`Writer`](write::Writer) that turns one into etcd commands |
 //! | [`duties`] | finds the writes that root's leader makes by itself |
+//! | [`retention`] | decides when the registry's history is compacted |
 //! | [`probing`] | decides which node runs an HTTP or TCP check, when, and what it writes |
 //!
 //! What must never live here: I/O, a clock, randomness, and the wire formats of HTTP and DNS.
@@ -19,6 +20,7 @@ pub mod layout;
 mod plan;
 pub mod probing;
 pub mod records;
+pub mod retention;
 pub mod topic;
 pub mod view;
 pub mod write;

@@ -88,6 +88,7 @@ pub struct View {
     /// The revision of the registry's last change. Other etcd writes do not move it.
     pub(crate) changed_at: Revision,
     bytes: usize,
+    replaced_bytes: u64,
     stamps: [BTreeMap<Name, Stamp>; Section::COUNT],
     instances: Records<Instance>,
     checks: Records<Check>,
@@ -138,6 +139,11 @@ impl View {
     /// Whether the registry has no keys.
     pub fn is_empty(&self) -> bool {
         self.stamps.iter().all(BTreeMap::is_empty)
+    }
+
+    /// About the size of all versions that writes and deletions have replaced, in bytes. It only rises.
+    pub fn replaced_bytes(&self) -> u64 {
+        self.replaced_bytes
     }
 
     /// About the memory that it takes, in bytes.

@@ -159,6 +159,7 @@ pub(crate) fn backend(bytes: &[u8]) {
     let Ok(backend) = whole() else { return };
     let engine = AnyEngine::in_memory();
     let mut load = Load::begin(engine, backend.compact_revision()).expect("it is empty");
+    load.set_prefix_compaction(backend.prefix_compaction());
     for event in backend.changes() {
         if load.add(&event.expect("it was read before")).is_err() {
             // A key is too long for the engine.

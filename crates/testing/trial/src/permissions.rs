@@ -64,6 +64,7 @@ impl Needs {
             Command::LeaseGrant(_)
             | Command::LeaseRevoke(_)
             | Command::LeaseRenew(_)
+            | Command::CompactPrefix(_)
             | Command::Tick(_)
             | Command::RaiseLevel(_)
             | Command::SetDirectory(_)

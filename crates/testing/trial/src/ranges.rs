@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
 use quorate_kv::request::{KeyRange, Level, Revision};
+use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::{DELETED_AT_ONCE, Detail, Portion};
 use quorate_node::error::Error;
 use quorate_node::ranges::{RangesReply, RangesRequest};
@@ -252,6 +253,7 @@ impl RangeTrial {
         let portion = Portion { changes: *clients.rng().pick(&[1, 5, 1000]), bytes: usize::MAX };
         let (from, upto) = (self.watched[watcher].next(), Revision::LAST);
         let request = RangesRequest::Changes {
+            prefix_compaction: PrefixCompaction::NONE,
             from,
             upto,
             portion,

@@ -296,6 +296,7 @@ fn command(command: &Command) -> String {
         Command::LeaseGrant(grant) => format!("grant({},{} s)", grant.id.0, grant.ttl_seconds),
         Command::LeaseRevoke(id) => format!("revoke({})", id.0),
         Command::LeaseRenew(id) => format!("renew({})", id.0),
+        Command::CompactPrefix(revision) => format!("compact_prefix({})", revision.0),
         Command::Tick(tick) => format!("tick({} ms from {})", tick.by_ms, tick.from_ms),
         Command::Auth(change) => format!("{change:?}"),
         Command::RaiseLevel(raise) => format!("raise to level {}", raise.level.0),

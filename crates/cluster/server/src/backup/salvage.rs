@@ -81,15 +81,19 @@ async fn sources(node: &NodeClient, before: &Backup) -> Result<Vec<Source>, Stri
     for group in directory.ranges().iter().map(|shard| shard.group()) {
         let keys = directory.keys_of(group).filter(|_| sources.iter().all(|it| it.group != group));
         let Some(keys) = keys else { continue };
-        let read =
-            PageRequest { range: keys, at: before.revision(), take: usize::MAX, keys_only: false };
+        let read = PageRequest {
+            range: keys,
+            at: before.revision(),
+            prefix_compaction: before.prefix_compaction(),
+            take: usize::MAX,
+            keys_only: false,
+        };
         let read = RangesRequest::Page(read);
-        let (node, kept) = (node.clone(), before.compact_revision());
+        let (node, source) = (node.clone(), Source::remote(group, before, node.fetch()));
         probes.spawn(async move {
             let answer =
                 node.pass_on(NodeRequest::new(DEFAULT_GROUP, RequestBody::Ranges(read))).await;
-            matches!(answer, Ok(NodeResponse::Ranges(Ok(_))))
-                .then(|| Source::remote(group, kept, node.fetch()))
+            matches!(answer, Ok(NodeResponse::Ranges(Ok(_)))).then_some(source)
         });
     }
     sources.extend(probes.join_all().await.into_iter().flatten());

@@ -9,13 +9,15 @@ use quorate_bolt::{Bolt, BoltError, Bucket, Entry, ReadAt};
 use quorate_kv::auth::redis::RedisUser;
 use quorate_kv::auth::{PasswordHash, TokenKey};
 use quorate_kv::request::{Event, KeyValue, LeaseId, Revision};
+use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::{AuthDump, UserDump};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KAFKA_ACL, KEY,
-    LEASE, Lease, META, REDIS_GUARD, REDIS_USER, Role, SCHEDULED_COMPACTION, User, parse_revision,
+    LEASE, Lease, META, PREFIX_COMPACTION, REDIS_GUARD, REDIS_USER, Role, SCHEDULED_COMPACTION,
+    User, parse_revision,
 };
 use crate::auth::permission;
 use crate::proto::mvccpb;
@@ -47,6 +49,7 @@ pub struct Backend<R> {
     /// The last compaction that etcd finished, and the last one that it began; -1 if there is none.
     finished: Revision,
     scheduled: Revision,
+    prefix_compaction: PrefixCompaction,
 }
 
 /// A summary of a file's content.
@@ -82,25 +85,32 @@ impl<R: ReadAt> Backend<R> {
         let bolt = Bolt::open(source, bytes)?;
         let keys = bolt.bucket(KEY)?.ok_or(BackendError::NotEtcd)?;
         let none = Revision(-1);
-        let backend = Backend { bolt, keys, finished: none, scheduled: none };
+        let mut prefix_compaction = PrefixCompaction::NONE;
+        let backend = Backend { bolt, keys, finished: none, scheduled: none, prefix_compaction };
         let (mut finished, mut scheduled) = (none, none);
         for entry in backend.entries(META)? {
             let Entry { key, value, .. } = entry?;
             let compaction = match &key[..] {
                 FINISHED_COMPACTION => &mut finished,
                 SCHEDULED_COMPACTION => &mut scheduled,
+                PREFIX_COMPACTION => &mut prefix_compaction.0,
                 _ => continue,
             };
             let revision = parse_revision(&value);
             *compaction = revision.ok_or(damaged(META, "a compaction has no revision"))?.0;
         }
-        Ok(Backend { finished, scheduled, ..backend })
+        Ok(Backend { finished, scheduled, prefix_compaction, ..backend })
     }
 
     /// The oldest revision that can be read; -1 before the first compaction. An unfinished compaction counts, since etcd
     /// finishes it before it serves.
     pub fn compact_revision(&self) -> Revision {
         self.finished.max(self.scheduled)
+    }
+
+    /// The last compaction of the reserved prefix.
+    pub fn prefix_compaction(&self) -> PrefixCompaction {
+        self.prefix_compaction
     }
 
     /// All changes in the order of their revisions, including those that an unfinished compaction has not removed yet.
@@ -208,7 +218,7 @@ impl<R: ReadAt> Backend<R> {
         self.leases()?;
         self.users_and_roles()?;
         let compact_revision = self.compact_revision();
-        let revision = compact_revision.max(Revision(1));
+        let revision = self.prefix_compaction.of_all_keys(compact_revision).max(Revision(1));
         let mut summary = Summary { hash: 0, revision, compact_revision, live_keys: 0, bytes: 0 };
         let mut live = LiveKeys::default();
         for bucket in self.bolt.buckets() {
@@ -235,7 +245,8 @@ impl<R: ReadAt> Backend<R> {
     /// Counts the next change.
     fn count(&self, event: &Event, live: &mut LiveKeys) {
         let Event { is_deletion, kv, .. } = event;
-        let is_compacted = kv.mod_revision <= self.compact_revision();
+        let is_compacted =
+            kv.mod_revision <= self.prefix_compaction.of_key(&kv.key, self.compact_revision());
         if is_compacted && self.finished < self.scheduled {
             let mut hasher = DefaultHasher::new();
             kv.key.hash(&mut hasher);

@@ -27,6 +27,7 @@ pub(super) const REDIS_GUARD: &[u8] = b"redisGuard";
 pub(super) const CONF_STATE: &[u8] = b"confState";
 pub(super) const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 pub(super) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
+pub(super) const PREFIX_COMPACTION: &[u8] = b"quoratePrefixCompactRev";
 pub(super) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 pub(super) const TERM: &[u8] = b"term";
 

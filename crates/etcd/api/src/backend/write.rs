@@ -9,14 +9,16 @@ use quorate_core::NodeId;
 use quorate_engine::EngineError;
 use quorate_kv::auth::PasswordHash;
 use quorate_kv::request::{Event, Revision};
+use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::dump::Dumped;
 use quorate_kv::store::{AuthDump, UserDump};
 use quorate_node::backup::Contents;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, CONF_STATE, CONSISTENT_INDEX,
-    FINISHED_COMPACTION, KAFKA_ACL, KEY, LEASE, Lease, META, OTHERS, REDIS_GUARD, REDIS_USER,
-    REVISION_BYTES, Role, SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES, User, revision_key,
+    FINISHED_COMPACTION, KAFKA_ACL, KEY, LEASE, Lease, META, OTHERS, PREFIX_COMPACTION,
+    REDIS_GUARD, REDIS_USER, REVISION_BYTES, Role, SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES,
+    User, revision_key,
 };
 use crate::auth::permission_to_wire;
 use crate::convert;
@@ -178,7 +180,12 @@ impl BackendWriter {
             meta.push((FINISHED_COMPACTION.to_vec(), revision.clone()));
             meta.push((SCHEDULED_COMPACTION.to_vec(), revision));
         }
+        let of_prefix = self.contents.prefix_compaction();
+        if of_prefix > PrefixCompaction::NONE {
+            meta.push((PREFIX_COMPACTION.to_vec(), revision_key(of_prefix.0, 0, false)));
+        }
         meta.push((TERM.to_vec(), first));
+        meta.sort_unstable();
         meta
     }
 

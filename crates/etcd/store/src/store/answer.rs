@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::request::{
     DeleteRangeResponse, LeaseId, LeaseStatus, Query, RangeRequest, Response, Revision, TxnRequest,
 };
+use crate::reserved::PrefixCompaction;
 
 /// A state of the store, to be read.
 #[derive(Clone, Copy)]
@@ -24,13 +25,15 @@ pub(super) struct State<'a> {
     /// Its revision, and the oldest that can be read.
     pub(super) now: Revision,
     pub(super) compacted: Revision,
+    pub(super) prefix_compaction: PrefixCompaction,
     /// The number of keys that hold a value, if that is known.
     pub(super) live_keys: Option<usize>,
 }
 
 impl<'a> State<'a> {
     pub(super) fn reading(self, request: &'a RangeRequest) -> Reading<'a> {
-        Reading { map: self.map, request, now: self.now, upto: None, live_keys: self.live_keys }
+        let State { map, now, live_keys, prefix_compaction, .. } = self;
+        Reading { map, request, now, upto: None, live_keys, prefix_compaction }
     }
 
     /// Reads what an answer lacks. The command has taken effect, so an engine that cannot be read is `AnswerUnreadable`.
@@ -46,8 +49,13 @@ impl<'a> State<'a> {
         let mut operations = Vec::new();
         list_operations(&mut response, &mut operations);
         let mut allowance = Allowance::TXN;
-        for Blank { operation, request, now, upto } in &blanks {
-            let reading = Reading { now: *now, upto: Some(*upto), ..self.reading(request) };
+        for Blank { operation, request, now, upto, prefix_compaction } in &blanks {
+            let reading = Reading {
+                now: *now,
+                upto: Some(*upto),
+                prefix_compaction: *prefix_compaction,
+                ..self.reading(request)
+            };
             match &mut operations[*operation] {
                 // What was deleted is told in any case, as it is where a deletion is small.
                 Response::DeleteRange(deleted) => {
@@ -110,6 +118,8 @@ pub(super) struct Blank {
     pub(super) now: Revision,
     /// The last change before the operation.
     pub(super) upto: Place,
+    /// The compaction as of the operation. A later command of the same batch must not change the answer.
+    pub(super) prefix_compaction: PrefixCompaction,
 }
 
 /// The result of a request to read.
@@ -128,13 +138,15 @@ pub(super) struct FrozenState {
     range_tombstones: Vec<RangeTombstone>,
     now: Revision,
     compacted: Revision,
+    prefix_compaction: PrefixCompaction,
     live_keys: Option<usize>,
 }
 
 impl FrozenState {
     pub(super) fn state(&self) -> State<'_> {
         let map = Map::new(&self.view).hidden_by(&self.range_tombstones);
-        State { map, now: self.now, compacted: self.compacted, live_keys: self.live_keys }
+        let FrozenState { now, compacted, prefix_compaction, live_keys, .. } = *self;
+        State { map, now, compacted, prefix_compaction, live_keys }
     }
 }
 
@@ -180,6 +192,7 @@ impl Store {
             map: self.map(),
             now: self.meta.revision,
             compacted: self.meta.compacted,
+            prefix_compaction: self.prefix_compaction(),
             live_keys: self.known_live_keys(),
         }
     }
@@ -230,6 +243,7 @@ impl Store {
             range_tombstones: self.range_tombstones.clone(),
             now: self.meta.revision,
             compacted: self.meta.compacted,
+            prefix_compaction: self.prefix_compaction(),
             live_keys: self.known_live_keys(),
         }
     }

@@ -122,6 +122,10 @@ impl Store {
             Command::DeleteRange(delete) => Response::DeleteRange(self.delete_range(delete, step)?),
             Command::Txn(txn) => Response::Txn(self.carry_out_txn(txn, step)?),
             Command::Compact(compact) => Response::Compact(self.compact(compact)?),
+            Command::CompactPrefix(revision) => {
+                self.compact_prefix(*revision)?;
+                Response::Ticked
+            }
             Command::LeaseGrant(grant) => Response::LeaseGrant(self.grant_lease(grant)?),
             Command::LeaseRevoke(id) => Response::LeaseRevoke(self.revoke_lease(*id, step)?),
             Command::LeaseRenew(id) => Response::LeaseRenew(self.renew_lease(*id)?),
@@ -150,6 +154,7 @@ fn may_write(command: &Command) -> bool {
         Command::Txn(txn) => !is_read_only(txn),
         Command::Ledger(command) => matches!(command, LedgerCommand::Commit(_)),
         Command::Compact(_)
+        | Command::CompactPrefix(_)
         | Command::LeaseGrant(_)
         | Command::LeaseRenew(_)
         | Command::Tick(_)

@@ -14,6 +14,7 @@ use super::write::order_of;
 use super::{AuthTable, Store};
 use crate::error::Error;
 use crate::request::{Event, KeyValue, LeaseId, Revision};
+use crate::reserved::PrefixCompaction;
 
 /// How much is read in one go. A revision is never parted, so one with more changes is read whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +62,8 @@ pub struct PreparedChanges {
     pub now: Revision,
     /// The revision of the last compaction: a watch can't begin before it.
     pub compacted: Revision,
+    /// The last compaction of the reserved prefix. The changes that it drops are left out.
+    pub prefix_compaction: PrefixCompaction,
     /// All that was changed after this revision is here, and what was there before. That may be more than the last
     /// compaction promises.
     pub whole_after: Revision,
@@ -166,6 +169,7 @@ impl Store {
     /// Some changes of a shard in the order of their places, from one on and up to a revision: about as many as the portion has
     /// room for, even if that parts a revision. All that was applied must be committed. The page ends before the revision of
     /// [`Store::first_unwritten_deletion`]. Changes of keys that are not wanted are left out, and count for the portion.
+    /// So are the changes that `prefix_compaction` drops, which is the last one that the reader knows of.
     ///
     /// # Errors
     /// `Compacted`, and `Storage` if the engine could not be read.
@@ -173,11 +177,14 @@ impl Store {
         &self,
         (revision, sub): (Revision, u32),
         upto: Revision,
+        prefix_compaction: PrefixCompaction,
         portion: Portion,
         detail: Detail,
         is_wanted: &dyn Fn(&Bytes) -> bool,
     ) -> Result<PageOfChanges, Error> {
-        if revision < self.meta.compacted {
+        if revision < self.meta.compacted
+            || revision.max(prefix_compaction.0) < self.prefix_compaction().0
+        {
             return Err(Error::Compacted);
         }
         let (mut page, mut bytes) = (PageOfChanges::default(), 0);
@@ -187,7 +194,8 @@ impl Store {
         if revision > upto {
             return Ok(page);
         }
-        let past = self.committed_changes();
+        let prefix_compaction = prefix_compaction.max(self.prefix_compaction());
+        let past = PreparedChanges { prefix_compaction, ..self.committed_changes() };
         let map = Map::new(&past.view);
         let noted = map.scan(index_bounds(Place { revision, sub }, Place::last(upto)));
         for (passed, pair) in noted.enumerate() {
@@ -221,6 +229,7 @@ impl Store {
             view: self.engine.view(),
             now: self.meta.revision,
             compacted: self.meta.compacted,
+            prefix_compaction: self.prefix_compaction(),
             whole_after: match self.ledger {
                 Some(_) => self.kept_revision(),
                 None => self.meta.collecting,
@@ -339,7 +348,12 @@ impl PreparedChanges {
         place: Place,
         prev_kv: bool,
     ) -> Result<Option<Event>, EngineError> {
-        let Change { key, is_deletion, ended } = change;
+        let kept = map.hidden_by(&self.range_tombstones).kept_change(
+            self.prefix_compaction,
+            change,
+            place,
+        )?;
+        let Some(Change { key, is_deletion, ended }) = kept else { return Ok(None) };
         // What ended at the compacted revision itself may be gone already.
         let ended = ended.filter(|_| prev_kv && place.revision > self.whole_after);
         let prev_kv = match ended {

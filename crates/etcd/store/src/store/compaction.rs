@@ -43,7 +43,10 @@ impl Store {
         self.has_unwritten_deletions()
             || match &self.ledger {
                 Some(ledger) => ledger.is_purging(),
-                None => self.meta.collected < self.meta.compacted,
+                None => {
+                    self.meta.collected < self.meta.compacted
+                        || self.meta.prefix.collected < self.meta.prefix.compacted.0
+                }
             }
     }
 
@@ -55,6 +58,10 @@ impl Store {
 
     /// Whether garbage can be removed now.
     fn is_collectable(&mut self) -> bool {
+        self.is_collectable_in_all_keys() || self.collectable_in_prefix().is_some()
+    }
+
+    fn is_collectable_in_all_keys(&mut self) -> bool {
         self.meta.collecting > self.meta.collected || self.collectable() > self.meta.collected
     }
 
@@ -76,8 +83,9 @@ impl Store {
             // Root's own keys stay as they are while shards copy them.
             return self.purge(changes_max);
         }
-        if !self.is_collectable() {
-            return Ok(false);
+        if !self.is_collectable_in_all_keys() {
+            self.collect_in_prefix(changes_max)?;
+            return Ok(self.is_collectable());
         }
         let collectable = self.collectable();
         self.commit();

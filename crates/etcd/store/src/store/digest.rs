@@ -1,4 +1,7 @@
 //! A digest of everything that can be read from a store, to compare replicas.
+//!
+//! A digest begins at the oldest revision at which all keys can be read, the reserved keys too. So that one revision says
+//! whether two digests can be compared.
 
 use bytes::Bytes;
 use quorate_engine::{AnyView, Engine, EngineError};
@@ -19,7 +22,8 @@ impl Store {
     /// # Errors
     /// What the engine could not read.
     pub fn digest(&self) -> Result<u64, EngineError> {
-        digest(self.map(), self.meta.compacted, self.meta.revision)
+        let compacted = self.prefix_compaction().of_all_keys(self.meta.compacted);
+        digest(self.map(), compacted, self.meta.revision)
     }
 
     /// Prepares a digest, to be computed elsewhere, of what can be read up to a revision; all, if none is given. What was
@@ -28,7 +32,8 @@ impl Store {
     /// # Errors
     /// `Compacted` and `FutureRevision`, as etcd.
     pub fn prepare_digest(&mut self, upto: Option<Revision>) -> Result<PreparedDigest, Error> {
-        let (now, compacted) = (self.meta.revision, self.meta.compacted);
+        let now = self.meta.revision;
+        let compacted = self.prefix_compaction().of_all_keys(self.meta.compacted);
         let upto = upto.unwrap_or(now);
         if upto < compacted {
             return Err(Error::Compacted);

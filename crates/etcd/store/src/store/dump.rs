@@ -25,6 +25,7 @@ use super::range_tombstones::RangeTombstone;
 use super::version::Version;
 use super::{AuthDump, AuthTable, Store};
 use crate::request::{Event, KeyValue, LeaseId, Revision};
+use crate::reserved::PrefixCompaction;
 
 /// The default memory budget of the first pass, in bytes. See [`Dump::within`].
 pub const MEMORY_BYTES: usize = 64 << 20;
@@ -46,6 +47,8 @@ pub struct Dump {
     pub revision: Revision,
     /// The oldest revision that can be read; -1 before the first compaction.
     pub compact_revision: Revision,
+    /// The last compaction of the reserved prefix.
+    pub prefix_compaction: PrefixCompaction,
     auth: Arc<AuthTable>,
     range_tombstones: Vec<RangeTombstone>,
     memory_bytes: usize,
@@ -173,6 +176,7 @@ impl Store {
             view: self.engine.view(),
             revision: self.meta.revision,
             compact_revision: self.meta.compacted,
+            prefix_compaction: self.prefix_compaction(),
             auth: self.auth.clone(),
             range_tombstones: self.range_tombstones.clone(),
             memory_bytes: MEMORY_BYTES,
@@ -245,7 +249,7 @@ impl Dump {
     ) -> Result<(), EngineError> {
         let map = Map::new(&self.view);
         let (mut records, mut bytes) = (0, 0);
-        let (compacted, mut arena) = (self.compact_revision, Arena::default());
+        let mut arena = Arena::default();
         for pair in map.scan(versions_behind(self.pass.behind.as_ref())) {
             if records == records_max || bytes >= STEP_BYTES {
                 return Ok(());
@@ -254,6 +258,8 @@ impl Dump {
             records += 1;
             bytes += raw.len() + record.len();
             let place = Version::place_in(&record)?;
+            // The reserved prefix has no zero byte, so the history does not escape it.
+            let compacted = self.prefix_compaction.of_key(&raw[1..], self.compact_revision);
             let deletion = self.pass.unwritten_deletion(&raw, &record)?;
             let is_kept = match &deletion {
                 Some(deletion) => deletion.place.revision > compacted,

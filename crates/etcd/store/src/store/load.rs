@@ -12,10 +12,12 @@ use quorate_core::Mutants;
 use quorate_engine::AnyEngine;
 
 use super::layout::{Place, live_key};
+use super::prefix_compaction::PrefixProgress;
 use super::version::Version;
 use super::{AuthDump, Store};
 use crate::error::Error;
 use crate::request::{Event, KeyRange, LeaseGrantRequest, LeaseId, Revision};
+use crate::reserved::{self, PrefixCompaction};
 
 /// A batch goes to the engine when it has so many changes, or so many bytes of keys and values.
 const BATCH_CHANGES: usize = 1024;
@@ -55,6 +57,17 @@ impl Load {
         let open = |(keys, engine)| Ok((keys, Store::compacted_at(engine, compacted)?));
         self.shards = Some(shards.into_iter().map(open).collect::<Result<_, Error>>()?);
         Ok(())
+    }
+
+    /// Says how far the reserved prefix was compacted. Call it after [`Load::divide`], and before the first change.
+    pub fn set_prefix_compaction(&mut self, compaction: PrefixCompaction) {
+        if compaction > PrefixCompaction::NONE {
+            self.store.meta.level = reserved::LEVEL;
+            for store in self.stores() {
+                store.meta.prefix = PrefixProgress::finished(compaction);
+                store.meta.revision = store.meta.revision.max(compaction.0);
+            }
+        }
     }
 
     /// Adds the next change. Returns whether a batch went to the engines.
@@ -155,7 +168,8 @@ impl Store {
         let record = self.map().get(&raw)?;
         let before = record.clone().map(Version::decode).transpose()?;
         // Compacted changes are not noted in the index, except those of the last compacted revision.
-        let is_compacted = place.revision <= self.meta.compacted;
+        let is_compacted =
+            place.revision <= self.prefix_compaction().of_key(key, self.meta.compacted);
         let is_noted = place.revision >= self.meta.compacted;
         self.meta.revision = self.meta.revision.max(place.revision);
         self.is_meta_stale = true;
@@ -189,7 +203,9 @@ impl Store {
                         let record = tombstone.encode_in(&mut self.arena);
                         self.retire(key, place, record);
                     }
-                    self.note(key, event.is_deletion, before.as_ref(), place);
+                    // A later compaction must not remove the ended version a second time.
+                    let ended = before.as_ref().filter(|_| place.revision <= self.meta.compacted);
+                    self.note(key, event.is_deletion, ended, place);
                 }
             }
         }

@@ -49,7 +49,8 @@
 //! Compacting at revision *c* promises that no request reads below *c* again. A read *at* *c* still works, so each key
 //! keeps the newest version that is not newer than *c*, unless that is a tombstone. Everything older is garbage: out
 //! of reach immediately, and removed in steps that the caller asks for, so that nothing waits for a large compaction. Changes
-//! that a watch is yet to be told of stay until it was, if it keeps up.
+//! that a watch is yet to be told of stay until it was, if it keeps up. The [reserved prefix](crate::reserved) can be compacted
+//! further than the other keys.
 //!
 //! # Invariants
 //! - No version is newer than the store's revision.
@@ -103,6 +104,7 @@ mod open;
 mod pages;
 mod part;
 mod pending;
+mod prefix_compaction;
 mod prepared;
 mod query;
 mod range_tombstones;

@@ -12,6 +12,7 @@ use super::version::Version;
 use super::visible::Passed;
 use crate::error::Error;
 use crate::request::{KeyRange, KeyValue, LeaseId, RangeEnd, Revision, after};
+use crate::reserved::{self, PrefixCompaction};
 
 /// Which keys to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub struct PageRequest {
     pub range: KeyRange,
     /// The revision. One above the store's stands for the store's.
     pub at: Revision,
+    /// The compaction of the reserved prefix that the reader knows of. The page lacks exactly the versions that it drops.
+    pub prefix_compaction: PrefixCompaction,
     /// How many keys to return. The others are counted.
     pub take: usize,
     /// Leave the values out.
@@ -46,7 +49,7 @@ impl Store {
     /// # Errors
     /// `Compacted`, and `Storage` if the engine could not be read.
     pub fn page(&self, request: &PageRequest, allowance: Allowance) -> Result<Page, Error> {
-        if !self.is_readable(request.at) {
+        if !self.is_readable(request.at) || !self.has_reserved_keys_for(request) {
             return Err(Error::Compacted);
         }
         if let Some(page) = self.try_page(request, allowance)? {
@@ -74,16 +77,25 @@ impl Store {
         at >= self.meta.compacted || (at >= self.meta.collecting && self.followers.keep(at))
     }
 
+    fn has_reserved_keys_for(&self, request: &PageRequest) -> bool {
+        let (at, prefix) = (request.at.max(request.prefix_compaction.0), self.meta.prefix);
+        at >= prefix.compacted.0
+            || (at >= prefix.collecting && self.followers.keep(at))
+            || !reserved::meets(&request.range)
+    }
+
     /// A page; none if the allowance is spent before a key was found.
     fn try_page(
         &self,
         request: &PageRequest,
         mut allowance: Allowance,
     ) -> Result<Option<Page>, EngineError> {
-        let PageRequest { range, at, take, keys_only } = request;
+        let PageRequest { range, at, prefix_compaction, take, keys_only } = request;
         let map = self.map();
         if range.end == RangeEnd::Single {
-            let found = map.live_at(&range.start, Place::last(*at))?;
+            let kept_at = prefix_compaction.of_key(&range.start, *at);
+            let found = map.live_at(&range.start, Place::last(kept_at))?;
+            let found = found.filter(|version| version.place.revision <= *at);
             let count = usize::from(found.is_some());
             let kvs = found.map(|version| version.into_key_value(range.start.clone(), *keys_only));
             return Ok(Some(Page {
@@ -99,7 +111,7 @@ impl Store {
         let (mut page, mut last) = (Page::default(), None);
         for passed in pass {
             let mut bytes = 0;
-            if let Some((key, record)) = passed? {
+            if let Some((key, record)) = map.kept_key(*prefix_compaction, *at, passed)? {
                 page.count += 1;
                 if page.kvs.len() < *take {
                     let kv = Version::decode(record)?.into_key_value(key.clone(), *keys_only);

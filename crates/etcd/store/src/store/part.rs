@@ -13,8 +13,10 @@ use super::layout::{
 };
 use super::leases::{BINDING, key_of_binding};
 use super::meta::Meta;
+use super::prefix_compaction::PrefixProgress;
 use super::version::{Change, Version};
 use crate::request::{KeyRange, Level, Revision};
+use crate::reserved::PrefixCompaction;
 
 /// A part of a store as it was when this was prepared. It may go to another thread.
 #[derive(Clone)]
@@ -46,6 +48,10 @@ impl Store {
             // Root counts on for its shards, and its own keys stay as they were.
             revision: self.ledger.as_ref().map_or(self.meta.revision, |ledger| ledger.since()),
             compacted: self.meta.collecting,
+            prefix: PrefixProgress {
+                compacted: PrefixCompaction(self.meta.prefix.collecting),
+                ..self.meta.prefix
+            },
             live_keys: 0,
             bytes: 0,
             level: Level(0),

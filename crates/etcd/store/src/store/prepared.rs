@@ -9,6 +9,7 @@ use super::map::Map;
 use super::range_tombstones::RangeTombstone;
 use super::read::{Allowance, Reading};
 use crate::request::{KeyRange, KeyValue, RangeEnd, RangeRequest, RangeResponse, Revision};
+use crate::reserved::PrefixCompaction;
 
 /// The result of a read.
 #[derive(Debug)]
@@ -27,6 +28,7 @@ pub struct PreparedRange {
     pub(super) view: AnyView,
     pub(super) request: RangeRequest,
     pub(super) now: Revision,
+    pub(super) prefix_compaction: PrefixCompaction,
     pub(super) range_tombstones: Vec<RangeTombstone>,
     pub(super) live_keys: Option<usize>,
     /// What the first pass has chosen, where the answer is sorted, and how many of those were given.
@@ -131,6 +133,13 @@ impl PreparedRange {
     fn reading(&self) -> Reading<'_> {
         let PreparedRange { view, range_tombstones, request, now, live_keys, .. } = self;
         let map = Map::new(view).hidden_by(range_tombstones);
-        Reading { map, request, now: *now, upto: None, live_keys: *live_keys }
+        Reading {
+            map,
+            request,
+            now: *now,
+            upto: None,
+            live_keys: *live_keys,
+            prefix_compaction: self.prefix_compaction,
+        }
     }
 }

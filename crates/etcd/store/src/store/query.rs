@@ -17,7 +17,7 @@ impl Store {
     pub fn query(&self, query: &Query) -> Result<Response, Error> {
         match query {
             Query::Range(range) => {
-                check_read_point(range, self.meta.revision, self.meta.compacted)?;
+                self.check_read(range)?;
                 let answer = self.state().reading(range).answer(&mut { Allowance::UNBOUNDED })?;
                 Ok(Response::Range(answer.expect("a read without bounds was given up")))
             }
@@ -42,7 +42,7 @@ impl Store {
         request: &RangeRequest,
         mut allowance: Allowance,
     ) -> Result<Read, Error> {
-        check_read_point(request, self.meta.revision, self.meta.compacted)?;
+        self.check_read(request)?;
         match self.state().reading(request).answer(&mut allowance)? {
             Some(answer) => Ok(Read::Answer(answer)),
             None => self.prepare(request).map(Read::Prepared),
@@ -54,7 +54,7 @@ impl Store {
     /// # Errors
     /// `Compacted` and `FutureRevision`, as etcd.
     pub fn prepare(&mut self, request: &RangeRequest) -> Result<PreparedRange, Error> {
-        check_read_point(request, self.meta.revision, self.meta.compacted)?;
+        self.check_read(request)?;
         self.commit();
         Ok(PreparedRange {
             view: self.engine.view(),
@@ -62,8 +62,14 @@ impl Store {
             range_tombstones: self.range_tombstones.clone(),
             now: self.meta.revision,
             live_keys: self.known_live_keys(),
+            prefix_compaction: self.prefix_compaction(),
             chosen: None,
             given: 0,
         })
+    }
+
+    fn check_read(&self, request: &RangeRequest) -> Result<(), Error> {
+        let compacted = self.prefix_compaction().of_range(&request.range, self.meta.compacted);
+        check_read_point(request, self.meta.revision, compacted)
     }
 }

@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::request::{
     KeyValue, RangeEnd, RangeRequest, RangeResponse, Revision, SortOrder, SortTarget,
 };
+use crate::reserved::PrefixCompaction;
 
 /// How much a read may do before it is given up. A longer one is better done elsewhere.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +62,7 @@ pub(super) struct Reading<'a> {
     pub(super) upto: Option<Place>,
     /// The number of keys that hold a value now, if that is known.
     pub(super) live_keys: Option<usize>,
+    pub(super) prefix_compaction: PrefixCompaction,
 }
 
 /// What a pass over the range has found.
@@ -155,7 +157,9 @@ impl<'a> Reading<'a> {
         let (mut one, mut now, mut before) = (None, None, None);
         let range = &self.request.range;
         if let Some(upto) = self.past() {
-            before = Some(self.map.pass_at(range, upto)?);
+            let kept =
+                move |passed| self.map.kept_key(self.prefix_compaction, upto.revision, passed);
+            before = Some(self.map.pass_at(range, upto)?.map(kept));
         } else if range.end == RangeEnd::Single {
             let record = self.map.newest(&range.start)?;
             one = record.map(|record| Ok(Some((range.start.clone(), record))));

@@ -22,6 +22,7 @@ use super::{Binding, Store};
 use crate::error::Error;
 use crate::ledger::{Advance, Due, Stage};
 use crate::request::{Command, LeaseId, Operation, Response, Revision};
+use crate::reserved::PrefixCompaction;
 use crate::wire;
 
 const FLOOR_KEY: &[u8] = b"f";
@@ -96,6 +97,9 @@ impl Store {
         self.meta.revision = self.meta.revision.max(Revision(advance.upto));
         let compacted = Revision(advance.compacted).min(self.meta.revision);
         self.meta.compacted = self.meta.compacted.max(compacted);
+        let of_prefix =
+            PrefixCompaction(Revision(advance.prefix_compacted).min(self.meta.revision));
+        self.meta.prefix.compacted = self.prefix_compaction().max(of_prefix);
         self.is_meta_stale = true;
         Ok(())
     }

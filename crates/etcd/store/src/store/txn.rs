@@ -111,11 +111,12 @@ impl State<'_> {
 
     /// Refuses a read at a revision that was not readable before the transaction, the transaction's own included.
     fn check_revision(self, request: &RangeRequest) -> Result<(), Error> {
+        let compacted = self.prefix_compaction.of_range(&request.range, self.compacted);
         match request.revision {
             None | Some(Revision(0)) => Ok(()),
             Some(revision) if revision > self.now => Err(Error::FutureRevision),
             // Unlike a read alone, etcd refuses a negative revision here.
-            Some(revision) if revision < self.compacted => Err(Error::Compacted),
+            Some(revision) if revision < compacted => Err(Error::Compacted),
             Some(_) => Ok(()),
         }
     }

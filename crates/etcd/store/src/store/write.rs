@@ -15,6 +15,7 @@ use crate::request::{
     DeleteRangeRequest, DeleteRangeResponse, LeaseId, PutRequest, PutResponse, RangeEnd,
     RangeRequest, RangeResponse, Response, Revision,
 };
+use crate::reserved::PrefixCompaction;
 
 /// The changes of one operation of a sharded write have the same upper bits in their places. Operations beyond so many, and
 /// those behind a deletion in a shard of a million keys, share them or have later ones.
@@ -109,13 +110,24 @@ impl Step {
     }
 
     /// Has an operation, the one after so many, answered later by what is there now.
-    fn read_later(&mut self, operation: usize, request: RangeRequest) {
+    fn read_later(
+        &mut self,
+        operation: usize,
+        request: RangeRequest,
+        prefix_compaction: PrefixCompaction,
+    ) {
         let upto = match self.next_sub.checked_sub(1) {
             Some(sub) => Place { revision: self.next, sub },
             None => Place::last(self.base),
         };
         if self.reads.is_some() {
-            self.blanks.push(Blank { operation, request, now: self.now(), upto });
+            self.blanks.push(Blank {
+                operation,
+                request,
+                now: self.now(),
+                upto,
+                prefix_compaction,
+            });
         }
     }
 
@@ -223,7 +235,7 @@ impl Store {
                 return Ok(answer);
             }
         }
-        step.read_later(operation, request.clone());
+        step.read_later(operation, request.clone(), self.prefix_compaction());
         Ok(RangeResponse { revision: now, kvs: Vec::new(), more: false, count: 0 })
     }
 
@@ -288,7 +300,7 @@ impl Store {
     ) -> DeleteRangeResponse {
         let count_only = !request.prev_kv;
         let deleted = RangeRequest { count_only, ..RangeRequest::of(request.range.clone()) };
-        step.read_later(operation, deleted);
+        step.read_later(operation, deleted, self.prefix_compaction());
         let place = step.take_places(self.meta.live_keys);
         self.hide(Scope::Range(request.range.clone()), place);
         self.emptied.note_deletion(&request.range);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_engine::EngineError;
 
 use crate::request::{KeyRange, Revision};
+use crate::reserved::PrefixCompaction;
 use crate::store::{AuthTable, Changes, Portion, PreparedChanges, Store};
 
 /// How much a watch hub, or another reader of changes, knows of a store.
@@ -35,6 +36,8 @@ pub struct History {
     pub now: Revision,
     /// The revision of the last compaction: a watch can't begin before it. -1 if nothing was compacted yet.
     pub compacted: Revision,
+    /// The last compaction of the reserved prefix. The changes that it drops are left out.
+    pub prefix_compaction: PrefixCompaction,
     /// All changes after this revision are here.
     pub whole_after: Revision,
     /// Users, roles and permissions, as of then.
@@ -82,7 +85,7 @@ type Past = dyn Fn(Revision, Revision, Portion, bool, Wanted<'_>) -> Result<Chan
 impl History {
     /// The history in a store that is being prepared.
     pub fn new(term: u64, changes: PreparedChanges) -> Self {
-        let PreparedChanges { compacted, whole_after, is_sharded, .. } = changes;
+        let PreparedChanges { compacted, prefix_compaction, whole_after, is_sharded, .. } = changes;
         let auth = changes.auth.clone();
         let now = watchable(changes.now);
         let follower = changes.follower.clone();
@@ -94,6 +97,7 @@ impl History {
             term,
             now,
             compacted,
+            prefix_compaction,
             whole_after,
             auth,
             is_sharded,
@@ -147,6 +151,11 @@ impl History {
     ) -> Result<Changes, EngineError> {
         let past = self.past.as_ref().expect("a history was closed and then read");
         past(from, upto, portion, prev_kv, wanted)
+    }
+
+    /// The revision before which a watch of a range cannot begin.
+    pub(super) fn compacted_in(&self, range: &KeyRange) -> Revision {
+        self.prefix_compaction.of_range(range, self.compacted)
     }
 
     pub(super) fn is_closed(&self) -> bool {

@@ -211,7 +211,8 @@ impl Hub {
         let newest = self.newest();
         let is_newer = history.now >= newest.now
             && history.auth.version() >= newest.auth.version()
-            && history.compacted >= newest.compacted;
+            && history.compacted >= newest.compacted
+            && history.prefix_compaction >= newest.prefix_compaction;
         if self.history.is_released() {
             // There were no watches, so none misses the changes before.
             self.position = self.position.max(history.now);
@@ -385,6 +386,9 @@ impl Hub {
     /// Tells the level watches of what comes next.
     fn advance(&mut self) -> Result<(), EngineError> {
         let from = Revision(self.position.0 + 1);
+        if from < self.history.prefix_compaction.0 {
+            self.cancel_in_compacted_prefix(from);
+        }
         if self.level.is_empty() {
             self.position = self.history.now;
             return Ok(());
@@ -435,8 +439,10 @@ impl Hub {
         let mut served: Vec<(Revision, WatchKey)> =
             self.behind.iter().take(self.limits.behind_per_step).copied().collect();
         if !self.mutants.has("watch_survives_compaction") {
-            let compacted = self.history.compacted;
-            for (next, key) in served.extract_if(.., |(next, _)| *next < compacted) {
+            let is_compacted = |(next, key): &mut (Revision, WatchKey)| {
+                *next < self.history.compacted_in(&self.watches[key].watch.range)
+            };
+            for (next, key) in served.extract_if(.., is_compacted).collect::<Vec<_>>() {
                 self.behind.remove(&(next, key));
                 self.cancel_for_compaction(key);
             }
@@ -490,13 +496,26 @@ impl Hub {
         Ok(())
     }
 
+    /// Cancels the level watches of reserved keys that would miss changes from a revision on.
+    fn cancel_in_compacted_prefix(&mut self, from: Revision) {
+        let overtaken = self.watches.iter().filter(|(_, watching)| {
+            let next = watching.next.max(from);
+            watching.is_level
+                && next < self.history.prefix_compaction.of_range(&watching.watch.range, next)
+        });
+        for key in overtaken.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.cancel_for_compaction(key);
+        }
+    }
+
     fn cancel_for_compaction(&mut self, key: WatchKey) {
+        let range = self.watches[&key].watch.range.clone();
         let Watching { stream, id, .. } = self.watches[&key];
         self.forget(key);
         if let Some(open) = self.streams.get_mut(&stream) {
             open.watches.remove(&id);
         }
-        let History { now, compacted, .. } = self.history;
+        let (now, compacted) = (self.history.now, self.history.compacted_in(&range));
         self.tell(
             stream,
             Notice::Canceled { watch: id, compacted: Some(compacted), revision: now },

@@ -18,6 +18,7 @@ pub(super) fn command(message: messages::Command) -> Result<Command, WireError> 
             id: LeaseId(message.id),
             ttl_seconds: message.ttl_seconds,
         }),
+        messages::Request::CompactPrefix(revision) => Command::CompactPrefix(Revision(revision)),
         messages::Request::LeaseRevoke(id) => Command::LeaseRevoke(LeaseId(id)),
         messages::Request::LeaseRenew(id) => Command::LeaseRenew(LeaseId(id)),
         messages::Request::Tick(messages::Tick { term, from_ms, by_ms }) => {

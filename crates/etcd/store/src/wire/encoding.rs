@@ -17,6 +17,7 @@ pub(super) fn command(command: &Command) -> messages::Command {
             let grant = messages::LeaseGrant { id: id.0, ttl_seconds: *ttl_seconds };
             messages::Request::LeaseGrant(grant)
         }
+        Command::CompactPrefix(revision) => messages::Request::CompactPrefix(revision.0),
         Command::LeaseRevoke(id) => messages::Request::LeaseRevoke(id.0),
         Command::LeaseRenew(id) => messages::Request::LeaseRenew(id.0),
         Command::Tick(TickRequest { term, from_ms, by_ms }) => {

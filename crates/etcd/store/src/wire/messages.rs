@@ -11,7 +11,7 @@ use crate::request::DirectoryRecord;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Command {
-    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 13, 14")]
+    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 13, 14, 16")]
     pub(super) request: Option<Request>,
     /// Absent if the command has no user.
     #[prost(message, optional, tag = "10")]
@@ -55,6 +55,9 @@ pub(super) enum Request {
     /// Since level 5.
     #[prost(message, tag = "14")]
     Ledger(Ledger),
+    /// Since level 16. Tag 15 stays free: tests use it for an unknown command.
+    #[prost(int64, tag = "16")]
+    CompactPrefix(i64),
 }
 
 #[derive(Clone, PartialEq, Message)]

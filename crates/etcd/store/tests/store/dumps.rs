@@ -6,6 +6,7 @@ use quorate_core::Mutants;
 use quorate_engine::AnyEngine;
 use quorate_kv::auth::{Access, AuthCommand, PasswordHash, Permission, TokenKey};
 use quorate_kv::request::*;
+use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::dump::Dumped;
 use quorate_kv::store::load::Load;
 use quorate_kv::store::{Detail, Portion, Store};
@@ -15,7 +16,7 @@ use crate::arbitrary::any_command;
 use crate::ask::*;
 
 /// All changes of a store, and how many were shown before.
-fn dump(store: &mut Store, memory_bytes: usize) -> (Vec<Event>, usize) {
+pub(crate) fn dump(store: &mut Store, memory_bytes: usize) -> (Vec<Event>, usize) {
     let mut dump = store.dump().within(memory_bytes);
     let mut shown = 0;
     while dump.survey(2, &mut |_| shown += 1).expect("it can be read") {}
@@ -30,8 +31,9 @@ fn dump(store: &mut Store, memory_bytes: usize) -> (Vec<Event>, usize) {
 }
 
 /// The store that a dump makes, closed and opened again.
-fn load(of: &mut Store, events: &[Event], compacted: Revision) -> Store {
+pub(crate) fn load(of: &mut Store, events: &[Event], compacted: Revision) -> Store {
     let mut load = Load::begin(AnyEngine::in_memory(), compacted).expect("it is empty");
+    load.set_prefix_compaction(of.prefix_compaction());
     for event in events {
         load.add(event).expect("it fits");
     }
@@ -131,7 +133,7 @@ proptest! {
             prop_assert_eq!((shard.revision(), shard.compact_revision()), (root.revision(), compacted));
             let from = (compacted.max(Revision(1)).next(), 0);
             let all = Portion { changes: usize::MAX, bytes: usize::MAX };
-            let page = shard.page_of_changes(from, Revision::LAST, all, Detail::PreviousValues, &|_| true).expect("it is whole");
+            let page = shard.page_of_changes(from, Revision::LAST, PrefixCompaction::NONE, all, Detail::PreviousValues, &|_| true).expect("it is whole");
             prop_assert!(page.events.iter().all(|(_, event)| range.holds(&event.kv.key)));
             found.extend(page.events);
             keys += shard.live_keys();
@@ -225,8 +227,14 @@ fn a_page_of_changes_ends_before_a_deletion_that_is_not_all_written() {
     store.commit();
     let page = |store: &Store, upto| {
         let all = Portion { changes: usize::MAX, bytes: usize::MAX };
-        let page =
-            store.page_of_changes((Revision(2), 0), Revision(upto), all, Detail::Values, &|_| true);
+        let page = store.page_of_changes(
+            (Revision(2), 0),
+            Revision(upto),
+            PrefixCompaction::NONE,
+            all,
+            Detail::Values,
+            &|_| true,
+        );
         page.map(|page| (page.events.len(), page.next)).expect("it can be read")
     };
     assert_eq!(page(&store, 4), (3, None));

@@ -13,6 +13,7 @@ mod model;
 mod model_check;
 mod needs;
 mod parts;
+mod prefix_compaction;
 mod prepared;
 mod reads;
 mod recoveries;

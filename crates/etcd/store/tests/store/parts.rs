@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use quorate_engine::{AnyEngine, View};
 use quorate_kv::error::Error;
 use quorate_kv::request::*;
+use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::{Allowance, FollowingPart, PageRequest, Store};
 use quorate_kv::validate::validate;
 
@@ -63,8 +64,13 @@ proptest! {
 #[test]
 fn a_revision_that_is_held_outlasts_a_compaction() -> Result<(), Error> {
     let mut store = store_with(&["a=1", "a=2"]);
-    let request =
-        PageRequest { range: KeyRange::all(), at: Revision(2), take: 1, keys_only: false };
+    let request = PageRequest {
+        range: KeyRange::all(),
+        at: Revision(2),
+        prefix_compaction: PrefixCompaction::NONE,
+        take: 1,
+        keys_only: false,
+    };
     let (page, mark) = (store.page(&request, Allowance::SHORT)?, store.hold(request.at));
     store.compact(3, false)?;
     while store.collect_garbage(10)? {}

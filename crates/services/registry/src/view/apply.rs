@@ -12,6 +12,8 @@ use crate::layout::Section;
 use crate::records::{self, Check, Delay, Instance, Lock, Session, Status, Value};
 use crate::topic::{Changed, Topic, fold};
 
+/// Keeps the guess of replaced bytes from overflowing. So many versions are worth a compaction in any case.
+const MISSED_VERSIONS_MAX: i64 = 1 << 16;
 /// About what the maps take for each key, in bytes.
 const KEY_OVERHEAD_BYTES: usize = 256;
 /// The same for each text in a list of a record. A short tag takes many times its stored size.
@@ -82,6 +84,9 @@ impl View {
         for ((section, name), kv) in &found {
             if self.stamp(*section, name).is_none_or(|it| it.modified != kv.mod_revision) {
                 self.change(*section, name, Some(kv), self.revision.next(), &mut batch);
+                // The view has missed the earlier versions, and guesses their size from this version.
+                let missed = (kv.version.clamp(1, MISSED_VERSIONS_MAX) - 1).unsigned_abs();
+                self.replaced_bytes += missed * (KEY_OVERHEAD_BYTES + kv.value.len()) as u64;
             }
         }
         if self.is_incomplete() {
@@ -143,7 +148,9 @@ impl View {
     fn set_stamp(&mut self, section: Section, name: &str, kv: Option<&KeyValue>) -> Name {
         let stamps = &mut self.stamps[section as usize];
         let old = stamps.remove_entry(name);
-        self.bytes -= old.as_ref().map_or(0, |(_, stamp)| stamp.bytes);
+        let old_bytes = old.as_ref().map_or(0, |(_, stamp)| stamp.bytes);
+        self.bytes -= old_bytes;
+        self.replaced_bytes += old_bytes as u64;
         let name = old.map_or_else(|| name.into(), |(name, _)| name);
         if let Some(kv) = kv {
             let kept = if section.keeps(&kv.value) { kv.value.len() } else { 0 };

@@ -36,7 +36,7 @@ impl Store {
             return Ok(self.auth.authorize_kafka(principal, command)?);
         }
         let rights = self.auth.rights(principal, self.mutants)?;
-        if matches!(command, Command::Compact(_) | Command::Auth(_)) {
+        if matches!(command, Command::Compact(_) | Command::CompactPrefix(_) | Command::Auth(_)) {
             rights.require_root()?;
         }
         demands::of_command(command, self.mutants, &mut |demand| self.meet(rights, demand))

@@ -33,6 +33,7 @@ pub(super) fn of_command(
         Command::LeaseGrant(_)
         | Command::LeaseRenew(_)
         | Command::Compact(_)
+        | Command::CompactPrefix(_)
         | Command::Auth(_)
         | Command::Tick(_)
         | Command::RaiseLevel(_)

@@ -1,0 +1,93 @@
+//! The reserved prefix, whose history is compacted apart from that of users' keys. The service registry keeps its records there.
+//!
+//! A [`PrefixCompaction`] at revision *p* keeps the version that each reserved key had at *p*, and all later versions.
+//!
+//! | a read or watch below *p*, of a range that | gets |
+//! |---|---|
+//! | has no reserved key | its whole history |
+//! | lies within the prefix | `Compacted` |
+//! | is wider | the whole history of users' keys, and the kept versions of reserved keys |
+
+use bytes::Bytes;
+
+use crate::request::{KeyRange, Level, RangeEnd, Revision};
+
+/// The beginning of every reserved key.
+pub const PREFIX: &str = "/quorate/registry/";
+/// The first key after the reserved keys.
+pub const END: &str = "/quorate/registry0";
+/// The bounds of the prefix without its last slash, which names the reserved keys too.
+const NAME: (&str, &str) = ("/quorate/registry", "/quorate/registrz");
+
+/// The feature level from which on the prefix may be compacted.
+pub const LEVEL: Level = Level(16);
+
+/// The oldest revision at which all reserved keys can be read, unless the whole store is compacted further.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PrefixCompaction(pub Revision);
+
+impl PrefixCompaction {
+    /// The prefix has never been compacted.
+    pub const NONE: Self = PrefixCompaction(Revision(0));
+
+    /// The compacted revision for reads and watches of a range, in a store that is compacted at `compacted`.
+    pub fn of_range(self, range: &KeyRange, compacted: Revision) -> Revision {
+        if self.is_beyond(compacted) && is_named_by(range) { self.0 } else { compacted }
+    }
+
+    /// The compacted revision of one key, in a store that is compacted at `compacted`.
+    pub fn of_key(self, key: &[u8], compacted: Revision) -> Revision {
+        if self.is_beyond(compacted) && holds(key) { self.0 } else { compacted }
+    }
+
+    /// The oldest revision at which all keys can be read, in a store that is compacted at `compacted`.
+    pub fn of_all_keys(self, compacted: Revision) -> Revision {
+        if self.is_beyond(compacted) { self.0 } else { compacted }
+    }
+
+    fn is_beyond(self, compacted: Revision) -> bool {
+        self > Self::NONE && self.0 > compacted
+    }
+}
+
+/// Whether a key is reserved.
+pub fn holds(key: &[u8]) -> bool {
+    key.starts_with(PREFIX.as_bytes())
+}
+
+/// The reserved keys.
+pub fn keys() -> KeyRange {
+    KeyRange { start: PREFIX.into(), end: RangeEnd::Before(END.into()) }
+}
+
+/// The keys before the reserved keys, and the keys after them.
+pub fn other_keys() -> [KeyRange; 2] {
+    [
+        KeyRange { start: Bytes::new(), end: RangeEnd::Before(PREFIX.into()) },
+        KeyRange { start: END.into(), end: RangeEnd::Unbounded },
+    ]
+}
+
+/// Whether a range may have reserved keys.
+pub fn meets(range: &KeyRange) -> bool {
+    range.within(&keys()).is_some()
+}
+
+/// Whether a reserved key may begin with another prefix.
+pub fn meets_prefix(prefix: &[u8]) -> bool {
+    holds(prefix) || PREFIX.as_bytes().starts_with(prefix)
+}
+
+/// Whether a range has all reserved keys, and does not begin with their prefix.
+pub fn is_covered_by(range: &KeyRange) -> bool {
+    range.start < PREFIX && range.start != NAME.0 && range.within(&keys()) == Some(keys())
+}
+
+fn is_named_by(range: &KeyRange) -> bool {
+    let ends_within = match &range.end {
+        RangeEnd::Single => true,
+        RangeEnd::Before(end) => *end <= NAME.1,
+        RangeEnd::Unbounded => false,
+    };
+    range.start >= NAME.0 && ends_within && meets(range)
+}
