@@ -95,6 +95,19 @@ def test_a_new_password_replaces_those_of_acl_setuser_and_the_rules_stay(cluster
     assert new.ask("GET", "other").text.startswith("NOPERM")
 
 
+def test_a_new_password_ends_those_of_acl_setuser_also_for_a_user_without_a_role(cluster: Cluster) -> None:
+    start(cluster)
+    administer(cluster, "user", "add", "bob", "--new-user-password", PASSWORD)
+    assert log_in(cluster, "root").ask("ACL", "SETUSER", "bob", "on", f">{PASSWORD}", "~bob:*", "+@all") == OK
+    old, logins = log_in(cluster, "bob"), [("AUTH", "bob", PASSWORD), ("AUTH", "bob", "another")]
+    passwd = ["user", "passwd", "bob", "--interactive=false", f"--user=root:{PASSWORD}", "--timeout=120", *at(cluster.nodes[0])]
+    subprocess.run([cluster.binary, *passwd], input=b"another\n", check=True)
+    assert outcome(old, "SET", "bob:key", "v") == CLOSED
+    assert cluster.connect().pipeline(logins) == [WRONG_PASSWORD, WRONG_PASSWORD]
+    administer(cluster, "user", "grant-role", "bob", "redis")
+    assert cluster.connect().pipeline(logins) == [WRONG_PASSWORD, OK]
+
+
 def test_auth_enable_is_in_force_on_all_nodes_when_it_returns(cluster: Cluster) -> None:
     nodes = start(cluster, 3, with_auth=False)
     for _ in range(3):

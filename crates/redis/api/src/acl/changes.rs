@@ -310,7 +310,7 @@ fn loses_access(table: &AuthTable, name: &str, command: &AuthCommand) -> bool {
         AuthCommand::DeleteUser(user) => user == name && name != ROOT,
         AuthCommand::ChangePassword { name: user, .. }
         | AuthCommand::SetPassword { name: user, is_new: false, .. } => {
-            user == name && table.password(name).is_some() && role_of(table, name, None).is_some()
+            user == name && table.password(name).is_some()
         }
         AuthCommand::RevokeRole { user, role } => user == name && is_only_way_in(role),
         AuthCommand::DeleteRole(role) => role != ROOT && is_only_way_in(role),
