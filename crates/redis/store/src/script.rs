@@ -78,6 +78,8 @@ pub struct Call {
     pub stamp: Option<Stamp>,
     /// Whether it may not write.
     pub is_read_only: bool,
+    /// Whether the reply is to name the undeclared keys that it has read, for a client that caches the reply.
+    pub reports_reads: bool,
     /// The keys that it may use, declared or not.
     pub scope: Scope,
     /// The database in which it begins.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_redis::slot::Position;
 
 use crate::clients::Client;
 use crate::inbox::{Limits, Push};
@@ -15,6 +16,8 @@ use crate::inbox::{Limits, Push};
 const BYTES_MAX: usize = 64 << 20;
 /// About how much memory a key of a client takes beside its bytes.
 const KEY_OVERHEAD_BYTES: usize = 128;
+/// Among how many buckets the keys are spread for the numbers of their last changes. A collision costs a needless invalidation.
+const BUCKETS: usize = 1 << 14;
 
 /// See the module.
 #[derive(Default)]
@@ -25,6 +28,11 @@ pub(crate) struct Readers {
     bytes: usize,
     /// The prefixes of the clients that broadcast.
     prefixes: BTreeMap<u64, Vec<Bytes>>,
+    /// How many changes there have been. A flush counts as one.
+    changes: u64,
+    /// The number of the last change in each bucket; empty before the first.
+    last_changes: Vec<u64>,
+    last_flush: u64,
 }
 
 struct Reader {
@@ -81,8 +89,26 @@ impl Readers {
         }
     }
 
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// A client has read a key, at some moment after so many [changes](Readers::changes).
+    pub(crate) fn note_late(&mut self, id: u64, key: &[u8], earlier: u64, limits: &Limits) {
+        let last_change = self.last_changes.get(bucket_of(key)).copied().unwrap_or(0);
+        if last_change.max(self.last_flush) <= earlier {
+            self.note(id, key, limits);
+        } else if let Some(reader) = self.clients.get(&id) {
+            let key = Bytes::copy_from_slice(key);
+            reader.client.inbox.add(Push::Invalidation(Some(key)), limits, false);
+        }
+    }
+
     /// A key has changed.
     pub(crate) fn change(&mut self, key: &Bytes, author: u64, limits: &Limits) {
+        self.changes += 1;
+        self.last_changes.resize(BUCKETS, 0);
+        self.last_changes[bucket_of(key)] = self.changes;
         let all = (key.clone(), 0)..=(key.clone(), u64::MAX);
         let ids: Vec<u64> = self.keys.range(all).map(|(_, id)| *id).collect();
         for id in ids {
@@ -107,6 +133,8 @@ impl Readers {
 
     /// Any key may have changed.
     pub(crate) fn flush(&mut self, limits: &Limits) {
+        self.changes += 1;
+        self.last_flush = self.changes;
         for id in self.clients.keys().copied().collect::<Vec<_>>() {
             self.flush_client(id, limits);
         }
@@ -127,4 +155,8 @@ impl Readers {
             self.keys.remove(&(key, id));
         }
     }
+}
+
+fn bucket_of(key: &[u8]) -> usize {
+    Position::before_key(key).number() as usize % BUCKETS
 }

@@ -40,10 +40,12 @@ pub(crate) fn parse(
     registry: &Registry,
     scope: Scope,
     rules: Option<Bytes>,
+    reports_reads: bool,
     name: &str,
     request: &[Bytes],
 ) -> Parsed {
-    call(registry, scope, name, request).map(|call| keyed(Call { rules, ..call }, told))
+    call(registry, scope, name, request)
+        .map(|call| keyed(Call { rules, reports_reads, ..call }, told))
 }
 
 fn call(
@@ -101,7 +103,7 @@ fn told(reply: Reply) -> Value {
 /// A script without keys is stopped at the first key outside its scope, and is run again where that key is.
 pub(crate) async fn call_without_keys(
     registry: &Registry,
-    Call { database, stamp, rules, .. }: Call,
+    Call { database, stamp, rules, reports_reads, .. }: Call,
     port: Port,
     keyspace: &dyn Keyspace,
     name: &str,
@@ -111,7 +113,13 @@ pub(crate) async fn call_without_keys(
         Reply::Keys { mut keys, .. } => Value::Bulk(keys.pop().unwrap_or_default()),
         reply => told(reply),
     };
-    let call = Call { database, stamp, rules, ..call(registry, port.scope(), name, request)? };
+    let call = Call {
+        database,
+        stamp,
+        rules,
+        reports_reads,
+        ..call(registry, port.scope(), name, request)?
+    };
     let ask = |keyed| async move { Pipeline::of_client(port, vec![keyed]).next(keyspace).await };
     Ok(match ask(keyed(call.clone(), key_or_told)).await {
         Value::Bulk(key) => ask(keyed(Call { anchor: Some(key), ..call }, told)).await,

@@ -8,6 +8,7 @@
 //! | `calls.rs` | turns `EVAL`, `EVALSHA` and `FCALL` into a call for a shard |
 //! | `scripts.rs`, `functions.rs` | `SCRIPT` and `FUNCTION` |
 //! | `registry.rs`, `cache.rs`, `catalog.rs` | this node's copy of the registry |
+//! | `reads.rs` | reports the keys that a script has read, for client tracking |
 //! | `running.rs` | lists the calls of functions that run, for `FUNCTION STATS` |
 //! | `source.rs` | checks a text, and reads its first line |
 //! | `lua/` | the interpreter in its sandbox |
@@ -17,6 +18,7 @@ pub(crate) mod calls;
 mod catalog;
 pub(crate) mod functions;
 pub(crate) mod lua;
+pub(crate) mod reads;
 pub(crate) mod registry;
 mod running;
 pub(crate) mod scripts;

@@ -48,6 +48,7 @@ impl Session {
         let room = if is_alone { 0 } else { requests.len() };
         let (mut awaited, mut pipeline) = (Vec::with_capacity(room), Vec::with_capacity(room));
         self.begin_requests(output);
+        self.count_earlier_changes();
         let mut requests = requests.into_iter();
         let (mut has_catalog, mut has_published) = (false, false);
         while let Some(request) = requests.next() {
@@ -181,7 +182,8 @@ impl Session {
                     if pipeline.has_next_to_send() && self.may_share_batches() {
                         pipeline.ask_with_others(&self.batcher, self.keyspace()).await;
                     }
-                    pipeline.next(self.keyspace()).await
+                    let reply = pipeline.next(self.keyspace()).await;
+                    self.track_script(reply)
                 }
             };
             std::mem::take(audit).finish(&value);
@@ -232,6 +234,7 @@ impl Session {
                 &self.service.scripts,
                 self.port.scope(),
                 self.script_rules(),
+                self.caches_reply(),
                 spec.name,
                 request,
             )

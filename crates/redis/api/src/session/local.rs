@@ -33,15 +33,18 @@ impl Session {
             Local::Auth => login::authenticate(self, request).await,
             Local::Call => {
                 let (database, stamp) = (self.selection.database(), Some(self.next_stamp()));
-                self.with_access(calls::call_without_keys(
-                    registry,
-                    Call { database, stamp, rules: self.script_rules(), ..Call::default() },
-                    self.port,
-                    self.keyspace(),
-                    request.name,
-                    request,
-                ))
-                .await
+                let (rules, reports_reads) = (self.script_rules(), self.caches_reply());
+                let reply = self
+                    .with_access(calls::call_without_keys(
+                        registry,
+                        Call { database, stamp, rules, reports_reads, ..Call::default() },
+                        self.port,
+                        self.keyspace(),
+                        request.name,
+                        request,
+                    ))
+                    .await;
+                self.track_script(reply)
             }
             Local::Client => match self.respond_on_tracking(request).await {
                 Some(value) => value,

@@ -2,6 +2,8 @@
 //!
 //! A key is noted before it is read, and a connection pushes nothing between that and the reply. So each later change is told,
 //! behind the value that it makes stale. A change shortly before the read may be told too, which costs one more read.
+//!
+//! The undeclared keys of a script are known only from its reply. If one may have changed since the call, that is told right away.
 
 use std::sync::Arc;
 
@@ -19,6 +21,7 @@ use crate::messages::subscriber::{Options, Tracking};
 use crate::mutex::lock;
 use crate::parse::words::{SYNTAX, integer, wrong_arity};
 use crate::resp::value::{ErrorText, Resp, Value};
+use crate::scripting::reads::Report;
 
 /// The most prefixes of a client, and the longest: each change is compared with them.
 const PREFIXES_MAX: usize = 256;
@@ -70,6 +73,7 @@ impl Session {
             author.map(|author| Arc::new(Signed { keyspace: self.access.clone(), author }));
         self.subscriber.tracking =
             Some(Box::new(Tracking { options, signed, ..Tracking::default() }));
+        self.count_earlier_changes();
         Ok(())
     }
 
@@ -112,8 +116,8 @@ impl Session {
             tracking.keys.clear();
         }
         let Options { broadcasts, opts_in, .. } = tracking.options;
-        let is_cached = !broadcasts && opts_in == tracking.has_exception;
-        if is_cached && (spec.is(Flag::ReadOnly) || spec.is_call()) {
+        tracking.is_cached = !broadcasts && opts_in == tracking.has_exception;
+        if tracking.is_cached && (spec.is(Flag::ReadOnly) || spec.is_call()) {
             tracking.keys.extend(spec.keys_in(request).into_iter().cloned());
         }
         let stays_queued = is_queued && !matches!(spec.name, "exec" | "discard");
@@ -123,6 +127,38 @@ impl Session {
         if !is_queued || spec.name == "exec" {
             self.track_again();
         }
+    }
+
+    /// Whether the client caches the reply to the request that was [tracked](Session::track) last.
+    pub(super) fn caches_reply(&self) -> bool {
+        self.subscriber.tracking.as_ref().is_some_and(|it| it.is_cached)
+    }
+
+    /// Notes which changes the next requests are sure to see.
+    pub(super) fn count_earlier_changes(&mut self) {
+        if let Some(tracking) = &mut self.subscriber.tracking {
+            tracking.earlier_changes = lock(&self.service.hub.readers).changes();
+        }
+    }
+
+    /// Notes the keys that a script has reported, and returns its reply without them. Any other reply stays as it is.
+    pub(super) fn track_script(&self, mut reply: Value) -> Value {
+        if let Some(report) = Report::take(&mut reply)
+            && let Some(tracking) = &self.subscriber.tracking
+        {
+            let (hub, earlier) = (&self.service.hub, tracking.earlier_changes);
+            match report {
+                Report::Keys(keys) => {
+                    for key in keys.iter().filter(|key| key.len() <= KEY_BYTES_MAX) {
+                        lock(&hub.readers).note_late(self.client.id, key, earlier, &hub.limits);
+                    }
+                }
+                Report::TooMany => {
+                    self.client.inbox.add(Push::Invalidation(None), &hub.limits, false);
+                }
+            }
+        }
+        reply
     }
 
     /// Flushes the client's cache if a queued subcommand of `CLIENT` has changed the tracking. The reads ran before it.

@@ -129,7 +129,9 @@ impl Session {
                 encoded_count = replies.len();
             }
             replies.push(match queued {
-                Queued::Keyed(_) | Queued::Walk(..) => committed.next().unwrap_or(Value::Null),
+                Queued::Keyed(_) | Queued::Walk(..) => {
+                    self.track_script(committed.next().unwrap_or(Value::Null))
+                }
                 Queued::Reply(value) => value,
                 Queued::Local(local, name, words) => {
                     let value =

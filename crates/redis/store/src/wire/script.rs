@@ -1,6 +1,6 @@
 //! The bytes of commands on scripts and functions.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use super::WireError;
 use super::collection::{Field, variants};
@@ -24,11 +24,17 @@ const STAMPED: u8 = 4;
 const RESTRICTED: u8 = 8;
 /// The high four bits are the number of its database.
 const DATABASE_SHIFT: u8 = 4;
+/// No bit is left, so this flag follows the hexadecimal digest. It needs no feature level: a version that does not know it uses
+/// the digest only to find the compiled text, and reports no reads.
+const REPORTS_READS: &[u8] = b"+";
 
 impl Field for Call {
     fn put(&self, into: &mut BytesMut) {
         self.source.put(into);
-        self.digest.put(into);
+        match self.reports_reads {
+            true => Bytes::from([&self.digest[..], REPORTS_READS].concat()).put(into),
+            false => self.digest.put(into),
+        }
         self.function.put(into);
         self.keys.put(into);
         self.anchor.put(into);
@@ -43,7 +49,7 @@ impl Field for Call {
     }
 
     fn take(reader: &mut Reader) -> Result<Self, WireError> {
-        let call = Call {
+        let mut call = Call {
             source: Field::take(reader)?,
             digest: Field::take(reader)?,
             function: Field::take(reader)?,
@@ -52,6 +58,10 @@ impl Field for Call {
             arguments: Field::take(reader)?,
             ..Call::default()
         };
+        if let Some(length) = call.digest.strip_suffix(REPORTS_READS).map(<[u8]>::len) {
+            call.digest.truncate(length);
+            call.reports_reads = true;
+        }
         let flags = reader.byte("flags of a call")?;
         let scope = if flags & SHARD_SCOPE == 0 { Scope::Slot } else { Scope::Shard };
         let database = Database::new(flags >> DATABASE_SHIFT).unwrap_or_default();

@@ -20,6 +20,7 @@ use crate::parse::limits::is_limit;
 use crate::parse::message::{self, Query};
 use crate::parse::sort;
 use crate::resp::value::{ErrorText, Resp, Value};
+use crate::scripting::reads::Reads;
 use crate::{info_text, walk};
 
 /// The most bytes of one command: its words may all be one long string of Lua.
@@ -34,6 +35,7 @@ pub(super) struct Commands<'a> {
     resp: Resp,
     selection: Selection,
     permissions: Option<Permissions>,
+    reads: Reads,
 }
 
 impl<'a> Commands<'a> {
@@ -45,6 +47,7 @@ impl<'a> Commands<'a> {
             resp: Resp::V2,
             selection: Selection::new(call.database, call.scope),
             permissions: Permissions::of(call),
+            reads: Reads::default(),
         }
     }
 
@@ -55,6 +58,11 @@ impl<'a> Commands<'a> {
         {
             permissions.log();
         }
+    }
+
+    /// The script's reply, with the keys that the call is to report.
+    pub(super) fn with_reads(self, reply: Bytes) -> Bytes {
+        self.reads.before(&self.call.keys, reply)
     }
 
     pub(super) fn resp(&self) -> Resp {
@@ -124,6 +132,9 @@ impl<'a> Commands<'a> {
         };
         if spec.level > self.data.level() {
             return Err(self.meter.abort(Abort::BeforeUpgrade));
+        }
+        if self.call.reports_reads && spec.is(Flag::ReadOnly) {
+            spec.keys_in(request).into_iter().for_each(|key| self.reads.add(key));
         }
         let parsed = spec.parse(request).and_then(|operation| self.selection.bind(operation));
         match parsed.map(Operation::without_waiting) {

@@ -177,12 +177,14 @@ impl Sandbox {
             self.redis.raw_set("setresp", scope.create_function(set)?)?;
             self.protected(&body)
         })?;
-        commands.borrow_mut().finish();
-        match ended {
-            Ok(value) => values::to_resp3(&value, commands.borrow().resp(), &self.meter),
-            Err((text, Some(place))) => Ok(encoded_error(format!("{text} script: on {place}."))),
-            Err((text, None)) => Ok(encoded_error(text)),
-        }
+        let mut commands = commands.into_inner();
+        commands.finish();
+        let reply = match ended {
+            Ok(value) => values::to_resp3(&value, commands.resp(), &self.meter)?,
+            Err((text, Some(place))) => encoded_error(format!("{text} script: on {place}.")),
+            Err((text, None)) => encoded_error(text),
+        };
+        Ok(commands.with_reads(reply))
     }
 
     /// What is to be run for a call, with its keys and arguments in place.
