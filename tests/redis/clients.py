@@ -79,7 +79,7 @@ def use(client: Any) -> None:
     client.set("gone", 1, px=1)
     for number in range(100):
         client.set(f"key:{number}", number)
-    assert sorted(client.scan_iter("key:*", count=7)) == sorted(f"key:{number}" for number in range(100))
+    assert set(client.scan_iter("key:*", count=7)) == {f"key:{number}" for number in range(100)}
     with client.pipeline(transaction=False) as pipeline:
         for number in range(100):
             pipeline.incr(f"key:{number}")

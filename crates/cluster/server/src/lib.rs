@@ -66,6 +66,7 @@ mod readiness;
 mod recovery;
 mod redis;
 mod redis_audit;
+mod redis_leaderships;
 mod redis_start;
 mod redis_users;
 mod removal_check;

@@ -262,6 +262,7 @@ async fn run(
             data_dir: data_dir.path().display().to_string(),
         })?;
     }
+    let is_restart = recovered.durable.logs.groups.values().any(|it| it.boot > 0);
     let known_urls = known_urls(&recovered.durable, node_identity.node());
     let cluster = node_identity.identity.cluster_id;
     let address = node_identity.address(&config, &known_urls);
@@ -394,7 +395,7 @@ async fn run(
     let face = face.with_api_metrics(transactions.filter(|_| config.kafka.is_some()));
     let kafka =
         kafka::serve(ports.kafka, &config, connections_max, node, users, &stopped, &mut faces);
-    let node = (client, me, acl, vitals, eventual);
+    let node = (client, me, is_restart, acl, vitals, eventual);
     let redis = redis::serve(
         (ports.redis, standalone),
         &config,

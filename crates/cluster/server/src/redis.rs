@@ -33,6 +33,7 @@ use tokio::task::JoinSet;
 
 use crate::config::{Config, RedisConfig};
 use crate::console::RedisView;
+use crate::redis_leaderships::Leaderships;
 use crate::shard_log::ShardLog;
 use crate::standalone::Standalone;
 use crate::{redis_audit, redis_start, redis_users, zones};
@@ -48,9 +49,10 @@ pub(crate) fn serve(
     (listeners, standalone): (Vec<(Port, ClientListener)>, Option<Standalone>),
     config: &Config,
     connections_max: usize,
-    (client, me, acl, vitals, eventual): (
+    (client, me, is_restart, acl, vitals, eventual): (
         NodeClient,
         NodeId,
+        bool,
         Arc<Acl>,
         Vitals,
         Arc<EventualClient>,
@@ -85,7 +87,10 @@ pub(crate) fn serve(
     let service = Arc::new(service.with_audit(config.audit.then_some(redis_audit::log)));
     tasks::spawn("prefix declarations", service.clone().complete_declarations());
     let admits = keyspace.vitals.admits_redis_clients.clone();
-    tasks::spawn("Redis maintenance", keep_up(keyspace, service.clone(), acl, me, looks));
+    tasks::spawn(
+        "Redis maintenance",
+        keep_up(keyspace, service.clone(), acl, me, is_restart, looks),
+    );
     let looked = redis_start::open_after(looked, service.clone(), config, redis, standalone);
     let mut opened = looked.clone();
     tasks::spawn(
@@ -116,12 +121,14 @@ async fn keep_up(
     service: Arc<Service>,
     acl: Arc<Acl>,
     me: NodeId,
+    is_restart: bool,
     looks: watch::Sender<()>,
 ) {
     let (mut log, mut surveys) = (ShardLog::default(), keyspace.vitals.survey.subscribe());
+    let mut leaderships = Leaderships::new(me, is_restart);
     keyspace.vitals.await_survey(|survey| !survey.is_pending).await;
     loop {
-        if let Err(Error::Stopped) = keyspace.look(me, &mut log).await {
+        if let Err(Error::Stopped) = keyspace.look(me, &mut log, &mut leaderships).await {
             return;
         }
         service.announce_primary();
@@ -170,7 +177,12 @@ impl NodeKeyspace {
         Unavailable::NotDone(format!("{why}, and only reads and deletions are accepted"))
     }
 
-    async fn look(&self, me: NodeId, log: &mut ShardLog) -> Result<(), Error> {
+    async fn look(
+        &self,
+        me: NodeId,
+        log: &mut ShardLog,
+        leaderships: &mut Leaderships,
+    ) -> Result<(), Error> {
         let mut shards = self.client.shards().await?;
         if shards.is_empty() {
             if self.has_zone {
@@ -200,20 +212,23 @@ impl NodeKeyspace {
             self.eventual.active_count() > 0
                 && (status.leader.is_none() || unavailable.contains(&status.group))
         };
-        let shard = |status: ShardStatus| Shard {
+        let shard = |status: &ShardStatus| Shard {
             id: status.group.0.into(),
             slots: vec![status.slots],
-            leader: if is_served_here(&status) { Some(id(me)) } else { contact(&status, &members) },
-            replicas: status.nodes.into_iter().map(id).collect(),
+            leader: if is_served_here(status) { Some(id(me)) } else { contact(status, &members) },
+            replicas: status.nodes.iter().copied().map(id).collect(),
             is_moving: status.is_moving,
         };
-        let shards = shards.into_iter().map(shard).collect();
+        let shown = shards.iter().map(shard).collect();
         let numbers = |groups: BTreeSet<GroupId>| groups.iter().map(|it| u64::from(it.0)).collect();
         let health = ShardHealth {
             unavailable: numbers(survey.health.unavailable()),
             under_replicated: numbers(survey.health.under_replicated()),
         };
-        let topology = Arc::new(Topology::new(id(me), members, shards).with_health(health));
+        let topology = Topology::new(id(me), members, shown).with_health(health);
+        let lately_led =
+            leaderships.update(topology.led_by(id(me)), &shards, self.eventual.active_count() > 0);
+        let topology = Arc::new(topology.with_lately_led(lately_led));
         *self.topology.lock().unwrap_or_else(PoisonError::into_inner) = topology;
         Ok(())
     }

@@ -142,6 +142,7 @@ pub struct Topology {
     /// The slots of all shards in order, each range with the place of its shard among `shards`.
     ranges: Vec<(SlotRange, usize)>,
     health: ShardHealth,
+    lately_led: Vec<SlotRange>,
 }
 
 impl Topology {
@@ -152,12 +153,33 @@ impl Topology {
             ranges.extend(shard.slots.iter().map(|range| (*range, place)));
         }
         ranges.sort();
-        Topology { me, members, shards, ranges, health: ShardHealth::default() }
+        Topology {
+            me,
+            members,
+            shards,
+            ranges,
+            health: ShardHealth::default(),
+            lately_led: Vec::new(),
+        }
     }
 
     /// The same, with shards that need attention.
     pub fn with_health(self, health: ShardHealth) -> Self {
         Topology { health, ..self }
+    }
+
+    /// The same, with the slots of the shards that this member has led lately.
+    pub fn with_lately_led(self, lately_led: Vec<SlotRange>) -> Self {
+        Topology { lately_led, ..self }
+    }
+
+    /// The slots that this member leads or has led lately, in order. Shards never merge, so each is within a range or outside it.
+    pub(crate) fn scanned_slots(&self) -> Vec<SlotRange> {
+        let is_scanned = |(slots, place): &&(SlotRange, usize)| {
+            self.shards[*place].leader == Some(self.me)
+                || self.lately_led.iter().any(|it| it.contains(slots.first))
+        };
+        self.ranges.iter().filter(is_scanned).map(|(slots, _)| *slots).collect()
     }
 
     /// The shards that need attention.

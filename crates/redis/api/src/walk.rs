@@ -27,7 +27,7 @@ pub(crate) const TOO_MANY_KEYS: &str = "ERR there are too many keys for one answ
 /// How often a slot that moves is asked for once more.
 const MOVED_MAX: usize = 1000;
 
-/// Carries a command out over some slots: all of them, or those that this node leads.
+/// Carries a command out over some slots, which are in order.
 pub(crate) async fn run(
     keyspace: &dyn Keyspace,
     slots: &[SlotRange],
@@ -335,7 +335,12 @@ impl Walker<'_> {
         let mut from = Position::START;
         while let Some((place, upto)) = self.enter(from) {
             let command = Command::Clear { from: place, upto, limit: STEP };
-            let Reply::Counted { next, .. } = self.ask(place.slot(), command).await? else { break };
+            let reply = self.ask(place.slot(), command).await?;
+            let Reply::Counted { next, .. } = reply else {
+                return Err(Unavailable::Unknown(format!(
+                    "a shard answered a flush with {reply:?}"
+                )));
+            };
             match next.or_else(|| upto.next().map(Position::before_slot)) {
                 Some(next) => from = next,
                 None => break,

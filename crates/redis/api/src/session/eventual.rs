@@ -155,16 +155,11 @@ impl Session {
         else {
             return Err(walk);
         };
-        let slots = self.slots();
-        let flushed = match (&walk, self.port) {
-            (Walk::Clear | Walk::ClearAll, Port::Any) => {
-                walk::flush_unreserved(&*self.access, walk == Walk::ClearAll).await
-            }
-            (Walk::Clear | Walk::ClearAll, Port::Cluster) => {
-                walk::run(&*self.access, &slots, database, walk).await
-            }
-            _ => return Ok(keys.walk(&slots, walk).await),
-        };
+        let slots = self.slots(&walk);
+        if !matches!(walk, Walk::Clear | Walk::ClearAll) {
+            return Ok(keys.walk(&slots, walk).await);
+        }
+        let flushed = walk::flush_unreserved(&*self.access, walk == Walk::ClearAll).await;
         Ok(if flushed == Value::OK { keys.flush(&slots).await } else { flushed })
     }
 

@@ -178,14 +178,16 @@ impl Session {
         self.transaction.selection.unwrap_or(self.selection)
     }
 
-    /// The slots that this port has: all, or those of the shards that this node leads.
-    pub(super) fn slots(&self) -> Vec<SlotRange> {
-        match self.port {
-            Port::Any => vec![SlotRange::ALL],
-            Port::Cluster => {
-                let topology = self.access.topology();
-                topology.led_by(topology.me())
-            }
+    /// The slots that a command on all keys covers at this port.
+    ///
+    /// A cluster client asks the nodes one by one, and a leadership may move to a node that it has asked already. So a flush and
+    /// a scan, for which an overlap does no harm, cover more than the shards that this node leads.
+    pub(super) fn slots(&self, walk: &Walk) -> Vec<SlotRange> {
+        let topology = self.access.topology();
+        match (self.port, walk) {
+            (Port::Any, _) | (_, Walk::Clear | Walk::ClearAll) => vec![SlotRange::ALL],
+            (_, Walk::Scan { .. } | Walk::ScanEventual { .. }) => topology.scanned_slots(),
+            _ => topology.led_by(topology.me()),
         }
     }
 
@@ -195,11 +197,9 @@ impl Session {
             Ok(reply) => return reply,
             Err(walk) => walk,
         };
-        if self.port == Port::Any
-            && let Some(reply) = walk::flush_atomically(&*self.access, database, &walk).await
-        {
+        if let Some(reply) = walk::flush_atomically(&*self.access, database, &walk).await {
             return reply;
         }
-        walk::run(&*self.access, &self.slots(), database, walk).await
+        walk::run(&*self.access, &self.slots(&walk), database, walk).await
     }
 }
