@@ -27,6 +27,8 @@ use waiters::Waiters;
 const HELD_TICKS: u32 = 15;
 /// The same for an attempt. Its node then checks that the client is still there.
 const ATTEMPT_TICKS: u32 = 1;
+/// After how many ticks at a fence a request gets [priority](Blocking::priority), although no lock has been in its way.
+const PRIORITY_TICKS: u32 = 5;
 
 /// What a leader has for blocked clients.
 #[derive(Default)]
@@ -41,6 +43,9 @@ pub(crate) struct Blocking {
     withheld: Vec<Withheld>,
     /// The locks that were refused for the sake of waiters, with their ages in ticks. Their keys get no new fence.
     refused: Vec<(Footprint, u32)>,
+    /// The parked request whose keys get neither a new fence nor a new lock. If a request on several keys waited for fences and
+    /// for locks in turn, each kind could come back while it waits for the other.
+    priority: Option<(RequestId, Footprint)>,
 }
 
 /// A reply that waits while its keys are [unsettled](Waiters::is_unsettled).
@@ -76,8 +81,9 @@ impl Blocking {
             return self.waiters.awaited_by_walk(footprint).is_empty();
         }
         let oldest = self.parked.iter().find(|it| !it.command.is_walk()).filter(|it| it.ticks > 1);
-        let mut promised =
+        let promised =
             self.refused.iter().map(|(keys, _)| keys).chain(oldest.map(|it| &it.footprint));
+        let mut promised = promised.chain(self.priority.iter().map(|(_, keys)| keys));
         // While earlier clients wait, a further attempt loses nothing by waiting too.
         let is_urgent = |it: &Parked| {
             it.footprint.conflicts_with(footprint)
@@ -86,6 +92,17 @@ impl Blocking {
         let may_pass = || self.waiters.only_appends(request) && !self.parked.iter().any(is_urgent);
         (!self.waiters.excludes(request, footprint) || may_pass())
             && !(promised.any(|keys| keys.conflicts_with(footprint)) && self.feeds(request))
+    }
+
+    /// Whether a lock must be refused, and not merely wait: its transaction may hold what waiters or granted locks need.
+    pub(crate) fn refuses(&self, lock: &Footprint) -> bool {
+        self.waiters.may_need_locks(lock)
+            || self.priority.as_ref().is_some_and(|(_, keys)| keys.conflicts_with(lock))
+    }
+
+    /// A lock has ended, for which the request with priority may be waiting.
+    pub(crate) fn note_release(&mut self) {
+        self.waiters.has_changed |= self.priority.is_some();
     }
 
     /// Keeps new fences off the keys of a lock, until its retry is granted or a whole tick has passed.
@@ -256,11 +273,24 @@ impl Slots {
                     // It waits for each key only once.
                     parked.footprint = blocking.waiters.awaited_by_walk(&parked.footprint);
                 }
-                if !blocking.is_open_to(&parked.command, &parked.footprint)
-                    || (!may_feed && blocking.feeds(&parked.command))
+                let is_open = match &blocking.priority {
+                    Some((id, keys)) if *id == parked.id => {
+                        !blocking.waiters.excludes(&parked.command, keys)
+                    }
+                    _ => blocking.is_open_to(&parked.command, &parked.footprint),
+                };
+                let is_locked = is_open && state.locks.has_granted(&parked.footprint);
+                if (is_locked || (!is_open && parked.ticks > PRIORITY_TICKS))
+                    && may_starve(&parked)
+                    && !state.mutants.has("waits_for_fences_and_locks_in_turn")
                 {
+                    blocking.priority.get_or_insert_with(|| (parked.id, parked.footprint.clone()));
                     blocking.parked.push(parked);
-                } else if !state.locks.has_granted(&parked.footprint) {
+                } else if !is_open || (!may_feed && blocking.feeds(&parked.command)) {
+                    blocking.parked.push(parked);
+                } else if !is_locked {
+                    let ended = blocking.priority.take_if(|(id, _)| *id == parked.id);
+                    blocking.waiters.has_changed |= ended.is_some();
                     blocking.waiters.shorten(&mut parked.command);
                     self.overtake_locks(group, parked.id, parked.command, cx);
                 } else if let Some(origin) = self.shards.reopen(parked.id) {
@@ -335,7 +365,7 @@ impl Slots {
         let Some(SlotShard { state, answers, .. }) = self.shards.get_mut(group) else {
             return false;
         };
-        let Blocking { waiters, parked, withheld, refused, .. } = &mut state.blocking;
+        let Blocking { waiters, parked, withheld, refused, priority, .. } = &mut state.blocking;
         refused.retain_mut(|(_, ticks)| {
             *ticks += 1;
             *ticks <= 1
@@ -355,9 +385,17 @@ impl Slots {
         answers.extend(
             parked.extract_if(.., is_late).map(|it| (it.id, Ok(Reply::Refused(Refusal::Locked)))),
         );
+        priority.take_if(|(id, _)| parked.iter().all(|it| it.id != *id));
         self.advance_waiters(group, cx);
         is_busy
     }
+}
+
+/// Whether a request needs several keys at one moment. A batch of commands on single keys is left to the lock table, which soon
+/// has it divided: it may have the commands of other clients.
+fn may_starve(Parked { command, footprint, .. }: &Parked) -> bool {
+    let has_several = |part: &Command| Footprint::of(part).keys.len() > 1;
+    !command.is_walk() && (footprint.is_whole || command.parts().iter().any(has_several))
 }
 
 /// Adds the replies that need not wait any more to a replica's answers.

@@ -264,6 +264,9 @@ impl Slots {
             state.locks.drain(state.scripts.last_write, self.now);
         }
         let mut due = std::mem::take(&mut state.locks.ended);
+        if !due.is_empty() {
+            state.blocking.note_release();
+        }
         for id in due.iter().filter(|id| state.locks.get(**id).is_none()) {
             state.participant.workspaces.remove(id);
         }

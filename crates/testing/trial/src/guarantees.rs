@@ -1,5 +1,6 @@
 //! Single faults that a node must live with, each as a short script with the mutant that it catches.
 
+mod fences;
 mod script;
 
 use std::time::Duration;
@@ -30,10 +31,11 @@ pub struct Scenario {
 }
 
 /// All scenarios.
-pub const SCENARIOS: [Scenario; 5] = [
+pub const SCENARIOS: [Scenario; 6] = [
     Scenario::of("leads_with_a_full_disk", 3, |_| {}, FULL_DISK),
     Scenario::of("is_ready_without_its_keys", 3, |it| it.eventual.page_elements = 1, NEW_DISK),
     Scenario::of("keeps_the_given_replica_counts", 5, |it| it.placement.interval /= 4, TWO_OF_FIVE),
+    Scenario::of("waits_for_fences_and_locks_in_turn", 3, |_| {}, fences::WHOLE_SHARD_WRITE),
     Scenario::of("shows_an_expiry_without_the_log", 3, |_| {}, SEEN_EXPIRY),
     Scenario::of("repairs_no_shard_with_a_planned_split", 4, give_up_soon, DEATH_IN_A_SPLIT),
 ];

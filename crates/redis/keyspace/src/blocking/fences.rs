@@ -42,7 +42,7 @@ impl Waiters {
     }
 
     /// Whether a transaction that waits for these keys may be in the way of their waiters.
-    pub(crate) fn may_need_locks(&self, footprint: &Footprint) -> bool {
+    pub(super) fn may_need_locks(&self, footprint: &Footprint) -> bool {
         self.queues_in(footprint).any(|(_, queue)| {
             queue.ready_ticks > Some(PATIENCE_TICKS)
                 || (queue.reaches_other_keys() && queue.demand().has(Demand::SPANS_SHARDS))

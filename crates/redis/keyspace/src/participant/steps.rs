@@ -233,7 +233,7 @@ impl Slots {
         let lock = state.locks.get_mut(id)?;
         let waiters = &state.blocking.waiters;
         match lock.stage {
-            Stage::Draining(_) if !has_offer && waiters.may_need_locks(lock.footprint()) => {
+            Stage::Draining(_) if !has_offer && state.blocking.refuses(lock.footprint()) => {
                 state.blocking.note_refusal(lock.footprint());
                 state.locks.release(id);
                 return None;
