@@ -225,7 +225,7 @@ impl Raft {
     }
 
     /// The application holds this state durably, and its own before is gone: the log begins there. It is a snapshot
-    /// that a leader has sent (`transfer`).
+    /// that a leader has sent (`transfer`), or the first state of a group that has no leader yet.
     ///
     /// The entries behind it stay if the log holds its last entry; else none of them can be committed, since what is
     /// committed there differs, and they go (§7). Other members are told that we hold it once the record is durable.
@@ -239,7 +239,15 @@ impl Raft {
                     && snapshot.index <= self.log.last_index());
             let knew_no_member = self.memberships.newest().members.is_empty();
             let was_named = self.is_named(config);
+            // Only a first state can be of a later term: a leader has told us its own. See `take_in_applied`.
+            if knew_no_member && snapshot.term > self.term {
+                (self.term, self.vote) = (snapshot.term, None);
+            }
             self.begin_at(config, snapshot, keeps_tail, out);
+            // The election timer of a member that knows no group runs out for good, and no leader may exist to start it again.
+            if knew_no_member && self.leader(config).is_none() {
+                self.await_leader(config, out);
+            }
             if knew_no_member || (!was_named && self.is_named(config)) {
                 self.greet_as_newcomer(config, out);
             }

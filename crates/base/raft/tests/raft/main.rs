@@ -6,6 +6,7 @@
 mod catch_up;
 mod churn;
 mod dice;
+mod first_state;
 mod lease;
 mod member;
 mod nonsense;

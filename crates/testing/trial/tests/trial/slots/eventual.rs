@@ -36,7 +36,8 @@ fn keys_keep_their_guarantees() {
 #[test]
 fn seeds_that_failed_in_a_campaign_hold() {
     // A member was removed while it was down, and got a final read; a prefix was declared before the Redis keyspace began.
-    for seed in [686, 743] {
+    // In the last, the leader of a shard lost its disk in a split, and no replica of the new shard campaigned.
+    for seed in [686, 743, 1_913_342_280_775] {
         assert_eq!(EVENTUAL.run(Mutants::NONE, seed).result.err().map(|it| it.what), None);
     }
 }
