@@ -10,6 +10,7 @@ import threading
 
 import pytest
 from clusters import http
+from disks import replace_disk
 from eventual_keys import OK, Carts, await_replies, await_rest, declare
 from nodes import ask
 from restoring import at, restore, run
@@ -196,3 +197,49 @@ def test_a_node_above_its_quota_takes_only_removals_until_keys_are_deleted(clust
     assert connection.ask("STRLEN", "cart:0") == 100_000
     assert connection.ask("DEL", *(f"cart:{number}" for number in range(len(replies)))) == len(replies) - 1
     cluster.until("writes are accepted", lambda: connection.ask("SET", "cart:again", "v") == OK)
+
+
+def assert_waits_for_its_keys(cluster, node):
+    """The node is not ready, even after it has given up on a member that is down."""
+
+    def has_given_up():
+        status, said = http(node, "/readyz")
+        assert status != 200
+        return "its eventual keys" in said and node.metric("quorate_eventual_repair_age_seconds") > 5
+
+    cluster.until(f"{node.name} waits for the member that is down", has_given_up)
+
+
+def test_a_new_member_is_not_ready_without_its_keys_even_after_a_restart(cluster):
+    _, second = start_ring(cluster, 2)
+    declare(cluster, "cart:", 3, 1, 1)
+    write(cluster, VALUES)
+    second.kill()
+    new = cluster.add_data_node()
+    assert_waits_for_its_keys(cluster, new)
+    assert new.stop() == 0
+    new.start()
+    assert_waits_for_its_keys(cluster, new)
+    second.start()
+    cluster.await_ready(new)
+    assert new.metric("quorate_eventual_elements") == len(VALUES)
+
+
+def test_a_disk_that_was_replaced_and_filled_counts_as_a_copy_after_a_restart(cluster):
+    first, second, third = start_ring(cluster, 3)
+    declare(cluster, "cart:", 2, 1, 2)
+    write(cluster, VALUES)
+    replace_disk(second)
+    cluster.await_ready(second)
+    await_settled(cluster)
+    third.kill()
+    # The ring cannot settle after this change.
+    cluster.until("the drain begins", lambda: first.command("shards", "drain", "n3"))
+    cluster.until("the ring has changed", lambda: second.metric("quorate_eventual_is_complete") == 0)
+    # The first node forgets its surveys, so only the second node's report decides.
+    for node in (second, first):
+        assert node.stop() == 0
+        node.start()
+        cluster.await_ready(node)
+    cluster.until("the dead member is removed", lambda: first.command("member", "remove", "n3"))
+    await_replies(cluster, first, [("GET", key) for key in VALUES], list(VALUES.values()))

@@ -11,6 +11,7 @@ use super::address::Span;
 use super::clock::Stamp;
 use super::codec::{Codec, Malformed, public};
 use super::epochs::Standing;
+use super::gaps::Gap;
 use super::names::Names;
 use super::store::{Editor, Index, Reader, damage};
 
@@ -18,6 +19,7 @@ use super::store::{Editor, Index, Reader, damage};
 pub(super) const APPLIED: &[u8] = b"ma";
 pub(super) const NAMES: &[u8] = b"md";
 pub(super) const STANDING: &[u8] = b"me";
+pub(super) const GAP: &[u8] = b"mg";
 pub(super) const TOPOLOGY: &[u8] = b"mt";
 
 /// More than any command changes without concurrent writes, so that a command is one record.
@@ -111,13 +113,13 @@ impl<E: Engine> Disk<E> {
     }
 
     /// Replays the log, and returns what the engine then says. After an error it may be called again.
-    pub(super) fn open(&mut self) -> Result<(Topology, Standing, Names)> {
+    pub(super) fn open(&mut self) -> Result<(Topology, Standing, Names, Option<Gap>)> {
         let opened = self.replay();
         self.failure = opened.as_ref().err().cloned();
         opened
     }
 
-    fn replay(&mut self) -> Result<(Topology, Standing, Names)> {
+    fn replay(&mut self) -> Result<(Topology, Standing, Names, Option<Gap>)> {
         let applied = |disk: &mut Self| {
             let mut reader = Reader { engine: &disk.engine, index: &mut disk.index };
             reader.get::<(u64, Stamp)>(APPLIED).map(Option::unwrap_or_default)
@@ -137,9 +139,14 @@ impl<E: Engine> Disk<E> {
         let (_, newest) = applied(self)?;
         let mut index = Index { newest, ..Index::load(&self.engine)? };
         let mut reader = Reader { engine: &self.engine, index: &mut index };
-        let found = (reader.get(TOPOLOGY)?, reader.get(STANDING)?, reader.get(NAMES)?);
+        let found = (
+            reader.get(TOPOLOGY)?.unwrap_or_default(),
+            reader.get(STANDING)?.unwrap_or_default(),
+            reader.get(NAMES)?.unwrap_or_default(),
+            reader.get(GAP)?,
+        );
         (self.index, self.unopened) = (index, None);
-        Ok((found.0.unwrap_or_default(), found.1.unwrap_or_default(), found.2.unwrap_or_default()))
+        Ok(found)
     }
 
     /// Reads a record of an engine that did not open. None if the record is damaged.

@@ -22,7 +22,7 @@ use super::clock::Stamp;
 use super::codec::{Codec, Malformed, fields};
 use super::disk::STANDING;
 use super::element::{Actor, Element, Epoch, Write};
-use super::{Eventual, Io};
+use super::{Eventual, Gap, Io};
 
 /// How many epochs a tombstone is kept: the five above, and one because nodes learn of an epoch at different times.
 const EPOCHS_KEPT: u64 = 6;
@@ -135,6 +135,7 @@ impl<E: Engine> Eventual<E> {
             } else if !self.config.mutants.has("trusts_old_disk") {
                 let rollback = Rollback { epoch: own, newest: self.newest_at_start };
                 self.standing.rollback.get_or_insert(rollback);
+                self.set_gap(Some(Gap::LostKeys));
                 self.restart_passes();
                 self.resume_rollback();
             }
@@ -168,6 +169,7 @@ impl<E: Engine> Eventual<E> {
         if let Ok(mut editor) = self.disk.editor() {
             editor.put(STANDING, &self.standing);
         }
+        self.close_gap_if_complete();
         self.commit(out);
     }
 

@@ -28,6 +28,7 @@ mod coordinator;
 mod disk;
 mod element;
 mod epochs;
+mod gaps;
 mod handoff;
 mod machine;
 mod message;
@@ -52,6 +53,7 @@ pub use codec::Malformed;
 pub use config::{Config, Member, Prefix, PrefixId, Quorums, Topology};
 pub use disk::{Durable, Log, Record};
 pub use element::Element;
+pub use gaps::Gap;
 pub use machine::{Eventual, Space, Timer};
 pub use message::{Body, Delivery, Message, Purpose, Refusal};
 pub use request::{

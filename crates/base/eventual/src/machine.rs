@@ -13,6 +13,7 @@ use super::coordinator::Requests;
 use super::disk::{Disk, TOPOLOGY};
 use super::element::{Actor, Epoch};
 use super::epochs::Standing;
+use super::gaps::Gap;
 use super::handoff::Handoffs;
 use super::message::{Exchange, Run};
 use super::names::{Names, Origin};
@@ -74,6 +75,7 @@ pub struct Eventual<E: Engine = AnyEngine> {
     /// The last tick at which no record waited for a flush.
     clean_at: u64,
     pub(super) standing: Standing,
+    pub(super) gap: Option<Gap>,
     /// The tick at which this node entered its epoch.
     pub(super) entered_at: u64,
     /// The first epoch since which no member has restarted, and the topology has not changed.
@@ -146,7 +148,7 @@ impl<E: Engine> Eventual<E> {
             == self.peers.len()
             && self.failure().is_none()
             && self.space != Space::DiskFull;
-        !self.standing.is_complete() && (is_behind_others || can_settle)
+        !self.standing.is_complete() && (self.gap.is_some() || is_behind_others || can_settle)
     }
 
     /// The number of the first record in the log that the engine may still lose.
@@ -208,8 +210,8 @@ impl<E: Engine> Eventual<E> {
 
     /// Reads the engine. While that fails, the node coordinates requests and stores nothing.
     fn open(&mut self, out: &mut Io<'_, E>) {
-        let Ok((topology, standing, names)) = self.disk.open() else { return };
-        (self.standing, self.names) = (standing, names);
+        let Ok((topology, standing, names, gap)) = self.disk.open() else { return };
+        (self.standing, self.names, self.gap) = (standing, names, gap);
         self.note_start();
         self.resume_rollback();
         if topology.version < self.topology.version {
@@ -218,6 +220,8 @@ impl<E: Engine> Eventual<E> {
         } else if topology.version > 0 {
             self.run = Run::default();
             self.adopt(topology, out);
+            // An earlier version, which knows no gaps, may have filled the disk.
+            self.close_gap_if_complete();
         }
     }
 
@@ -407,6 +411,7 @@ impl<E: Engine> Protocol for Eventual<E> {
             released: 0,
             clean_at: 0,
             standing: Standing::default(),
+            gap: None,
             entered_at: 0,
             calm_from: Epoch::default(),
             undelivered: BTreeSet::new(),

@@ -13,14 +13,14 @@ use quorate_engine::{Engine, EngineError, Import, Result};
 use super::address::Span;
 use super::clock::Stamp;
 use super::codec::Codec;
-use super::disk::{NAMES, STANDING, TOPOLOGY};
+use super::disk::{GAP, NAMES, STANDING, TOPOLOGY};
 use super::element::{Element, Epoch, Write};
 use super::epochs::Standing;
 use super::message::Report;
 use super::names::Names;
 use super::store::{Index, PAGE_BYTES, decode_element, tombstone_key};
 use super::tree::{Builder, Summary};
-use super::{Eventual, Io, Space};
+use super::{Eventual, Gap, Io, Space};
 
 /// The pause after a failed attempt doubles up to so many times. Each attempt may fill the disk.
 const DOUBLINGS_MAX: u32 = 10;
@@ -207,6 +207,7 @@ impl<E: Engine> Eventual<E> {
         }
         let mut rest = BTreeMap::from([
             (Bytes::from(STANDING), standing.to_bytes()),
+            (Bytes::from(GAP), Gap::LostKeys.to_bytes()),
             (Bytes::from(TOPOLOGY), self.topology.to_bytes()),
         ]);
         if self.topology.names_disks {
@@ -223,6 +224,7 @@ impl<E: Engine> Eventual<E> {
         }
         self.disk.replace(import, index)?;
         (self.standing, self.names, self.salvage_retry) = (standing, names, Retry::default());
+        self.gap = Some(Gap::LostKeys);
         self.cleanup = Default::default();
         if !was_open {
             self.note_start();

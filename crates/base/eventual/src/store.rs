@@ -5,7 +5,7 @@
 //! | `c` actor, address | the actor's own total of a counter; not in the log, since an actor ends with its run |
 //! | `e` prefix, position, key, member | the writes of an element |
 //! | `g` epoch, address | nothing: the element has a tombstone of that epoch, or after a salvage of an earlier one |
-//! | `m` name | the number of the last record, the topology, the epoch, the names of disks |
+//! | `m` name | the number of the last record, the topology, the epoch, the names of disks, the gap |
 //! | `t` depth, prefix, position | the summary of a branch |
 //!
 //! Each change of an element is one batch with its index entries and branches, so they agree after any crash.

@@ -161,7 +161,7 @@ impl Models {
             (LoopRequest::Votes { directory_version }, _) => {
                 let mut votes = cx.check_votes(&mut self.owners(), directory_version);
                 // Until root has caught up, the directory may lack the prefixes.
-                if votes.missing != [ROOT] && self.eventual.lacks_keys(cx.host) {
+                if votes.missing != [ROOT] && self.eventual.check_lacks_keys(cx.host) {
                     votes.missing.push(EVENTUAL);
                 }
                 NodeResponse::Votes(votes)

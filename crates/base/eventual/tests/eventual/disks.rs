@@ -1,7 +1,7 @@
 //! The scenarios of `guarantees.rs` with disks that are damaged, copied early, or full.
 
 use quorate_core::{Mutants, NodeId};
-use quorate_eventual::{Body, Command, Purpose, Reply, Request, Space};
+use quorate_eventual::{Body, Command, Gap, Purpose, Reply, Request, Space};
 
 use crate::cluster::{Cluster, Disk, bytes};
 use crate::guarantees::{LOST, MISCOUNTED, RETURNS, delete_and_wait, is_store};
@@ -308,4 +308,24 @@ pub(crate) fn a_home_whose_log_is_full_does_not_answer_alone(mutants: Mutants) {
     cluster.run();
     cluster.release();
     assert_eq!(cluster.wait(read), Ok(Reply::Value(Some(bytes("new")))), "the read is stale");
+}
+
+#[test]
+fn a_salvaged_disk_awaits_its_keys_across_restarts_until_it_was_complete() {
+    let after_a_lone_restart = |cluster: &mut Cluster| {
+        cluster.crash(TWO);
+        cluster.reconfigure(|_| {});
+        cluster.boot(ONE);
+        cluster.tick(40);
+        (cluster.machine(ONE).gap(), cluster.machine(ONE).awaits_keys())
+    };
+    let mut cluster = pair(Mutants::NONE, 7);
+    hold_repairs(&mut cluster);
+    damage(&mut cluster, ONE, "q:0");
+    await_salvage(&mut cluster, ONE);
+    assert_eq!(after_a_lone_restart(&mut cluster), (Some(Gap::LostKeys), true));
+    cluster.heal();
+    cluster.boot(TWO);
+    cluster.configure(TWO);
+    assert_eq!(after_a_lone_restart(&mut cluster.completed()), (None, false));
 }

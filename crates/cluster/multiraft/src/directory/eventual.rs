@@ -11,11 +11,11 @@
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_raft::Membership;
+use quorate_raft::{Member, Membership, Standing};
 use thiserror::Error;
 
 use super::Directory;
-use crate::member::holders;
+use crate::member::{MemberInfo, holders};
 
 /// Every Redis shard writes the prefixes with each of its batches, so they are few and short.
 const PREFIXES_MAX: usize = 64;
@@ -265,6 +265,16 @@ impl Directory {
             || ((has_zones || !keys.zones.is_empty()) && zones_of(&ring.0, root) != keys.zones);
         (is_due && !ring.0.is_empty())
             .then(|| self.with_eventual(|keys| keys.set_ring(ring, root, has_zones)))
+    }
+
+    /// Whether a member is to be on the ring. A new one gets there only after it has introduced itself.
+    pub fn belongs_on_ring(&self, node: NodeId, root: &Membership) -> bool {
+        let holds_data = |it: &Member| {
+            it.standing != Standing::Learner
+                || MemberInfo::decode_or_default(&it.context).is_data_node
+        };
+        root.get(node).is_some_and(holds_data)
+            && !self.placement().is_some_and(|it| it.is_draining(node))
     }
 
     /// The result of [`Self::declare_eventual`] in a cluster with feature level 13: the ring has zones before it has keys.

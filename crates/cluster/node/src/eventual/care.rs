@@ -2,9 +2,9 @@
 //! scrubbed and defragmented.
 
 use quorate_engine::{Engine, EngineError};
-use quorate_eventual::Eventual;
+use quorate_eventual::{Eventual, Gap};
 use quorate_multiraft::care::{Answer, Damage, Parcel, Position, ReplicaInfo, Task};
-use quorate_multiraft::directory::{EventualKeys, Kind};
+use quorate_multiraft::directory::Kind;
 use quorate_multiraft::health::ReplicaReport;
 use quorate_multiraft::{EVENTUAL, Host};
 use quorate_raft::Index;
@@ -19,8 +19,6 @@ pub(super) struct Damages {
     resets: u64,
     /// Whether it has damage that it has not given up yet.
     is_damaged: bool,
-    /// Whether it was complete at some time since the start, and since it last replaced its engine.
-    was_complete: bool,
 }
 
 impl Damages {
@@ -28,7 +26,6 @@ impl Damages {
         let (stats, found) = (machine.stats(), machine.failure().filter(|it| it.is_damage()));
         let was_reset = std::mem::replace(&mut self.resets, stats.counters.resets) < self.resets;
         let was_damaged = std::mem::replace(&mut self.is_damaged, found.is_some());
-        self.was_complete = (self.was_complete && !was_reset) || stats.is_complete;
         if !was_damaged && (self.is_damaged || was_reset) {
             let error = found.cloned().unwrap_or_else(|| EngineError::Corrupt {
                 what: "the engine of eventual keys".into(),
@@ -61,25 +58,35 @@ impl EventualHost {
         let is_on_ring =
             topology.members.iter().any(|it| it.node == self.config.me && it.is_on_ring);
         let is_settled = if is_on_ring { stats.is_complete } else { stats.elements == 0 };
-        // After a change of the ring no member is complete, so that alone does not tell an emptied disk.
-        let has_lost_disk = host.root().incarnation != 0 || self.damages.resets > 0;
+        let has_lost_keys = match machine.gap() {
+            // The first disk of a member has replaced no copy.
+            Some(Gap::NewDisk) => host.root().incarnation != 0,
+            Some(Gap::LostKeys) => true,
+            None => false,
+        };
         Some(ReplicaReport::of_eventual(
             topology.version,
             is_settled && machine.failure().is_none(),
-            has_lost_disk && !self.damages.was_complete,
+            has_lost_keys,
         ))
     }
 
-    /// Whether a starting node is a home of keys that it has not been sent yet. With a new disk it goes by the same report as
-    /// health and the removal of members. A node that has kept its disk does not wait for a member that is down.
-    pub(crate) fn lacks_keys(&self, host: &Host) -> bool {
-        let is_home = |keys: &&EventualKeys| {
-            self.is_active
-                && !self.config.mutants.has("is_ready_without_its_keys")
-                && keys.active().next().is_some()
-                && keys.members().any(|it| it == self.config.me)
+    /// Whether a starting node is, or is about to be, a home of keys that it has not been sent yet. Root must have caught up.
+    ///
+    /// With a new disk it goes by the same report as health and the removal of members. A node that has kept all its keys does
+    /// not wait for a member that is down.
+    pub(crate) fn check_lacks_keys(&mut self, host: &Host) -> bool {
+        let (directory, me) = (host.directory(), self.config.me);
+        let Some(keys) = directory.eventual().filter(|it| it.active().next().is_some()) else {
+            self.precedes_all_keys = true;
+            return false;
         };
-        let Some(keys) = host.directory().eventual().filter(is_home) else { return false };
+        if !self.is_active || self.config.mutants.has("is_ready_without_its_keys") {
+            return false;
+        }
+        if keys.members().all(|it| it != me) {
+            return directory.belongs_on_ring(me, &host.root().members);
+        }
         match &self.machine {
             Some(machine) if self.has_kept_engine => machine.awaits_keys(),
             _ => !self.report(host).is_some_and(|it| keys.is_settled(&it)),

@@ -26,6 +26,8 @@ pub(crate) struct EventualHost {
     pub(super) is_active: bool,
     /// Whether the node found an engine when it started.
     pub(super) has_kept_engine: bool,
+    /// Whether no prefix was active when root had caught up. Then no key is older than this run of the node.
+    pub(super) precedes_all_keys: bool,
     volumes: Volumes<AnyEngine>,
     /// The records that wait for an engine.
     log: Log,
@@ -71,6 +73,7 @@ impl EventualHost {
             },
             is_active: config.event_loop == EventLoop::FIRST && !config.is_offline,
             has_kept_engine: engine.is_some(),
+            precedes_all_keys: false,
             volumes,
             log: Log::default(),
             unread_record: None,
@@ -156,6 +159,9 @@ impl EventualHost {
         if std::mem::replace(&mut self.followed, directory.version) != directory.version
             && let Some(topology) = directory.eventual().map(topology)
         {
+            if !self.precedes_all_keys && !topology.prefixes.is_empty() {
+                machine.note_earlier_keys();
+            }
             machine.configure(
                 topology,
                 &mut Out::new(&mut HostSink { cx, answers: &mut self.answers }),
