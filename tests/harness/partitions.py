@@ -26,7 +26,7 @@ NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, INODE_OFFSET = 4, 20, 84
 
 
 class RelayedNode(Node):
-    """A member whose peers call its relay."""
+    """A member whose peers call its relay. They use TLS if it has a certificate for peers."""
 
     def start(self) -> None:
         def relay(peer_port: re.Match[str]) -> str:
@@ -35,6 +35,9 @@ class RelayedNode(Node):
 
         self.flags["--initial-cluster"] = re.sub(r":(\d+)", relay, self.flags["--initial-cluster"])
         self.flags["--initial-advertise-peer-urls"] = f"http://127.0.0.1:{self.port + RELAY_PORT_OFFSET}"
+        if "--peer-cert-file" in self.arguments:
+            for flag in ("--initial-cluster", "--initial-advertise-peer-urls", "--listen-peer-urls"):
+                self.flags[flag] = self.flags[flag].replace("http:", "https:")
         super().start()
 
 

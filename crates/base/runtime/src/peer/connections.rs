@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use quorate_core::NodeId;
+use quorate_tls::LogThrottle;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 
@@ -98,6 +99,9 @@ impl<M: Send + 'static> Connections<M> {
 
     /// The protocol says that the peers are these, and no others.
     pub(crate) fn name(&mut self, peers: BTreeMap<NodeId, Vec<String>>) {
+        if self.event_loop == 0 {
+            self.routes.set_members(peers.clone());
+        }
         let before = std::mem::replace(&mut self.named, peers);
         let gone = before.into_keys().filter(|peer| !self.named.contains_key(peer));
         let until = Instant::now() + self.hang_up_after;
@@ -200,7 +204,13 @@ impl<M: Send + 'static> Connections<M> {
         };
         let is_former = Arc::<AtomicBool>::default();
         let (routes, former) = (self.routes.clone(), is_former.clone());
-        let dialling = Dialling { hello, connection: number, routes, is_former: former };
+        let dialling = Dialling {
+            hello,
+            connection: number,
+            routes,
+            is_former: former,
+            log_throttle: LogThrottle::default(),
+        };
         let bytes = self.metrics.peer(peer);
         tokio::spawn(dial(dialling, found_at, self.events.clone(), self.metrics.clone()));
         let (bulk, urgent) = (Outgoing::new(true), Outgoing::new(false));

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
 use quorate_core::NodeId;
-use quorate_tls::Link;
+use quorate_tls::{Link, LogThrottle};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
@@ -42,6 +42,8 @@ pub(crate) struct Dialling {
     pub(crate) routes: Routes,
     /// Whether it is no peer any more. Then it may well be gone.
     pub(crate) is_former: Arc<AtomicBool>,
+    /// A link that flaps begins a detour every few seconds.
+    pub(crate) log_throttle: LogThrottle,
 }
 
 /// Why the use of two connections has ended.
@@ -76,6 +78,7 @@ pub(crate) async fn dial<M: Send + 'static>(
     let (mut pause, mut attempt) = (DIAL_PAUSE_MIN, 0_usize);
     let (mut outage, mut detours) = (Outage::default(), Detours::default());
     let (mut last_objection, mut replacement) = (String::new(), None);
+    let mut is_first_attempt = true;
     while !events.is_closed() {
         let address = {
             let addresses = addresses.borrow_and_update();
@@ -85,6 +88,10 @@ pub(crate) async fn dial<M: Send + 'static>(
             Some(better) => Ok(better),
             None => dialling.reach(&address, &mut detours).await,
         };
+        if std::mem::take(&mut is_first_attempt) && reached.is_err() {
+            // If the event loop is gone, this loop ends too.
+            let _ = events.send(PeerEvent::Disconnected { peer, connection }).await;
+        }
         match reached {
             Ok((route, links)) => {
                 if outage.end() {
@@ -180,9 +187,12 @@ impl Dialling {
         let (address, relay) = (route.address.clone(), route.detour.as_ref().map(|it| it.relay));
         // The first loop speaks for all.
         let _in_use = is_first_loop.then(|| self.routes.note_in_use(peer, route));
-        let is_told = is_first_loop && relay.is_some();
+        let is_counted = is_first_loop && relay.is_some();
+        let is_told = is_counted && self.log_throttle.is_news("detour");
         if let Some(relay) = relay.filter(|_| is_told) {
             warn!(%peer, address, %relay, "the link to a peer is down; reaching it through another member");
+        }
+        if is_counted {
             metrics.detours.fetch_add(1, Ordering::Relaxed);
         }
         let (all, traffic) = (addresses.clone(), metrics.peer(peer));
@@ -197,9 +207,9 @@ impl Dialling {
             () = moved(addresses, &address) => Ended::Broken,
             better = better => Ended::Replaced(better),
         };
-        if is_told {
+        if is_counted {
             metrics.detours.fetch_sub(1, Ordering::Relaxed);
-            if let Ended::Replaced(_) = ended {
+            if is_told && let Ended::Replaced(_) = ended {
                 info!(%peer, address, "the link to a peer works again");
             }
         }

@@ -108,8 +108,11 @@ enum FirstFrame {
 enum Admitted {
     Peer(OwnedSemaphorePermit, Hello),
     Enquirer(Bytes),
-    /// It wants a detour to this peer.
-    Relayed(OwnedSemaphorePermit, NodeId),
+    /// It wants a detour to another peer. Detours have their own bound, so they keep no peer out.
+    Relayed {
+        from: NodeId,
+        target: NodeId,
+    },
 }
 
 async fn greet(stream: &mut Stream, buffer: &mut BytesMut) -> Result<FirstFrame, String> {
@@ -232,7 +235,9 @@ impl<M: Send + 'static> Acceptor<M> {
             Ok(FirstFrame::Detour(hello)) => {
                 // The caller is checked as if it wanted this node.
                 let (target, hello) = (hello.to, Hello { to: self.port.identity.me, ..hello });
-                self.admit(&hello, certificate).await.map(|it| Admitted::Relayed(it, target))
+                self.admit(&hello, certificate)
+                    .await
+                    .map(|_| Admitted::Relayed { from: hello.from, target })
             }
             Err(objection) => Err(objection),
         };
@@ -252,10 +257,11 @@ impl<M: Send + 'static> Acceptor<M> {
                 });
             }
             Ok(Admitted::Enquirer(question)) => self.answer(question, stream, address).await,
-            Ok(Admitted::Relayed(_permit, target)) => {
+            Ok(Admitted::Relayed { from, target }) => {
+                drop(buffer);
                 let relayed = async {
                     stream.tcp().set_nodelay(true)?;
-                    self.port.routes.relay(stream, target).await
+                    self.port.routes.relay(stream, from, target).await
                 };
                 tokio::select! {
                     outcome = relayed => debug!(%address, %target, ?outcome, "a detour has ended"),

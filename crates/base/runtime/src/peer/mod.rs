@@ -4,7 +4,9 @@
 //! in one direction, in order. There are two to each peer: one for messages that may take long ([`crate::Codec::is_bulk`]),
 //! and one for all others, which are so not delayed by megabytes. They are opened together, and both are closed when one
 //! breaks. A message to a peer that is not connected is dropped: protocols tolerate loss, and a queue for a dead peer would
-//! only grow. The first message on a connection is a [`hello`]. If it is anything else, the caller is no peer: the
+//! only grow. Messages wait only for the first attempt to connect.
+//!
+//! The first message on a connection is a [`hello`]. If it is anything else, the caller is no peer: the
 //! connection is counted and closed.
 //!
 //! The protocol names the peers and their addresses ([`crate::Roster`]), and both may change ([`connections`]). A node that is
@@ -70,7 +72,7 @@ pub(crate) enum PeerEvent<M> {
         /// The connections to send on.
         links: Links,
     },
-    /// A connection that we dialled broke.
+    /// A connection that we dialled broke, or the first attempt to connect has failed.
     Disconnected {
         /// The peer.
         peer: NodeId,

@@ -25,24 +25,36 @@ pub(crate) struct Outgoing {
     queue: BytesMut,
     /// Whether the connection was full, and [`PeerEvent::Writable`] is to come.
     is_blocked: bool,
+    /// Whether the first attempt to connect is in flight. A starting node hears its peers before it has reached them, and its
+    /// protocol would repeat a dropped request only after a timeout.
+    is_opening: bool,
 }
 
 impl Outgoing {
     pub(crate) fn new(is_bulk: bool) -> Self {
-        Outgoing { is_bulk, stream: None, queue: BytesMut::new(), is_blocked: false }
+        Outgoing {
+            is_bulk,
+            stream: None,
+            queue: BytesMut::new(),
+            is_blocked: false,
+            is_opening: true,
+        }
     }
 
     pub(crate) fn connect(&mut self, stream: Arc<Link>) {
-        *self = Outgoing { stream: Some(stream), ..Outgoing::new(self.is_bulk) };
+        if !self.is_opening {
+            self.disconnect();
+        }
+        (self.stream, self.is_opening) = (Some(stream), false);
     }
 
     pub(crate) fn disconnect(&mut self) {
-        *self = Outgoing::new(self.is_bulk);
+        *self = Outgoing { is_opening: false, ..Outgoing::new(self.is_bulk) };
     }
 
     /// Queues a message whose bytes `write` adds, or drops it. Returns whether it is queued.
     pub(crate) fn push(&mut self, metrics: &Metrics, write: impl FnOnce(&mut BytesMut)) -> bool {
-        if self.stream.is_none() || self.queue.len() > QUEUE_BYTES_MAX {
+        if (self.stream.is_none() && !self.is_opening) || self.queue.len() > QUEUE_BYTES_MAX {
             Metrics::count(&metrics.messages_dropped);
             return false;
         }

@@ -11,6 +11,9 @@
 //!
 //! The first two steps use TLS if the relay's port does. That session then ends, and the caller starts its own with the target.
 //! So the target checks the caller's certificate, and the relay can read nothing.
+//!
+//! A node also calls back strangers, at the addresses that they announce. It relays only between members, and only to an address
+//! that its protocol names.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -19,8 +22,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::BytesMut;
 use quorate_core::NodeId;
 use quorate_tls::{Dialer, Stream};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy_buf};
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio::time::{Duration, Instant, timeout};
 
 use super::dialling::DIAL_TIMEOUT;
@@ -31,13 +35,21 @@ use crate::rpc::converse;
 
 /// A connection that ends sooner may never have reached the peer: a proxy accepts it before it connects to its own target.
 pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(1);
+/// A relay's buffer for one direction of one connection.
+const BUFFER_BYTES: usize = 16 << 10;
+/// How many connections a node relays at a time. Their buffers take 16 MiB together.
+const RELAYED_MAX: usize = (16 << 20) / (2 * BUFFER_BYTES);
 
 /// How a node connects to the peer ports of other nodes. Clones share what is known of the network.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Routes {
     dialer: Option<Dialer>,
     /// The present routes of the first event loop.
     in_use: Arc<Mutex<BTreeMap<NodeId, Arc<Route>>>>,
+    /// The members and their addresses, as the protocol of the first event loop names them.
+    members: Arc<Mutex<BTreeMap<NodeId, Vec<String>>>>,
+    /// A permit for each connection that this node relays.
+    relayed: Arc<Semaphore>,
 }
 
 /// A way to one peer.
@@ -65,10 +77,21 @@ pub(crate) struct InUse {
     route: Arc<Route>,
 }
 
+impl Default for Routes {
+    fn default() -> Self {
+        Routes::new(None)
+    }
+}
+
 impl Routes {
     /// Without a dialer, no node that listens with TLS can be reached.
     pub fn new(dialer: Option<Dialer>) -> Self {
-        Routes { dialer, in_use: Arc::default() }
+        let relayed = Arc::new(Semaphore::new(RELAYED_MAX));
+        Routes { dialer, in_use: Arc::default(), members: Arc::default(), relayed }
+    }
+
+    pub(crate) fn set_members(&self, members: BTreeMap<NodeId, Vec<String>>) {
+        *self.members() = members;
     }
 
     /// Connects to a peer port: at `host:port`, or in TLS at `https://host:port`. It takes the detour that is in use, if any.
@@ -93,11 +116,14 @@ impl Routes {
         matches!(timeout(DIAL_TIMEOUT, asked).await, Ok(Some(_)))
     }
 
-    /// A detour to the receiver of a hello. The peers that are reached directly take turns as its relay.
+    /// A detour to the receiver of a hello. The members that are reached directly take turns as its relay.
     pub(crate) fn detour(&self, hello: &Hello, address: &str, turn: usize) -> Option<Route> {
         let in_use = self.lock();
-        let relays = in_use.iter().filter(|(peer, it)| **peer != hello.to && it.is_proven());
-        let (relay, route) = relays.clone().nth(turn % relays.count().max(1))?;
+        let relays = in_use
+            .iter()
+            .filter(|(peer, it)| **peer != hello.to && self.reaches_member(**peer, it));
+        let relays = Vec::from_iter(relays);
+        let (relay, route) = *relays.get(turn % relays.len().max(1))?;
         let detour =
             Detour { relay: *relay, relay_address: route.address.clone(), request: hello.clone() };
         Some(Route { address: address.into(), detour: Some(detour), chosen_at: Instant::now() })
@@ -109,22 +135,32 @@ impl Routes {
         InUse { routes: self.clone(), peer, route }
     }
 
-    /// Connects a caller with a peer, until one of them hangs up. A peer that is not reached directly is refused by hanging up.
-    pub(crate) async fn relay(&self, mut caller: Stream, target: NodeId) -> io::Result<()> {
-        let route = self.lock().get(&target).filter(|it| it.is_proven()).cloned();
-        let Some(route) = route else { return Ok(()) };
+    /// Connects one member with another, until one of them hangs up. It refuses by hanging up, and the caller asks another relay.
+    pub(crate) async fn relay(
+        &self,
+        mut caller: Stream,
+        from: NodeId,
+        to: NodeId,
+    ) -> io::Result<()> {
+        let route = self.lock().get(&to).filter(|it| self.reaches_member(to, it)).cloned();
+        let route = route.filter(|_| self.members().contains_key(&from));
+        let (Some(route), Ok(_permit)) = (route, self.relayed.try_acquire()) else {
+            return Err(ErrorKind::ConnectionRefused.into());
+        };
         let mut called = timeout(DIAL_TIMEOUT, connect_tcp(&route.address)).await??;
         let mut answer = BytesMut::new();
         frame::put(&mut answer, Kind::Answer, |_| {});
         caller.write_all(&answer).await?;
         caller.flush().await?;
         let mut caller = caller.into_tcp();
-        let ((mut from_caller, mut to_caller), (mut from_called, mut to_called)) =
+        let ((from_caller, mut to_caller), (from_called, mut to_called)) =
             (caller.split(), called.split());
+        let [mut from_caller, mut from_called] =
+            [from_caller, from_called].map(|it| BufReader::with_capacity(BUFFER_BYTES, it));
         // The first end suffices: a target that hangs would never close its side.
         let copied = tokio::select! {
-            copied = copy(&mut from_caller, &mut to_called) => copied,
-            copied = copy(&mut from_called, &mut to_caller) => copied,
+            copied = copy_buf(&mut from_caller, &mut to_called) => copied,
+            copied = copy_buf(&mut from_called, &mut to_caller) => copied,
         };
         copied.map(drop)
     }
@@ -141,6 +177,15 @@ impl Routes {
             Ok(Some((Kind::Answer, _))) => Ok(stream.into_tcp()),
             _ => Err(io::Error::new(ErrorKind::ConnectionRefused, "the relay has refused")),
         }
+    }
+
+    /// Whether a route that is in use leads directly to a member, at one of that member's own addresses.
+    fn reaches_member(&self, peer: NodeId, route: &Route) -> bool {
+        route.is_proven() && self.members().get(&peer).is_some_and(|it| it.contains(&route.address))
+    }
+
+    fn members(&self) -> MutexGuard<'_, BTreeMap<NodeId, Vec<String>>> {
+        self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Route>>> {
@@ -166,5 +211,46 @@ impl Drop for InUse {
         if in_use.get(&self.peer).is_some_and(|it| Arc::ptr_eq(it, &self.route)) {
             in_use.remove(&self.peer);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    const CALLER: NodeId = NodeId(1);
+    const TARGET: NodeId = NodeId(2);
+
+    /// The caller's connection, if the relay consents.
+    async fn ask(routes: &Routes) -> Option<TcpStream> {
+        let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut caller = TcpStream::connect(port.local_addr().unwrap()).await.unwrap();
+        let (routes, (accepted, _)) = (routes.clone(), port.accept().await.unwrap());
+        tokio::spawn(async move { routes.relay(Stream::Plain(accepted), CALLER, TARGET).await });
+        let answer = caller.read_exact(&mut [0; frame::HEADER_BYTES]).await;
+        answer.is_ok().then_some(caller)
+    }
+
+    #[tokio::test]
+    async fn a_relay_connects_only_members_at_their_addresses_and_within_its_bound() {
+        let target = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = target.local_addr().unwrap().to_string();
+        let routes = Routes { relayed: Arc::new(Semaphore::new(1)), ..Routes::default() };
+        let route = Route { chosen_at: Instant::now() - STABLE_AFTER, ..Route::direct(&address) };
+        let _in_use = routes.note_in_use(TARGET, route);
+        for (why, members) in [
+            ("the target is no member", vec![(CALLER, vec![])]),
+            ("the caller is no member", vec![(TARGET, vec![address.clone()])]),
+            ("the address was only announced", vec![(CALLER, vec![]), (TARGET, vec![])]),
+        ] {
+            routes.set_members(members.into_iter().collect());
+            assert!(ask(&routes).await.is_none(), "{why}");
+        }
+        routes.set_members([(CALLER, vec![]), (TARGET, vec![address])].into());
+        let first = ask(&routes).await;
+        assert!(first.is_some());
+        assert!(ask(&routes).await.is_none(), "the bound is reached");
     }
 }

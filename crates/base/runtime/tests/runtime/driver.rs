@@ -358,7 +358,7 @@ async fn rebind(address: &str) -> tokio::net::TcpListener {
     panic!("{address} was not given up in ten seconds");
 }
 
-/// A message to a peer that is not connected yet is dropped, so it is said until it is heard.
+/// A message to a peer that was not reached is dropped, so it is said until it is heard.
 async fn tell_until_heard(one: &Running, two: &Running) {
     for _ in 0..2_000 {
         one.handle.ask(Request::Add(1)).await.expect("the first node runs");
@@ -465,7 +465,7 @@ async fn a_peer_whose_link_is_down_is_reached_through_a_third_node_until_the_lin
             let named = BTreeMap::from([(NodeId(2), of_link.clone())]);
             (start(NodeId(2), listener, &named, MemoryVfs::new()), address)
         };
-        let (caller, _) = start_without_peers(NodeId(1)).await;
+        let (caller, of_caller) = start_without_peers(NodeId(1)).await;
         let link_address = link.local_addr().expect("the listener is bound");
         let broken = accepts.then_some(link).map(|link| {
             tokio::spawn(async move {
@@ -477,7 +477,7 @@ async fn a_peer_whose_link_is_down_is_reached_through_a_third_node_until_the_lin
         });
         let peers = [(NodeId(2), vec![of_link.clone()]), (NodeId(3), vec![of_relay])];
         caller.handle.ask(Request::Meet(peers.into())).await.expect("the caller runs");
-        let peers = [(NodeId(2), vec![of_target.clone()])];
+        let peers = [(NodeId(1), vec![of_caller]), (NodeId(2), vec![of_target.clone()])];
         relay.handle.ask(Request::Meet(peers.into())).await.expect("the relay runs");
         tell(&caller, NodeId(2), &target).await;
         assert_eq!(caller.metrics.detours.load(Relaxed), 1);
@@ -503,5 +503,19 @@ async fn a_peer_whose_link_is_down_is_reached_through_a_third_node_until_the_lin
         }
         relay.stop().await.expect("it stops in good order");
         tell(&caller, NodeId(2), &target).await;
+    }
+}
+
+#[tokio::test]
+async fn a_message_waits_for_the_first_attempt_to_connect() {
+    let ((one, first_address), (two, second_address)) = (listen().await, listen().await);
+    let addresses = BTreeMap::from([(NodeId(1), first_address), (NodeId(2), second_address)]);
+    let first = start(NodeId(1), one, &addresses, MemoryVfs::new());
+    // No task has run yet, so the request arrives before any connection.
+    first.handle.ask(Request::Tell(NodeId(2), 7)).await.unwrap();
+    assert_eq!(first.metrics.messages_dropped.load(Relaxed), 0);
+    let second = start(NodeId(2), two, &addresses, MemoryVfs::new());
+    while second.handle.ask(Request::Heard).await.unwrap() != 7 {
+        tokio::task::yield_now().await;
     }
 }
