@@ -79,6 +79,8 @@ pub struct Shard {
     pub key: u32,
     /// How many replicas it should have. One on each member that is not draining, if there are fewer of those.
     pub replicas: usize,
+    /// Whether it grows to that count also without [`Rules::is_balancing`].
+    pub must_grow: bool,
     /// The size of one replica.
     pub bytes: u64,
     /// The nodes that are to have a replica, in order. They need not be members any more.
@@ -108,7 +110,8 @@ pub struct Rules {
     pub changes_max: usize,
     /// How many copies one member may be receiving at a time.
     pub copies_max: usize,
-    /// If not, the only steps are those that cancel a change, or take a replica off a node that is draining or no member.
+    /// If not, the only steps are those that cancel a change, take a replica off a node that is draining or no member, or
+    /// add one to a shard that [must grow](Shard::must_grow).
     pub is_balancing: bool,
 }
 

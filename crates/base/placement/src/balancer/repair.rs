@@ -36,6 +36,7 @@ impl Round<'_> {
     fn is_faulty(&self, shard: &Shard) -> bool {
         shard.nodes.iter().any(|node| self.is_unwanted(*node))
             || (self.rules.is_balancing && shard.nodes.len() != self.replicas_of(shard))
+            || (shard.must_grow && shard.nodes.len() < self.replicas_of(shard))
     }
 
     fn is_misplaced(&self, shard: &Shard) -> bool {

@@ -241,3 +241,13 @@ fn each_shard_gets_a_replica_and_its_leader_on_a_server_whatever_the_zones() {
         }
     }
 }
+
+#[test]
+fn without_balancing_only_a_shard_that_must_grow_gets_more_replicas() {
+    let mut cluster = Cluster::new(5, 2, 3);
+    cluster.rules.is_balancing = false;
+    cluster.shards.iter_mut().for_each(|shard| shard.replicas = 5);
+    cluster.shards[0].must_grow = true;
+    assert_eq!(cluster.settle(), 2);
+    assert_eq!([0, 1].map(|it| cluster.shards[it].nodes.len()), [5, 3]);
+}

@@ -81,6 +81,8 @@ pub struct KeyspaceRef<'a> {
     pub kind: Kind,
     /// How many replicas each shard has, if there are so many members.
     pub replicas: u32,
+    /// Whether the cluster has [raised](Directory::wanted_replicas) that count above the one that the keyspace was given.
+    pub is_count_raised: bool,
     /// Its live shards.
     pub shards: &'a [ShardEntry],
 }
@@ -117,12 +119,19 @@ impl Directory {
                 &self.ranges,
             ),
         ];
-        let named = self
-            .keyspaces
-            .iter()
-            .map(|it| (&*it.name, Kind(it.kind as u8), self.wanted_replicas(it), &it.shards));
-        let all = built_in.into_iter().chain(named).filter(|(.., shards)| !shards.is_empty());
-        all.map(|(name, kind, replicas, shards)| KeyspaceRef { name, kind, replicas, shards })
+        let built_in = built_in.map(|(name, kind, replicas, shards)| KeyspaceRef {
+            name,
+            kind,
+            replicas,
+            is_count_raised: false,
+            shards,
+        });
+        let named = self.keyspaces.iter().map(|it| {
+            let (kind, replicas) = (Kind(it.kind as u8), self.wanted_replicas(it));
+            let is_count_raised = replicas > it.replicas;
+            KeyspaceRef { name: &it.name, kind, replicas, is_count_raised, shards: &it.shards }
+        });
+        built_in.into_iter().chain(named).filter(|it| !it.shards.is_empty())
     }
 
     /// The keyspace of partitions with a name.

@@ -26,7 +26,7 @@ pub struct Placement {
     /// The replica count of the slot and the range keyspace, unless they have their own.
     #[prost(uint32, tag = "1")]
     pub replicas: u32,
-    /// Whether the balancer does more than a drain or a removal needs.
+    /// Whether the balancer does more than a drain, a removal or a [raised count](Directory::wanted_replicas) needs.
     #[prost(bool, tag = "2")]
     pub is_balancing: bool,
     /// A shard that occupies more than this splits; 0 if none does.
@@ -146,6 +146,7 @@ impl Directory {
             let (replicas, servers) = (keyspace.replicas as usize, self.servers_of(keyspace.kind));
             keyspace.shards.iter().map(move |it| balancer::Shard {
                 replicas,
+                must_grow: keyspace.is_count_raised,
                 servers: servers.clone(),
                 ..it.for_balancer()
             })
@@ -269,6 +270,7 @@ impl ShardEntry {
         balancer::Shard {
             key: self.group,
             replicas: self.nodes.len(),
+            must_grow: false,
             bytes: self.bytes,
             nodes: self.nodes().collect(),
             joining: self.joining(),
