@@ -17,6 +17,7 @@ mod copies;
 mod entry;
 mod feeds;
 mod log;
+mod overdraft;
 mod partition;
 mod partitions;
 mod producers;

@@ -19,6 +19,7 @@ use crate::batch::Batch;
 use crate::copies::Copied;
 use crate::entry::{Append, Change, Entry, Settle, Trim};
 use crate::feeds::{Deliver, Delivery};
+use crate::overdraft::Overdraft;
 use crate::partition::Question;
 use crate::settings::Settings;
 use crate::waits::Waits;
@@ -47,8 +48,7 @@ pub struct Partitions {
     next_producer: i64,
     /// The cluster time at the last tick or request, for the requests of other nodes.
     now: Option<UnixMillis>,
-    /// The bytes that feeds have delivered to full partitions, since one last had room.
-    delivered_while_full: usize,
+    overdraft: Overdraft,
 }
 
 impl Partitions {
@@ -64,7 +64,7 @@ impl Partitions {
             settings: (BTreeMap::new(), 0),
             next_producer: 0,
             now: None,
-            delivered_while_full: 0,
+            overdraft: Overdraft::default(),
         }
     }
 
@@ -148,6 +148,7 @@ impl Partitions {
         self.answers.extend(lost.map(|(_, client)| (client, Err(Failure::Unknown))));
         if self.shards.ticks().is_multiple_of(SURVEY_TICKS) {
             self.waits.groups().into_iter().for_each(|group| self.end_waits(group));
+            self.overdraft.survey(&self.shards);
             self.maintenance.retain(|_, id| self.shards.origin(*id).is_some());
             let groups: Vec<GroupId> = self.shards.iter().map(|(group, _)| group).collect();
             groups.into_iter().for_each(|group| self.survey(group, now, cx));
@@ -211,7 +212,7 @@ impl Partitions {
                 return self.shards.answer(group, origin, reply.ok_or(Failure::Unavailable), cx);
             }
             Routed::Deliver(delivery) => {
-                if !self.admit_delivery(&delivery, leader.is_full(), cx.host) {
+                if leader.is_full() && !self.admit_while_full(group, &delivery, cx.host) {
                     return self.shards.answer(group, origin, Err(Failure::NoSpace), cx);
                 }
                 Change::Deliver(Deliver::new(delivery, &settings, now))
@@ -222,18 +223,11 @@ impl Partitions {
         self.shards.propose(group, id, payload, Replies::Applied, cx);
     }
 
-    /// A full partition takes a little from a feed for which a compaction waits. That compaction may be what frees the disk.
-    fn admit_delivery(&mut self, delivery: &Delivery, is_full: bool, host: &Host) -> bool {
-        const WHILE_FULL_BYTES_MAX: usize = 16 << 20;
-        let delivered = if is_full { self.delivered_while_full + delivery.batch.len() } else { 0 };
-        let is_admitted = !is_full
-            || delivery.batch.is_empty()
-            || (delivered <= WHILE_FULL_BYTES_MAX
-                && host.directory().is_awaited_by_compaction(delivery.source.feed));
-        if is_admitted {
-            self.delivered_while_full = delivered;
-        }
-        is_admitted
+    /// A full partition takes records only from a feed for which a compaction waits.
+    fn admit_while_full(&mut self, group: GroupId, delivery: &Delivery, host: &Host) -> bool {
+        delivery.batch.is_empty()
+            || (host.directory().is_awaited_by_compaction(delivery.source.feed)
+                && self.overdraft.admit(group, delivery.batch.len() as u64, &self.shards))
     }
 
     /// Answers a fetch from the applied records, which never change. Only a read index shows that an offset is beyond the end.

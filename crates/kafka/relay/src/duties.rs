@@ -98,8 +98,9 @@ async fn move_hold(
     deferred: i64,
 ) -> Result<(), Interruption> {
     let gains = |revision: i64| u64::try_from(revision.saturating_sub(feed.hold)).unwrap_or(0);
+    // A compaction that waits follows the feed in steps. On a full disk, each step may make room for the next deliveries.
     let is_worth = |revision: i64| {
-        (feed.hold < deferred && deferred <= revision)
+        (feed.hold < deferred && gains(revision) > 0)
             || gains(revision) > feed.backlog_max / STEPS_OF_A_BOUND
     };
     if !is_worth(now) {

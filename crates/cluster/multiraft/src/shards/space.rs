@@ -37,6 +37,11 @@ impl Space {
 }
 
 impl<M: Model> Shards<M> {
+    /// Whether some member has raised the alarm for a full disk.
+    pub fn is_any_disk_full(&self) -> bool {
+        !self.space.full_disks.is_empty()
+    }
+
     pub(super) fn follow_alarms(&mut self, host: &Host) {
         let (members_version, members) = (host.members_version(), &host.root().members);
         if self.space.members_version != members_version {

@@ -14,7 +14,7 @@ use bytes::{BufMut, Bytes};
 use quorate_engine::{DiskSpace, EngineError};
 use quorate_storage::vfs::{Vfs, VfsFile};
 
-use super::pool::Pool;
+use super::pool::{Job, Pool};
 
 /// The version of all formats of this crate.
 pub(crate) const VERSION: u8 = 1;
@@ -209,6 +209,12 @@ impl Folder {
     /// True at the first call only, so that a full disk is logged once.
     pub(crate) fn is_newly_full(&self) -> bool {
         !self.was_full.swap(true, Ordering::Relaxed)
+    }
+
+    /// Measures the disk in the background.
+    pub(crate) fn measure_disk(&self) -> Job<Option<DiskSpace>> {
+        let (measure, path) = (self.measure, self.path.clone());
+        self.pool.start(move || Ok(measure(&path)))
     }
 
     /// Fails if less is free than so many times the disk's reserve, below which the node refuses writes.
