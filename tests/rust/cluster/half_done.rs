@@ -131,13 +131,16 @@ async fn kill_9_while_a_snapshot_is_on_its_way_of_who_takes_it_and_of_who_sends_
     let taker = follower(&mut cluster).await;
     cluster.kill_9(taker).expect("it runs");
     let mut interrupted = 0;
-    for delay_ms in [20, 60, 100, 150, 200, 300] {
+    for delay_ms in [0, 20, 60, 100, 150, 250] {
         writer.goes_on().await;
         empty(&cluster, taker);
         cluster.launch(taker).expect("it starts");
+        // The delay begins when the node answers, because its start may take longer than any of them.
+        let name = "quorate_raft_log_base";
+        cluster.wait_for_metric(taker, name, |_| true).await.expect("it answers");
         // The fault is the moment: somewhere in the transfer.
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-        let base = cluster.metric(taker, "quorate_raft_log_base").await;
+        let base = cluster.metric(taker, name).await;
         interrupted += u32::from(base.is_ok_and(|base| base == 0.0));
         cluster.kill_9(taker).expect("it runs");
     }

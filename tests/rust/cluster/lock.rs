@@ -16,6 +16,8 @@ use quorate_torture::process::Process;
 /// Far beyond what a slow machine needs.
 const SEEN_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// The seconds of a lease that a test waits out. Its holder must keep it through an election or a slow sync.
+const TTL: &str = "10";
 
 /// Tells its token, and runs until its standard input ends, which it does with the test.
 const TELL_AND_WAIT: [&str; 4] =
@@ -123,7 +125,7 @@ fn assert_refused<T>(outcome: Result<T, Error>, message: &str) {
 #[tokio::test]
 async fn the_lock_of_a_killed_holder_goes_to_who_waits_with_a_higher_fencing_token() {
     let mut trial = Trial::start().await;
-    let args = [&["lock", "jobs", "--ttl", "2"][..], &TELL_AND_WAIT].concat();
+    let args = [&["lock", "jobs", "--ttl", TTL][..], &TELL_AND_WAIT].concat();
     let first = trial.run("first", &args);
     let (first_key, first_token) = token(&trial.log("first")).await;
     let written = trial.client.txn(fenced(&first_key, first_token)).await.expect("a transaction");
@@ -132,7 +134,7 @@ async fn the_lock_of_a_killed_holder_goes_to_who_waits_with_a_higher_fencing_tok
     let _second = trial.run("second", &args);
     trial.in_line("jobs/", 2).await;
     // The lock is renewed for longer than it lives by itself, and no other process gets it.
-    trial.outlive_a_lease(3).await;
+    trial.outlive_a_lease(TTL.parse::<i64>().expect("a number") + 1).await;
     assert_eq!(std::fs::read_to_string(trial.log("second")).expect("its log"), "");
 
     drop(first);
@@ -168,7 +170,7 @@ async fn a_command_whose_lock_is_lost_is_ended_whether_it_wants_to_or_not() {
     let mut trial = Trial::start().await;
     let stubborn = "trap '' TERM; echo $QUORATE_LOCK_KEY 1; while read line; do :; done; read l";
     for (name, script) in [("obeys", TELL_AND_WAIT[3]), ("ignores", stubborn)] {
-        let args = ["lock", name, "--ttl", "3", "--", "sh", "-c", script];
+        let args = ["lock", name, "--ttl", TTL, "--", "sh", "-c", script];
         let mut holder = trial.run(name, &args);
         let (key, _) = token(&trial.log(name)).await;
         let held = trial.client.get(key, None).await.expect("a read");
@@ -198,7 +200,7 @@ async fn who_goes_away_while_waiting_leaves_the_line_before_its_lease_ends() {
 async fn a_leader_that_is_killed_is_followed_by_the_next_candidate_and_listeners_are_told() {
     let mut trial = Trial::start().await;
     let _listener = trial.run("listener", &["elect", "boss", "--listen"]);
-    let campaign = |value| [&["elect", "boss", value, "--ttl", "2"][..], &TELL_AND_WAIT].concat();
+    let campaign = |value| [&["elect", "boss", value, "--ttl", TTL][..], &TELL_AND_WAIT].concat();
     let one = trial.run("one", &campaign("one"));
     let (key, first) = token(&trial.log("one")).await;
     let told = trial.log("listener");
