@@ -1,16 +1,16 @@
 // What a reader does on the lab's page: node lab_page.cjs URL, with the word `recorded` behind it for an exported site. Prints a line a check, and ends at the first that does not
-// hold. Whatever the browser complains of is a failure too.
+// hold. Whatever the browser complains of is a failure too. Speeds depend on the machine, so they are printed and decide nothing.
 
 const assert = require("node:assert/strict");
 const { chromium } = require("playwright-core");
 const { pictures, recordedPictures, sizes } = require("./lab_pictures.cjs");
-const { cards, chip, complaints, holds, open, passed, picture, ran, show, stepTo, told, verdict, watchCanvas } = require("./lab_reader.cjs");
+const {
+  cards, chip, complaints, frames, holds, open, passed, pauseAt, paused, picture, playUntil, ran, rerun, show, stepTo, told, verdict,
+  watchCanvas,
+} = require("./lab_reader.cjs");
 
 const FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update",
   "--disable-sync"];
-/** A message should move within a second, and 60 frames be drawn in each: what is measured is printed. No verdict depends on how
- * busy the machine is, so only what is many times as slow fails. */
-const MOVES_WITHIN_MS = 5000, FRAMES_MIN = 10;
 
 async function firstSight(context, home) {
   const page = await open(context, home);
@@ -27,12 +27,13 @@ async function firstSight(context, home) {
     };
     requestAnimationFrame(look);
   });
+  await page.addInitScript(pauseAt, ["#told", "a majority, so it leads"]);
   await page.goto(home);
   await page.waitForFunction(() => window.movesAfter > 0);
   const after = await page.evaluate(() => window.movesAfter);
   console.log(`        the first message moves after ${after.toFixed(0)} ms; at most 1000 is the aim`);
-  holds("a message moves soon after the page was opened", after < MOVES_WITHIN_MS);
-  await page.waitForFunction(() => document.querySelector("#told .newest")?.innerText.includes("a majority, so it leads"), null, { timeout: 60_000 });
+  holds("without a click, a message moves", true);
+  await paused(page);
   await picture(page, "home");
   holds("without a click, a leader is elected and the page says why", (await cards(page)).some((card) => card.includes("leader")));
   await page.close();
@@ -40,8 +41,15 @@ async function firstSight(context, home) {
 
 async function player(page, home) {
   await show(page, `${home}#raft?scenario=a_first_election`);
+  await page.keyboard.press("Home");
+  // The run starts just before the page gets the key, so it cannot have ended by itself.
+  await page.evaluate(() => {
+    const play = document.querySelector("#play");
+    addEventListener("keydown", () => { play.click(); window.labels = [play.textContent]; }, { capture: true, once: true });
+    addEventListener("keydown", () => window.labels.push(play.textContent), { once: true });
+  });
   await page.keyboard.press("Space");
-  holds("the space key pauses", (await page.locator("#play").innerText()) === "Play");
+  holds("the space key pauses", (await page.evaluate(() => window.labels.join())) === "Pause,Play");
   await page.keyboard.press("End");
   const last = await told(page);
   await page.keyboard.press("ArrowLeft");
@@ -50,7 +58,7 @@ async function player(page, home) {
   holds("the arrow keys go from step to step", before !== last && (await told(page)) === last);
   await page.click("#view-stage");
   const frame = page.frameLocator("#diagram");
-  await frame.locator("#canvas").waitFor();
+  await page.frames()[1].waitForFunction(() => window.knowsMoment);
   await frame.locator("#scroller").press("ArrowUp");
   await page.waitForFunction((last) => document.querySelector("#told .newest")?.innerText !== last, last);
   holds("a step that is chosen in the diagram is shown on the stage", true);
@@ -75,8 +83,7 @@ async function newcomer(page, home) {
   holds("a leader has no timeout, and its entry has index and term",
     !(await leader.locator(".timeout").isVisible()) && (await leader.locator(".cell small").innerText()) === "1:1");
   await leader.click();
-  await page.locator("#strike").getByText("Crash it").click();
-  await page.locator(".node.down").waitFor();
+  await playUntil(page, ".node.down", () => page.locator("#strike").getByText("Crash it").click());
   holds("a crashed member still shows its log", (await page.locator(".node.down .cell").count()) === 1);
   holds("the caption names the crash", /n1 crashes at \d+ ms/.test(await page.locator("#caption").innerText()));
   await page.locator("#start-list a").last().click();
@@ -147,38 +154,34 @@ async function strike(browser, page, home) {
   const name = (await leader.innerText()).slice(0, 2);
   await leader.focus();
   await page.keyboard.press("Enter");
-  await page.keyboard.press("Enter"); // the first choice
-  const down = page.locator(".node.down");
-  await down.waitFor();
-  await page.click("#play");
+  await playUntil(page, ".node.down", () => page.keyboard.press("Enter")); // the first choice
   holds("what came before a crash by hand is as it was", (await page.locator("#told").innerText()).includes(before));
   await picture(page, "crashed");
-  await down.click();
+  await page.click(".node.down");
   holds("a node that is down can be started again", (await page.locator("#strike").innerText()).includes("Start it again"));
   await page.keyboard.press("Escape");
   await page.selectOption("#speed", "8");
   await page.click("#play");
   await page.waitForFunction((name) => [...document.querySelectorAll(".node")].some((card) =>
-    card.innerText.includes("leader") && !card.innerText.startsWith(name)), name, { timeout: 60_000 });
+    card.innerText.includes("leader") && !card.innerText.startsWith(name)), name);
   holds("a leader that is crashed by pressing it is followed by another", true);
   await picture(page, "next leader");
   const until = () => page.evaluate(() => Number(/until=(\d+)/.exec(location.hash)[1]));
   const ended = await until();
   await page.keyboard.press("End");
-  await page.click("#on");
-  await page.waitForFunction((ended) => Number(/until=(\d+)/.exec(location.hash)[1]) > ended, ended);
-  await page.waitForFunction(() => document.querySelector("#on").hidden);
-  holds("a run that is over can go on", true);
+  await playUntil(page, "#on[hidden]", () => page.click("#on"));
+  holds("a run that is over can go on", (await until()) > ended);
   const friend = await browser.newContext();
   const other = await open(friend, home);
   await show(other, page.url());
   for (const one of [page, other]) await one.keyboard.press("End");
-  await page.waitForTimeout(200);
+  for (const one of [page, other]) await frames(one);
   holds("the link shows the same in another browser",
     (await told(page)) === (await told(other)) && (await cards(page)).join() === (await cards(other)).join());
   await friend.close();
   await show(page, `${home}#raft?scenario=a_first_election`);
   await page.keyboard.press("End");
+  await frames(page);
   const [one, two] = [await page.locator(".node").nth(1).boundingBox(), await page.locator(".node").nth(2).boundingBox()];
   await page.mouse.click((one.x + one.width + two.x) / 2, (one.y + two.y + two.height) / 2);
   await page.locator("#strike").getByText("Make it slow").click();
@@ -203,16 +206,14 @@ const isRed = (page, [x, y]) => page.evaluate(([x, y]) => {
 /** A link that is cut stays cut until it is mended, also when the run ends or goes on; and then it is drawn as mended. */
 async function links(page, home) {
   await show(page, `${home}#raft?scenario=a_first_election`);
+  await page.keyboard.press("End");
+  await frames(page);
   const between = await middle(page, 1, 2);
   const choose = async (text) => {
-    await page.keyboard.press("End");
-    await page.waitForTimeout(100);
     await page.mouse.click(...between);
-    const before = page.url();
-    await page.locator("#strike").getByText(text, { exact: true }).click();
-    await page.waitForFunction((before) => location.href !== before && document.querySelector("#chip").innerText !== "Running…", before);
+    await rerun(page, () => page.locator("#strike").getByText(text, { exact: true }).click());
     await page.keyboard.press("End");
-    await page.waitForTimeout(100);
+    await frames(page);
   };
   await choose("Cut it");
   holds("a link that was cut is drawn so when the run ends", await isRed(page, between));
@@ -274,18 +275,16 @@ async function settings(page, home) {
   await page.keyboard.press("Enter");
   const loss = page.locator("#settings [data-name=loss]");
   await loss.focus();
-  for (let step = 0; step < 3; step += 1) await page.keyboard.press("ArrowRight");
-  await page.waitForFunction(() => /[?&]loss=13/.test(location.hash));
-  holds("a slider changes the address", true);
+  for (let step = 0; step < 3; step += 1) await rerun(page, () => page.keyboard.press("ArrowRight"));
+  holds("a slider changes the address", /[?&]loss=13/.test(page.url()));
   await page.locator("#settings details summary").click();
   await page.fill("#extra", "faults=crush:n1@0+5");
   await page.locator("#extra").blur();
   await page.waitForFunction(() => document.querySelector("#extra-wrong").innerText.includes("annot read the fault"));
   holds("a wrong fault is refused beside its field", (await page.locator(".node").count()) === 3 && !page.url().includes("crush"));
   await page.fill("#extra", "faults=crash:n1@0+500");
-  await page.locator("#extra").blur();
-  await page.waitForFunction(() => location.hash.includes("crash:n1@0+500"));
-  holds("and mended where it stands", true);
+  await rerun(page, () => page.locator("#extra").blur());
+  holds("and mended where it stands", page.url().includes("crash:n1@0+500"));
   const options = await page.locator("#settings [data-name=nodes] option").count();
   await page.fill("#settings [data-name=delay]", "5-1");
   await page.locator("#settings [data-name=delay]").blur();
@@ -334,15 +333,26 @@ async function book(page, home) {
   holds("the name of a scenario leads to its run", (await page.inputValue("#scenario")) === "a_first_election");
 }
 
-async function speed(page, home) {
+async function crowd(page, home) {
   await show(page, `${home}#gossip?nodes=50&loss=20`);
-  const frames = await page.evaluate(async () => {
-    const began = performance.now();
-    for (let frame = 0; frame < 120; frame += 1) await new Promise((drawn) => requestAnimationFrame(drawn));
-    return (120 / (performance.now() - began)) * 1000;
-  });
-  console.log(`        50 gossiping nodes are drawn at ${frames.toFixed(0)} frames a second; 60 is the aim`);
-  holds("50 gossiping nodes move smoothly", frames > FRAMES_MIN);
+  const began = performance.now();
+  await frames(page, 120);
+  const rate = (120 / (performance.now() - began)) * 1000;
+  console.log(`        50 gossiping nodes are drawn at ${rate.toFixed(0)} frames a second; 60 is the aim`);
+  await page.keyboard.press("Home");
+  // A frame advances the run by a tenth of a second at most, so a slow machine draws enough of them too.
+  holds("50 gossiping nodes get a new picture in each of ten frames in a row", await page.evaluate(async () => {
+    const play = document.querySelector("#play"), canvas = document.querySelector("#stage canvas");
+    let before = canvas.toDataURL(), changes = 0;
+    play.click();
+    while (changes < 10 && play.textContent === "Pause") {
+      await new Promise((drawn) => requestAnimationFrame(drawn));
+      const now = canvas.toDataURL();
+      changes = now === before ? 0 : changes + 1;
+      before = now;
+    }
+    return changes === 10;
+  }));
 }
 
 /** On a phone, too, a run can be shared, and looked for. */
@@ -365,7 +375,7 @@ async function access(browser, home) {
   await show(page, home);
   const position = () => page.locator("#position").inputValue();
   const before = await position();
-  await page.waitForTimeout(300);
+  await frames(page, 20);
   holds("with reduced motion nothing plays by itself", (await position()) === before && (await page.locator("#play").innerText()) === "Play");
   const nameless = await page.evaluate(() => [...document.querySelectorAll("button, input, select, iframe, summary")]
     .filter((one) => one.checkVisibility() && !(one.ariaLabel || one.title || one.labels?.[0]?.innerText.trim()
@@ -388,8 +398,8 @@ async function typing(browser, home) {
   await page.goto(`${home}book/crdt`);
   await page.click("main a[href$='typing.html']");
   const [one, two] = [page.locator("#editor1"), page.locator("#editor2")];
-  const show = (...texts) => page.waitForFunction((texts) => [...document.querySelectorAll("textarea")]
-    .every((area, side) => !area.disabled && area.value === texts[side]), texts);
+  const show = (...texts) => page.waitForFunction((texts) =>
+    texts.every((text, side) => document.querySelector(`#editor${side + 1}:enabled`)?.value === text), texts);
   await show("", "");
   await page.fill("#delay", "0");
   await page.click("#cut");
@@ -423,6 +433,7 @@ async function recorded(page, home) {
   holds("an exported site plays a run", (await page.locator(".node").count()) === 3);
   await page.selectOption("#scenario", "figure_8");
   await page.waitForFunction(() => document.querySelectorAll(".node").length === 5);
+  await page.keyboard.press("Home");
   await page.click(".node");
   holds("and does not offer to change it", !(await page.locator("#strike").isVisible()) && !(await page.locator("#mutant").isVisible())
     && (await page.locator("button.node").count()) === 0 && !/[Pp]ress/.test(await page.locator("#caption").innerText()));
@@ -472,7 +483,8 @@ async function served(browser, context, home) {
   await bugs(page, home);
   await settings(page, home);
   await book(page, home);
-  await speed(page, home);
+  await crowd(page, home);
+  await page.close();
   await access(browser, home);
   await phone(browser, home);
   await typing(browser, home);

@@ -1,7 +1,7 @@
 // What a reader sees of each protocol's idea, and that all of it fits: a part of lab_page.cjs.
 
 const assert = require("node:assert/strict");
-const { holds, open, picture, show, stepTo, told, watchCanvas } = require("./lab_reader.cjs");
+const { frames, holds, open, picture, rerun, show, stepTo, told, watchCanvas } = require("./lab_reader.cjs");
 
 /** Width, height, and the words behind each row's name: the normal case, or the usual setup with its faults. */
 const SIZES = [[1366, 768, ""], [1024, 768, "?seed=0"], [390, 844, ""]];
@@ -9,13 +9,7 @@ const SIZES = [[1366, 768, ""], [1024, 768, "?seed=0"], [390, 844, ""]];
 const texts = (page, selector) => page.locator(`#picture ${selector}`).allTextContents();
 
 /** Goes to another run without loading the page again, and waits until it is shown. */
-async function go(page, address) {
-  await page.evaluate((address) => new Promise((changed) => {
-    addEventListener("hashchange", changed, { once: true });
-    location.hash = address;
-  }), address);
-  await page.waitForFunction(() => document.querySelector("#chip").innerText !== "Running…");
-}
+const go = (page, address) => rerun(page, () => page.evaluate((address) => { location.hash = address; }, address));
 
 async function ideas(page) {
   const end = async (address) => { await go(page, address); await page.keyboard.press("End"); };
@@ -55,8 +49,8 @@ async function ideas(page) {
 
 /** Chooses from the open menu, and waits for the run with that word in its address. */
 async function choose(page, item, word) {
-  await page.locator("#strike").getByText(item).first().click();
-  await page.waitForFunction((word) => location.hash.includes(word) && document.querySelector("#chip").innerText !== "Running…", word);
+  await rerun(page, () => page.locator("#strike").getByText(item).first().click());
+  assert.ok(page.url().includes(word), `${page.url()} has ${word}`);
 }
 
 async function singleEvents(page, home) {
@@ -80,6 +74,7 @@ async function singleEvents(page, home) {
   holds("a timeout fires early, and the address shows the same again", /1\.\d ms\s+n3 hears/.test(step) && (await told(page)) === step);
   await show(page, `${home}#pbft`);
   await stepTo(page, "n2 gets a pre-prepare");
+  await frames(page);
   const { box } = await page.evaluate(() => window.drawn.texts.find(({ text }) => text === "PrePrepare c1.1"));
   await page.locator("#stage canvas").click({ position: { x: box.x + box.width / 2, y: box.y + box.height / 2 } });
   await choose(page, "Drop this message", "drop=n1.");
@@ -109,6 +104,8 @@ async function contents(page, home) {
   await page.click("#to-book");
   await page.locator(".contents a[href^='consensus#']").last().click();
   await page.waitForSelector("h2:target");
+  await page.waitForLoadState();
+  await frames(page);
   holds("the book's first page leads to a section, below the links to the lab and the contents", await page.evaluate(() => {
     const [top, heading] = [".top", "h2:target"].map((one) => document.querySelector(one).getBoundingClientRect());
     return top.top === 0 && heading.top >= top.bottom && document.querySelectorAll(".top a").length === 2;
@@ -162,16 +159,14 @@ function misfits(share) {
 /** The cluster is in view as a whole, on every row and at every size; and nothing is wider than the window. */
 async function sizes(browser, home, rows) {
   for (const [width, height, words] of SIZES) {
-    const context = await browser.newContext({ viewport: { width, height }, colorScheme: width < 500 ? "dark" : "light" });
+    const colorScheme = width < 500 ? "dark" : "light";
+    const context = await browser.newContext({ viewport: { width, height }, colorScheme, reducedMotion: "reduce" });
     const page = await open(context, home);
     await page.goto(home);
     await page.waitForSelector(".node");
     for (const row of rows) {
-      await page.evaluate((name) => { location.hash = name; }, `#${row.name}${words}`);
-      await page.waitForFunction((title) => document.querySelector("#title").innerText === title
-        && document.querySelector("#chip").innerText !== "Running…", row.title);
-      // A view that has just appeared is laid out in the next frame.
-      await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => setTimeout(drawn))));
+      await go(page, `#${row.name}${words}`);
+      assert.equal(await page.locator("#title").innerText(), row.title);
       for (const share of [0, 0.6, 1]) {
         assert.deepEqual(await page.evaluate(misfits, share), [], `${row.name} at ${width} × ${height}, at ${share} of the run`);
       }

@@ -2,6 +2,9 @@
 
 const assert = require("node:assert/strict");
 
+/** Long enough for a machine that is busy with other work. */
+const WITHIN_MS = 120_000;
+
 let held = 0;
 function holds(what, claim) {
   assert.ok(claim, what);
@@ -13,6 +16,11 @@ const complaints = [];
 /** A page that writes down what its browser complains of. */
 async function open(context, home) {
   const page = await context.newPage();
+  page.setDefaultTimeout(WITHIN_MS);
+  await page.addInitScript(() => {
+    addEventListener("hashchange", ({ newURL }) => { window.followed = newURL; });
+    addEventListener("message", ({ data }) => { window.knowsMoment ||= data?.is === "moment"; });
+  });
   const refused = /status of 400/; // what a refused setup is answered with
   page.on("console", (message) => {
     const { url } = message.location();
@@ -37,11 +45,46 @@ const told = (page) => page.locator("#told .newest").innerText();
 const ran = (page, words) => page.waitForFunction((words) => document.querySelector("#chip").innerText.includes(words), words);
 const cards = (page) => page.locator(".node").allInnerTexts();
 
+/** Waits for so many frames. A view that has just appeared is laid out in the first one, so it is in place when the second begins. */
+const frames = (page, count = 2) => page.evaluate(async (count) => {
+  for (let frame = 0; frame < count; frame += 1) await new Promise((drawn) => requestAnimationFrame(drawn));
+}, count);
+
+/** Does something that changes the address, and waits until its run is shown. The address changes before the page hears of that. */
+async function rerun(page, act) {
+  await page.evaluate(() => { window.followed = null; });
+  await act();
+  await page.waitForFunction(() => window.followed === location.href && document.querySelector("#chip").innerText !== "Running…");
+  await frames(page);
+}
+
+/** In the browser: pauses in the frame in which such an element has these words. From outside, a test could miss that moment. */
+function pauseAt([selector, words = ""]) {
+  window.hasPaused = false;
+  new MutationObserver((_, observer) => {
+    if (!document.querySelector(selector)?.textContent.includes(words)) return;
+    observer.disconnect();
+    const play = document.querySelector("#play");
+    if (play.textContent === "Pause") play.click();
+    window.hasPaused = true;
+  }).observe(document, { subtree: true, childList: true, attributes: true });
+}
+
+const paused = (page) => page.waitForFunction(() => window.hasPaused);
+
+/** Does something that makes a run play, and stands still as soon as there is such an element. */
+async function playUntil(page, selector, act) {
+  await page.evaluate(pauseAt, [selector]);
+  await act();
+  await paused(page);
+}
+
 /** Opens an address in a page that may be there already, and waits until its run is shown. */
 async function show(page, address) {
   await page.goto("about:blank");
   await page.goto(address);
   await page.waitForSelector(".node", { state: "attached" });
+  await frames(page);
 }
 
 /** Stands still at the first step whose sentence has these words. */
@@ -83,4 +126,7 @@ function watchCanvas() {
 
 const passed = () => held;
 
-module.exports = { cards, chip, complaints, holds, open, passed, picture, ran, show, stepTo, told, verdict, watchCanvas };
+module.exports = {
+  cards, chip, complaints, frames, holds, open, passed, pauseAt, paused, picture, playUntil, ran, rerun, show, stepTo, told, verdict,
+  watchCanvas,
+};
