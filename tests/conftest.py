@@ -40,6 +40,22 @@ def cluster(binary: str, tmp_path: Path) -> Iterator[Cluster]:
 
 
 @pytest.fixture
+def release_below(tmp_path_factory: pytest.TempPathFactory) -> Callable[[int], str]:
+    """`release_below(level)` is the binary `EARLIER_QUORATE`. It skips the test if there is none, or if that knows this feature level."""
+
+    def release(level: int) -> str:
+        earlier = os.environ.get("EARLIER_QUORATE") or pytest.skip("EARLIER_QUORATE is not set")
+        # Not every release tells its level in `--version`.
+        with closing(Cluster(earlier, tmp_path_factory.mktemp("earlier"))) as probe:
+            known = probe.start(1, [])[0].metric("quorate_feature_level_known")
+        if known >= level:
+            pytest.skip(f"EARLIER_QUORATE knows feature level {known:.0f}, and the test needs a release below {level}")
+        return earlier
+
+    return release
+
+
+@pytest.fixture
 def script(binary: str, request: pytest.FixtureRequest) -> Callable[..., None]:
     """Runs a standalone script of the test's folder: `script(name, *arguments, **variables)`."""
     return partial(run_script, request.path.parent, binary)

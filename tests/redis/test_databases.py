@@ -1,12 +1,10 @@
 """The sixteen databases, mostly compared with Valkey."""
 
-import os
 import shlex
 import subprocess
 from contextlib import closing
 from random import Random
 
-import pytest
 from nodes import WITHIN_S, ask, await_leaders
 from wire import Connection, Error, Push, Status, encode
 
@@ -89,7 +87,10 @@ def test_databases_survive_a_split_and_a_restart_and_the_cluster_port_has_one(cl
     client, second = connect(cluster, node.redis_port, 1), connect(cluster, node.redis_port + 1)
     assert client.ask("MGET", "a", "b", "c") == [b"1", b"1", None]
     assert b" db=1 " in client.ask("CLIENT", "INFO")
-    assert [line[:10] for line in client.ask("INFO", "keyspace").split()[2:]] == [b"db0:keys=1", b"db1:keys=2", b"db2:keys=2"]
+    # INFO leaves out a shard that takes more than a second, and says so.
+    texts = []
+    cluster.until("all shards are counted", lambda: texts.append(client.ask("INFO", "keyspace")) or b"not_counted" not in texts[-1])
+    assert [line[:10] for line in texts[-1].split()[2:]] == [b"db0:keys=1", b"db1:keys=2", b"db2:keys=2"]
     for refused in "MOVE a 3", "COPY a a DB 3", "SWAPDB 0 1", "SELECT 1", "EVAL \"redis.call('select', 1)\" 1 a":
         assert isinstance(pipeline(second, f"{refused};SELECT 0")[0], Error), refused
     assert second.ask("FLUSHALL") == client.ask("FLUSHDB") == OK
@@ -171,9 +172,8 @@ def test_follow_export_and_import_keep_each_database(cluster):
     assert contents(here) == contents(source)
 
 
-@pytest.mark.skipif("EARLIER_QUORATE" not in os.environ, reason="EARLIER_QUORATE is not set")
-def test_other_databases_wait_for_the_end_of_an_upgrade(cluster):
-    newer, cluster.binary = cluster.binary, os.environ["EARLIER_QUORATE"]
+def test_other_databases_wait_for_the_end_of_an_upgrade(cluster, release_below):
+    newer, cluster.binary = cluster.binary, release_below(level=9)
     first, *others = start(cluster, 1, nodes=3)
 
     def upgrade(node):

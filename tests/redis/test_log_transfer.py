@@ -1,10 +1,8 @@
 """An event log stays one in other shards, in RDB files, in Valkey and in backups."""
 
-import os
 import subprocess
 from contextlib import closing
 
-import pytest
 from clusters import FOUR_SHARDS
 from nodes import WITHIN_S, ask
 from restoring import restore
@@ -64,9 +62,8 @@ def test_a_log_is_copied_exported_imported_and_restored(cluster):
     assert_is_the_log(cluster.connect(node), "a", first)
 
 
-@pytest.mark.skipif("EARLIER_QUORATE" not in os.environ, reason="EARLIER_QUORATE is not set")
-def test_events_wait_for_the_end_of_an_upgrade(cluster):
-    newer, cluster.binary = cluster.binary, os.environ["EARLIER_QUORATE"]
+def test_events_wait_for_the_end_of_an_upgrade(cluster, release_below):
+    newer, cluster.binary = cluster.binary, release_below(level=10)
     first, *others = cluster.start(3, FOUR_SHARDS)
 
     def upgrade(node):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 from contextlib import closing
 from random import Random
@@ -68,9 +67,8 @@ def test_the_examples_have_the_replies_of_redis_8(cluster):
 
 
 @pytest.mark.full
-@pytest.mark.skipif("EARLIER_QUORATE" not in os.environ, reason="EARLIER_QUORATE is not set")
-def test_the_commands_and_the_count_of_expiring_keys_wait_for_the_end_of_an_upgrade(cluster):
-    newer, cluster.binary = cluster.binary, os.environ["EARLIER_QUORATE"]
+def test_the_commands_and_the_count_of_expiring_keys_wait_for_the_end_of_an_upgrade(cluster, release_below):
+    newer, cluster.binary = cluster.binary, release_below(level=11)
     first, second, last = cluster.start(3, FOUR_SHARDS)
 
     def upgrade(node):
