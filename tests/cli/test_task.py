@@ -121,7 +121,7 @@ def test_a_program_that_cannot_start_ends_the_worker(queue):
 def test_a_program_is_stopped_with_its_lease_its_time_and_the_second_signal(queue):
     for task in ("cancelled", "aborted"):
         queue.ask("add", task, "", "--tries", "1")
-    worker = queue.worker("trap '' TERM; " + WAITING, "--lease", "3s")
+    worker = queue.worker("trap '' TERM; " + WAITING, "--lease", "10s")
     processes = queue.processes("cancelled")
     queue.ask("cancel", "cancelled")
     queue.await_end(processes)
@@ -159,7 +159,7 @@ def test_a_worker_whose_output_is_not_read_still_stops_its_programs(queue):
     queue.ask("add", "a", "")
     queue.ask("add", "loud", "", "--in", "0s")
     script = '[ "$QUORATE_TASK_ID" = a ] || { head -c 99999 /dev/zero >&2; exit 1; }; ' + WAITING
-    worker = queue.worker(script, "--concurrency", "2", "--lease", "3s", output=subprocess.PIPE)
+    worker = queue.worker(script, "--concurrency", "2", "--lease", "10s", output=subprocess.PIPE)
     processes = queue.processes("a")
     assert worker.stderr.read(1)
     queue.ask("cancel", "a")

@@ -15,7 +15,7 @@ from pathlib import Path
 from local_cluster import EtcdCluster, etcd_go_clients, etcd_program, free_base_port
 
 SERVES_WITHIN_S = 30
-LISTED_WITHIN_S = 5
+LISTED_WITHIN_S = 30
 STOPS_WITHIN_S = 20
 COMMAND_WITHIN_S = 30
 

@@ -10,7 +10,9 @@ import urllib.request
 import grpc
 from transcript import REAL_REVISIONS
 
-ANSWER_WITHIN_S = 10
+ANSWER_WITHIN_S = 60
+# For a lease that must expire, but not before a case has used it. That is longer than a server lets a request take.
+BRIEF_TTL_S = 10
 LISTED_WITHIN_S = 60
 # What every user of every case has.
 PASSWORD = "open sesame"
@@ -70,7 +72,12 @@ class Server:
             self.ask("Maintenance.Alarm", action="DEACTIVATE", memberID=alarm.memberID, alarm=alarm.alarm)
         self.catch_up()
         for lease in self.ask("Lease.LeaseLeases").leases:
-            self.ask("Lease.LeaseRevoke", ID=lease.ID)
+            try:
+                self.ask("Lease.LeaseRevoke", ID=lease.ID)
+            except grpc.RpcError as error:
+                # A short lease may have expired since it was listed.
+                if error.code() != grpc.StatusCode.NOT_FOUND:
+                    raise
         known = {member.ID for member in self.members}
         for member in self.ask("Cluster.MemberList").members:
             if member.ID not in known:

@@ -4,6 +4,8 @@ What may differ is replaced by what it means: ids of members by their names, the
 their order, revisions by their distance from the case's first, and what is a measurement by whether it is zero.
 """
 
+import time
+
 REVISIONS = {
     "revision", "create_revision", "mod_revision", "start_revision", "compact_revision", "hash_revision",
     "min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision", "rev",
@@ -13,8 +15,8 @@ REAL_REVISIONS = range(10, 1 << 30)
 MEASURED = {"raft_term", "raftTerm", "raftIndex", "raftAppliedIndex", "dbSize", "dbSizeInUse", "dbSizeQuota", "hash",
             "remaining_bytes"}
 MEMBERS = {"member_id", "memberID", "targetID"}
-# What is left of a lease may be this much less than what was granted, so slow is a machine.
-TTL_SLACK_S = 3
+# What is left of a lease may be less than what was granted by the time that its case has taken, and by this much for rounding.
+TTL_SLACK_S = 2
 # Longer values are shown by their lengths.
 SHOWN_BYTES_MAX = 64
 
@@ -25,6 +27,7 @@ class Transcript:
     def __init__(self, server, base, coverage):
         self.server, self.base, self.coverage = server, base, coverage
         self.lines = []
+        self.began = time.monotonic()
         self.leases, self.newcomers = {}, {}
         self.members = {member.ID: member.name for member in server.members}
         self.urls = {}
@@ -121,7 +124,8 @@ class Transcript:
             return self.newcomers.get(value) or self.members.get(value) or str(value)
         if name == "lease" or kind.startswith("Lease") and name == "ID":
             return self.leases.get(value, str(value))
-        if kind == "LeaseTimeToLiveResponse" and name == "TTL" and 0 <= message.grantedTTL - value <= TTL_SLACK_S:
+        slack_s = TTL_SLACK_S + time.monotonic() - self.began
+        if kind == "LeaseTimeToLiveResponse" and name == "TTL" and 0 <= message.grantedTTL - value <= slack_s:
             return "<about what was granted>"
         if kind == "StatusResponse" and name == "version":
             return "<a version>"

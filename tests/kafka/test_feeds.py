@@ -161,7 +161,7 @@ def test_a_consumer_rebuilds_the_keys_after_a_kill_splits_expiry_and_compaction(
     with load(cluster) as go_on:
         go_on(10)
         create_both(cluster, node)
-        lease = etcd(cluster, node, "lease/grant", TTL=2)["ID"]
+        lease = etcd(cluster, node, "lease/grant", TTL=10)["ID"]
         etcd(cluster, node, "kv/put", key=b64("app/leased"), lease=lease)
         split(cluster, node)
         compact(cluster, node)

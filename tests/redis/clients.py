@@ -15,6 +15,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 from pathlib import Path
 from typing import Any
 
@@ -72,8 +73,9 @@ def use(client: Any) -> None:
     assert client.get("a") == "1"
     assert client.incrby("a", 41) == 42
     assert client.set("a", 2, nx=True) is None
-    assert client.expire("a", 100) is True
-    assert 98 <= client.ttl("a") <= 100
+    began = time.monotonic()
+    assert client.expire("a", 1000) is True
+    assert 0 <= 1000 - client.ttl("a") <= 2 + time.monotonic() - began
     assert client.type("a") == "string"
     assert client.delete("a") == 1
     client.set("gone", 1, px=1)

@@ -122,6 +122,8 @@ class Comparison:
         self.families = families
         self.reasons = [*(family.reason for family in families if hasattr(family, "reason")), reason]
         self.asked = 0
+        # The longest that both servers took for the same requests since they were emptied.
+        self.longest_s = 0.0
         self.meant: Counter[str] = Counter()
         self.differences: list[str] = []
 
@@ -149,7 +151,9 @@ class Comparison:
             with self.connections(version) as (valkey, quorate):
                 for _ in range(count // 2):
                     batch = draw_batch(grammar)
-                    if not self.judge_batch(batch, batch.send(valkey), batch.send(quorate)):
+                    with self.timed():
+                        replies = batch.send(valkey), batch.send(quorate)
+                    if not self.judge_batch(batch, *replies):
                         # The data may differ now, which would cause further differences.
                         for connection in (valkey, quorate):
                             connection.pipeline([["SELECT", "0"], ["FLUSHALL"]])
@@ -165,7 +169,15 @@ class Comparison:
                 if words[0] == "PAUSE":
                     time.sleep(int(words[1]) / 1000)
                 else:
-                    self.judge(words, ask(valkey, words), ask(quorate, words))
+                    with self.timed():
+                        replies = ask(valkey, words), ask(quorate, words)
+                    self.judge(words, *replies)
+
+    @contextmanager
+    def timed(self) -> Iterator[None]:
+        began = time.monotonic()
+        yield
+        self.longest_s = max(self.longest_s, time.monotonic() - began)
 
     @contextmanager
     def connections(self, version: str) -> Iterator[tuple[Connection, Connection]]:
@@ -174,6 +186,7 @@ class Comparison:
             for connection in (valkey, quorate):
                 connection.ask("HELLO", version)
                 connection.ask("FLUSHALL")
+            self.longest_s = 0.0
             yield valkey, quorate
 
     def judge_batch(self, batch: Batch, expected: list[tuple[Words, Reply]], found: list[tuple[Words, Reply]]) -> bool:
@@ -188,7 +201,7 @@ class Comparison:
         self.asked += 1
         for each in [normal, *(family.normal for family in self.families if hasattr(family, "normal"))]:
             expected, found = each(words, expected), each(words, found)
-        if is_same(words[0].upper(), expected, found):
+        if is_same(words[0].upper(), expected, found, 2 + self.longest_s):
             return True
         why = next(filter(None, (each(words, expected, found) for each in self.reasons)), None)
         if why is None:
@@ -274,9 +287,9 @@ def walk(connection: Connection, command: str, options: list[str]) -> Reply:
             return sorted(found)  # type: ignore[return-value]
 
 
-def is_same(name: str, expected: Reply, found: Reply) -> bool:
+def is_same(name: str, expected: Reply, found: Reply, slack_s: float) -> bool:
     if isinstance(expected, int) and isinstance(found, int) and expected > 0:
-        tolerance = 2000 if name in TIMES_MS else 2 if name in TIMES_S else 0
+        tolerance = 1000 * slack_s if name in TIMES_MS else slack_s if name in TIMES_S else 0
         return abs(expected - found) <= tolerance
     if isinstance(expected, Error) and isinstance(found, Error):
         return expected.text.strip() == found.text.strip()

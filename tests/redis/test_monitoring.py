@@ -102,7 +102,7 @@ def test_calls_errors_hits_and_misses_are_counted_as_in_valkey(servers):
 def test_bytes_and_expiring_keys_are_counted_as_in_valkey(servers):
     def scenario(server):
         before = int(server.info("stats", "keyspace")["expired_keys"])
-        server.run("SET a 1 EX 900; SET b 1 EX 700; SET c 1; SET d 1 EX 5; PERSIST d; SET e 1 PX 1; SELECT 2; SET a 1 EX 800")
+        server.run("SET a 1 EX 900; SET b 1 EX 700; SET c 1; SET d 1 EX 500; PERSIST d; SET e 1 PX 1; SELECT 2; SET a 1 EX 800")
         server.until("a key expires", lambda: int(server.info("stats", "keyspace")["expired_keys"]) == before + 1)
         sizes = [server.info("keyspace")]
         server.run("SWAPDB 0 1; FLUSHDB")

@@ -76,7 +76,7 @@ def large_lease(endpoint: str) -> None:
     assert ask(endpoint, "lease/timetolive", ID=2, keys=True)["keys"] == [b64(key) for key in keys]
     before = int(ask(endpoint, "kv/range", key=b64("y"))["header"]["revision"])
     assert int(ask(endpoint, "lease/revoke", ID=2)["header"]["revision"]) == before + 1
-    ask(endpoint, "lease/grant", ID=3, TTL=5)
+    ask(endpoint, "lease/grant", ID=3, TTL=10)
     bind(endpoint, 3, ["b", "y"])
     until("a lease ends by itself", lambda: int(ask(endpoint, "kv/range", count_only=True, **EVERYTHING)["count"]) == 2)
     assert int(ask(endpoint, "kv/range", key=b64("y"))["header"]["revision"]) == before + 3

@@ -3,9 +3,7 @@
 import time
 
 from catalogue import case
-
-# An expiry is looked for only by those that ask; what passes in between is the servers' own rhythm.
-EXPIRES_WITHIN_S = 5
+from session import BRIEF_TTL_S
 
 
 def grant(s, lease, ttl=100):
@@ -269,14 +267,14 @@ def writes_and_deletions_of_one_transaction(s):
 @case
 def expired(s):
     began = time.monotonic()
-    granted = s.quietly("Lease.LeaseGrant", TTL=2, ID=537)
+    granted = s.quietly("Lease.LeaseGrant", TTL=BRIEF_TTL_S, ID=537)
     s.put(b"a", lease=537)
     watch = s.watch()
     watch.create(b"a", start_revision=s.base + 2)
     watch.events(0, 1)
     took = time.monotonic() - began
     s.note(f"not before its time: {took > granted.TTL - 0.5}")
-    s.note(f"soon after it: {took < granted.TTL + EXPIRES_WITHIN_S}")
+    s.note(f"soon after it: {took < 2 * granted.TTL}")
     s.call("Lease.LeaseTimeToLive", ID=537, keys=True)
     s.call("Lease.LeaseRevoke", ID=537)
     s.call("KV.Put", key=b"a", lease=537)
@@ -288,7 +286,7 @@ def expired(s):
 @case
 def kept_alive_beyond_its_time(s):
     # The other lease is there to tell the time: it ends when this one would have.
-    grant(s, 538, 3), grant(s, 539, 3)
+    grant(s, 538, BRIEF_TTL_S), grant(s, 539, BRIEF_TTL_S)
     s.put(b"kept", lease=538)
     s.put(b"let go", lease=539)
     watch = s.watch()

@@ -1,6 +1,7 @@
 """Watches: what they are told, in which order, and how they end."""
 
 from catalogue import case
+from session import BRIEF_TTL_S
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 
@@ -396,7 +397,7 @@ def a_revoked_lease_deletes(s):
 
 @case
 def an_expired_lease_deletes(s):
-    lease = s.quietly("Lease.LeaseGrant", TTL=1, ID=73).ID
+    lease = s.quietly("Lease.LeaseGrant", TTL=BRIEF_TTL_S, ID=73).ID
     for key in (b"b", b"a"):
         s.put(key, lease=lease)
     watch = s.watch()
