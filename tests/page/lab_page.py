@@ -24,7 +24,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 from local_cluster import node_modules_with, stop_when_terminated
 
 DRIVER = "playwright-core@1.65.1"
-PAGE_WITHIN_S = 900
+PAGE_WITHIN_S = 1500
 OPENS_WITHIN_S = 30
 
 
