@@ -25,13 +25,18 @@ def scan(node: Node) -> set[bytes]:
     return found
 
 
+def led_keys(node: Node) -> int:
+    count = ask_second_port(node, "DBSIZE")
+    return count if isinstance(count, int) else 0
+
+
 @pytest.mark.parametrize("cause", ["drain", "restart"])
 def test_the_last_node_covers_the_shards_that_it_has_just_given_away(cluster: Cluster, cause: str) -> None:
     *others, last = nodes = cluster.start_shards(3, 6, NO_ELECTIONS)
     cluster.settle_leaders()
     client = cluster.connect()
     assert client.ask("MSET", *(word for key in KEYS for word in (key, 1))) == Status("OK")
-    cluster.until("the nodes share the keys", lambda: sum(ask_second_port(node, "DBSIZE") for node in nodes) == len(KEYS))
+    cluster.until("the nodes share the keys", lambda: sum(map(led_keys, nodes)) == len(KEYS))
     owed = (KEYS - scan(others[0]) - scan(others[1])) | set(ask_second_port(last, "KEYS", "*"))
     assert owed
 
@@ -40,6 +45,7 @@ def test_the_last_node_covers_the_shards_that_it_has_just_given_away(cluster: Cl
         assert last.command("shards", "drain", last.name) is not None
     else:
         last.stop()
+        cluster.until("the others lead all shards", lambda: sum(map(led_keys, others)) == len(KEYS))
         last.start()
         cluster.await_ready(last)
     cluster.until("the last node leads nothing", lambda: ask_second_port(last, "DBSIZE") == 0)

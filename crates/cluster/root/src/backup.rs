@@ -36,8 +36,8 @@ pub struct Gaps {
     pub lost: Vec<KeyRange>,
     /// The keys whose replica ends before the backup does, each with its last revision.
     pub stale: Vec<(KeyRange, Revision)>,
-    /// Root's revision, if the backup ends before it.
-    pub newest: Option<Revision>,
+    /// The revision at which users' keys end, and root's revision, if these differ.
+    pub missing: Option<(Revision, Revision)>,
 }
 
 /// Reads a backup. It reads from the disk, so don't call it in an event loop.

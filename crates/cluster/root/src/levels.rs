@@ -109,7 +109,9 @@ impl Root {
         let of_shards = match self.store().directory_version() {
             0 => Level(0),
             // This runs at each tick, and a directory of thousands of partitions takes long to read.
-            _ if self.store().level() >= self.config.level => self.config.level,
+            _ if self.store().level() >= self.config.level.min(REPLICA_COUNTS) => {
+                self.store().level()
+            }
             _ => {
                 let directory = self.directory();
                 let needs = [

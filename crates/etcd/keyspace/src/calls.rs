@@ -166,7 +166,7 @@ impl Ranges {
                         Kind::Keys(_) if mutants.has("reads_before_it_is_settled") => 0,
                         Kind::Changes(_) if mutants.has("reports_progress_before_events") => 0,
                         Kind::Keys(wanted) => last.min(wanted.at.max(wanted.prefix_compacted)),
-                        Kind::Changes(wanted) => last.min(wanted.upto),
+                        Kind::Changes(wanted) => last.min(wanted.upto.max(wanted.prefix_compacted)),
                         Kind::Bindings(_) => last,
                         Kind::Stage(_)
                         | Kind::Stages(_)

@@ -5,7 +5,6 @@ use quorate_kv::request::{Compare, CompareTarget, KeyValue, RangeEnd, Relation, 
 use quorate_root::error::Error;
 
 use crate::KeyMap;
-use crate::messages::{KeysWanted, Kind};
 use crate::read::{ReadPoint, Scan};
 use crate::tasks::Task;
 
@@ -32,8 +31,10 @@ pub(crate) async fn all_hold(
         let ask = |compare: &Compare| {
             let is_single = compare.range.end == RangeEnd::Single;
             let (group, _) = directory.ranges_over(&compare.range).next().filter(|_| is_single)?;
-            let (span, keys_only) = (Span::of(&compare.range), !needs_value(compare));
-            Some(task.ask(group, Kind::Keys(KeysWanted { span, at: at.0, take: 1, keys_only })))
+            Some(task.ask(
+                group,
+                ReadPoint::exact(at).question(&compare.range, 1, !needs_value(compare)),
+            ))
         };
         let asked: Vec<_> = compares.iter().map(ask).collect();
         for (compare, asked) in compares.iter().zip(asked) {

@@ -37,7 +37,8 @@ impl ReadPoint {
         ReadPoint { revision, prefix_compaction: PrefixCompaction::NONE }
     }
 
-    fn question(self, keys: &KeyRange, take: usize, keys_only: bool) -> Kind {
+    /// Asks a shard for a page.
+    pub(crate) fn question(self, keys: &KeyRange, take: usize, keys_only: bool) -> Kind {
         let compacted = self.prefix_compaction.0;
         let is_affected = self.revision < compacted && reserved::meets(keys);
         let prefix_compacted = if is_affected { compacted.0 } else { 0 };

@@ -3,6 +3,8 @@
 //! Such replicas cannot advance, so each has applied the commits up to another revision. The backup ends before the first commit
 //! that one of them may lack. It therefore has each write in all of its shards, or in none. Only if another replica is compacted
 //! beyond that revision, the backup ends later, and its [`Gaps`] name the keys that are stale.
+//!
+//! The reserved prefix is often compacted further. Then only the reserved keys end later, and users' transactions stay whole.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -140,23 +142,28 @@ pub fn salvage(backup: Backup, root: &mut Root, sources: &[Source]) -> Backup {
     let of_prefix = parts.iter().filter(|(keys, ..)| reserved::meets(keys));
     let prefix_compaction =
         of_prefix.map(|(.., source)| source.compacted.prefix_compaction).max().unwrap_or_default();
-    let upto = upto.max(prefix_compaction.of_all_keys(compacted));
+    let upto = upto.max(compacted);
+    let end = prefix_compaction.of_all_keys(upto);
     let compacted = ReadPoint { revision: compacted, prefix_compaction };
     let memory_bytes = MEMORY_BYTES / parts.len().max(1);
-    let stale = parts.iter().filter(|(_, settled, _)| *settled < upto);
-    let stale = stale.map(|(keys, settled, _)| (keys.clone(), *settled)).collect();
-    let is_behind = upto < newest || parts.iter().any(|(_, settled, _)| *settled < upto);
-    let gaps = Gaps { lost, stale, newest: (upto < newest).then_some(newest) };
+    let stale = parts.iter().filter(|(_, settled, _)| *settled < end);
+    let stale = stale.filter_map(|(keys, settled, _)| {
+        let keys = if *settled < upto { keys.clone() } else { keys.within(&reserved::keys())? };
+        Some((keys, *settled))
+    });
+    let stale = stale.collect();
+    let is_behind = upto < newest || parts.iter().any(|(_, settled, _)| *settled < end);
+    let gaps = Gaps { lost, stale, missing: (upto < newest).then_some((upto, newest)) };
     let contents = move |root| -> Box<dyn Contents> {
         let part = |(keys, _, source): &(KeyRange, Revision, Source)| {
-            let wanted = Wanted { keys: keys.clone(), compacted, upto, memory_bytes };
+            let wanted = Wanted { keys: keys.clone(), compacted, upto: end, memory_bytes };
             Part { keys: keys.clone(), contents: (source.open)(wanted), next: None }
         };
         let unsurveyed = parts.iter().map(part).collect();
         let bound = is_behind.then(BTreeSet::new);
         Box::new(Salvaged { root, compacted, upto, unsurveyed, parts: Vec::new(), bound })
     };
-    backup.salvaged(upto, gaps, Arc::new(contents))
+    backup.salvaged(end, gaps, Arc::new(contents))
 }
 
 /// The newest source of a shard. While the shard has none, that of its parent, or of a group that its recovery keeps.
@@ -237,7 +244,8 @@ impl Contents for Salvaged {
             return Ok(false);
         };
         let mut show_own = |event: &Event| {
-            if event.kv.mod_revision <= self.upto && keys.holds(&event.kv.key) {
+            let upto = self.compacted.prefix_compaction.of_key(&event.kv.key, self.upto);
+            if event.kv.mod_revision <= upto && keys.holds(&event.kv.key) {
                 if let Some(bound) = &mut self.bound {
                     bound.insert(event.kv.lease);
                 }
@@ -251,11 +259,17 @@ impl Contents for Salvaged {
     }
 
     fn next(&mut self, records_max: usize) -> Result<Dumped, EngineError> {
+        let of_prefix = self.compacted.prefix_compaction;
         while let Some(place) = self.parts.iter().position(|part| part.next.is_none()) {
             let part = &mut self.parts[place];
             match part.contents.next(records_max)? {
-                Dumped::Change(event) if event.kv.mod_revision <= self.upto => {
-                    part.next = Some(event).filter(|event| part.keys.holds(&event.kv.key));
+                Dumped::Change(event)
+                    if event.kv.mod_revision <= of_prefix.of_all_keys(self.upto) =>
+                {
+                    let upto = of_prefix.of_key(&event.kv.key, self.upto);
+                    part.next = Some(event).filter(|event| {
+                        event.kv.mod_revision <= upto && part.keys.holds(&event.kv.key)
+                    });
                 }
                 Dumped::Change(_) | Dumped::All => drop(self.parts.remove(place)),
                 Dumped::Nothing => return Ok(Dumped::Nothing),
@@ -264,5 +278,48 @@ impl Contents for Salvaged {
         let revision = |part: &&mut Part| part.next.as_ref().map(|it| it.kv.mod_revision);
         let oldest = self.parts.iter_mut().min_by_key(revision);
         Ok(oldest.and_then(|part| part.next.take()).map_or(Dumped::All, Dumped::Change))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_kv::error::Error;
+    use quorate_kv::request::{Command, PutRequest};
+    use quorate_kv::store::Store;
+
+    use super::*;
+
+    #[test]
+    fn only_reserved_keys_end_at_a_later_compaction_of_their_prefix() -> Result<(), Error> {
+        let mut store = Store::in_memory();
+        for key in ["user", reserved::PREFIX].repeat(3) {
+            let (key, value, lease) = (key.into(), "value".into(), LeaseId(0));
+            let (prev_kv, ignore_value, ignore_lease) = (false, false, false);
+            store.apply(&Command::Put(PutRequest {
+                key,
+                value,
+                lease,
+                prev_kv,
+                ignore_value,
+                ignore_lease,
+            }))?;
+        }
+        store.apply(&Command::CompactPrefix(Revision(5)))?;
+        let part = Part { keys: KeyRange::all(), contents: Box::new(store.dump()), next: None };
+        let mut salvaged = Salvaged {
+            root: Box::new(store.dump()),
+            compacted: Source::local(ROOT, store.dump(), 0).compacted,
+            upto: Revision(3),
+            unsurveyed: [part].into(),
+            parts: Vec::new(),
+            bound: None,
+        };
+        let (mut shown, mut revisions) = (0, Vec::new());
+        while salvaged.survey(9, &mut |_| shown += 1)? {}
+        while let Dumped::Change(event) = salvaged.next(9)? {
+            revisions.push(event.kv.mod_revision.0);
+        }
+        assert_eq!((shown, revisions), (2, vec![2, 5]));
+        Ok(())
     }
 }

@@ -34,7 +34,7 @@ struct Account {
 }
 
 impl Overdraft {
-    /// Whether a full partition takes a batch. While a disk is full, the partitions may use half of the disk's reserve.
+    /// Whether a full partition takes a batch. If this node's disk is full too, the partitions may use half of its reserve.
     pub(crate) fn admit(
         &mut self,
         group: GroupId,
@@ -50,11 +50,12 @@ impl Overdraft {
         let has_room = |disk: DiskSpace| {
             let unflushed: u64 = shards.iter().map(|(_, it)| it.state.size().unflushed_bytes).sum();
             let half = disk.reserve_bytes() / 2;
-            // The bound on the growth protects the followers, whose disks may be fuller than this one.
-            growth < half && disk.free_bytes > half + unflushed
+            // This disk stands for the followers' disks, and counts all event loops. A disk with room says nothing of them.
+            let left = disk.free_bytes.saturating_sub(unflushed);
+            growth < half && left > half && left < disk.reserve_bytes() + GROWTH_BYTES_MIN
         };
         let is_admitted = growth < GROWTH_BYTES_MIN
-            || (shards.is_any_disk_full() && self.measure(replica).is_some_and(has_room));
+            || (!shards.is_over_quota() && self.measure(replica).is_some_and(has_room));
         if is_admitted {
             let first_bytes =
                 self.accounts.get(&group).map_or(bytes_of(replica), |it| it.first_bytes);

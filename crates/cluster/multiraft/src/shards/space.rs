@@ -37,9 +37,9 @@ impl Space {
 }
 
 impl<M: Model> Shards<M> {
-    /// Whether some member has raised the alarm for a full disk.
-    pub fn is_any_disk_full(&self) -> bool {
-        !self.space.full_disks.is_empty()
+    /// Whether some member has raised the alarm for this data model's quota.
+    pub fn is_over_quota(&self) -> bool {
+        self.space.is_over_quota
     }
 
     pub(super) fn follow_alarms(&mut self, host: &Host) {

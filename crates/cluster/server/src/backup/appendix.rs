@@ -281,11 +281,11 @@ fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
 }
 
 fn notes_on(root: &Backup) -> Vec<String> {
-    let (Gaps { stale, newest, .. }, upto) = (root.gaps(), root.revision().0);
-    let early = newest.map(|newest| {
+    let Gaps { stale, missing, .. } = root.gaps();
+    let early = missing.map(|(upto, newest)| {
         format!(
-            "the etcd keys end at revision {upto} of {}, because a replica lacks later writes",
-            newest.0
+            "the etcd keys end at revision {} of {}, because a replica lacks later writes",
+            upto.0, newest.0
         )
     });
     let stale = stale.iter().map(|(keys, last)| {

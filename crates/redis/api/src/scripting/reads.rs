@@ -28,7 +28,11 @@ pub(crate) enum Report {
 }
 
 impl Reads {
-    pub(super) fn add(&mut self, key: &Bytes) {
+    pub(super) fn add(&mut self, key: &Bytes, declared: &[Bytes]) {
+        if self.keys.is_empty() {
+            // The declared keys are tracked anyway, and do not count for the limit.
+            self.keys.extend(declared.iter().cloned());
+        }
         if self.bytes <= BYTES_MAX && self.keys.insert(key.clone()) {
             self.bytes += key.len() + KEY_OVERHEAD_BYTES;
         }

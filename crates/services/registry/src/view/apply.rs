@@ -14,6 +14,8 @@ use crate::topic::{Changed, Topic, fold};
 
 /// Keeps the guess of replaced bytes from overflowing. So many versions are worth a compaction in any case.
 const MISSED_VERSIONS_MAX: i64 = 1 << 16;
+/// The guess for a revision before the first load.
+const MISSED_REVISION_BYTES: u64 = 1 << 10;
 /// About what the maps take for each key, in bytes.
 const KEY_OVERHEAD_BYTES: usize = 256;
 /// The same for each text in a list of a record. A short tag takes many times its stored size.
@@ -88,6 +90,11 @@ impl View {
                 let missed = (kv.version.clamp(1, MISSED_VERSIONS_MAX) - 1).unsigned_abs();
                 self.replaced_bytes += missed * (KEY_OVERHEAD_BYTES + kv.value.len()) as u64;
             }
+        }
+        if !self.is_loaded() {
+            // Keys that were deleted or shortened show nothing of their history, and any earlier revision may hold some.
+            self.replaced_bytes += self.changed_at.0.clamp(0, MISSED_VERSIONS_MAX).unsigned_abs()
+                * MISSED_REVISION_BYTES;
         }
         if self.is_incomplete() {
             // Nothing tells when records were deleted, or when checks expired.

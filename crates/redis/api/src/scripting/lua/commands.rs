@@ -134,7 +134,7 @@ impl<'a> Commands<'a> {
             return Err(self.meter.abort(Abort::BeforeUpgrade));
         }
         if self.call.reports_reads && spec.is(Flag::ReadOnly) {
-            spec.keys_in(request).into_iter().for_each(|key| self.reads.add(key));
+            spec.keys_in(request).into_iter().for_each(|key| self.reads.add(key, &self.call.keys));
         }
         let parsed = spec.parse(request).and_then(|operation| self.selection.bind(operation));
         match parsed.map(Operation::without_waiting) {
