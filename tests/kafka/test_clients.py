@@ -5,7 +5,7 @@ import subprocess
 from contextlib import closing
 
 import pytest
-from clusters import Cluster
+from clusters import NO_ELECTIONS, Cluster
 from kafka_connection import until
 from kafka_programs import HERE, go_clients, java, kafkajs, kcat, python_clients
 
@@ -37,8 +37,11 @@ def test_confluent_kafka(broker, scenario):
     run(python_clients(), HERE / "applications/confluent_app.py", broker, scenario)
 
 
-def test_kafka_python(broker):
-    run(python_clients(), HERE / "applications/kafka_python_app.py", broker)
+def test_kafka_python(cluster):
+    # If a leader moves, this client repeats ListOffsets at the former leader until it times out. So no leader may move here.
+    node, *_ = cluster.start_kafka(3, NO_ELECTIONS)
+    cluster.until("the balancer is off", lambda: node.command("shards", "placement", "--balancer", "off") is not None)
+    run(python_clients(), HERE / "applications/kafka_python_app.py", f"127.0.0.1:{node.kafka_port}")
 
 
 def test_kcat(broker):

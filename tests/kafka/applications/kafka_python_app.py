@@ -1,4 +1,4 @@
-"""kafka-python with its default settings, but for one: kafka_python_app.py BROKERS"""
+"""kafka-python with its default settings: kafka_python_app.py BROKERS"""
 
 import sys
 import time
@@ -22,9 +22,7 @@ def produce(numbers, **settings):
 
 
 def consume(count):
-    # When a broker refuses ListOffsets because the leader has moved, this client does not refresh its metadata. It asks the same
-    # broker until its timeout of 30 s, unless the periodic refresh comes first.
-    consumer = KafkaConsumer(TOPIC, bootstrap_servers=BROKERS, group_id=TOPIC, auto_offset_reset="earliest", metadata_max_age_ms=2000)
+    consumer = KafkaConsumer(TOPIC, bootstrap_servers=BROKERS, group_id=TOPIC, auto_offset_reset="earliest")
     records, deadline = [], time.monotonic() + WITHIN_S
     while len(records) < count and time.monotonic() < deadline:
         records += [record for batch in consumer.poll(1000).values() for record in batch]
