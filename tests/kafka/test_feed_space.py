@@ -15,13 +15,14 @@ from tracked_topic import Topic
 
 pytestmark = pytest.mark.full
 MIB = 1 << 20
-DISK_MIB, RESERVE_MIB, GARBAGE_MIB = 512, 128, 56
-# JSON writes six bytes for each of these. So the deletion of a key takes little space in the history, and 28 KiB in the topic.
-PADDING = "\x01" * 4096
-KEYS_PER_MIB = 36
+# The garbage outweighs the topic and one more file of the log.
+DISK_MIB, RESERVE_MIB, GARBAGE_MIB = 1536, 256, 280
+# The history compresses this padding. The topic has it twice for each deleted key.
+PADDING = "x" * 8192
+KEYS_PER_MIB = 64
 
 
-def fill_the_disk(cluster, backlog_mib):
+def fill_the_disk(cluster, backlog_mib, free_mib):
     """Starts a node with a full disk, on which the deletion of `old/` gives a feed this backlog. Returns the node and the topic."""
     on_a_small_disk(cluster, DISK_MIB)
     (node,) = cluster.start_kafka(1, ["--redis"])
@@ -37,7 +38,7 @@ def fill_the_disk(cluster, backlog_mib):
     cluster.until("the data is in files", lambda: node.command("defrag"))
     cluster.until("the log has its next file", lambda: any((data_directory(node) / "log").glob("next*")))
     with (data_directory(node) / "other").open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(file.name).free - (RESERVE_MIB - 4) * MIB)
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(file.name).free - free_mib * MIB)
     cluster.until("the alarm is raised", lambda: "NOSPACE" in (node.command("alarm", "list") or ""))
     return node, topic
 
@@ -57,14 +58,14 @@ class Consumer:
 
 def test_a_backlog_that_fits_half_of_the_reserve_needs_no_further_step(cluster):
     backlog_mib = 24
-    node, topic = fill_the_disk(cluster, backlog_mib)
+    node, topic = fill_the_disk(cluster, backlog_mib, RESERVE_MIB - 4)
     free_space_as_documented(cluster, node)
     assert Consumer(topic).read_to_the_end() == list(range(backlog_mib * KEYS_PER_MIB))
 
 
 def test_a_longer_backlog_passes_through_the_topic_in_parts(cluster):
-    backlog_mib = 80
-    node, topic = fill_the_disk(cluster, backlog_mib)
+    backlog_mib = 40
+    node, topic = fill_the_disk(cluster, backlog_mib, RESERVE_MIB // 2)
     revision = int(etcd(cluster, node, "kv/deleterange", key=b64("old/"), range_end=b64("old0"))["header"]["revision"])
 
     def is_compacted_in_part():

@@ -120,7 +120,8 @@ def test_the_compaction_waits_for_a_feed_of_the_registry(cluster):
     cluster.until("the history is compacted", lambda: is_compacted(node, old))
 
     def has_every_revision():
-        delivered = re.findall(r'"revision":(\d+)', node.command("topic", "consume", "all") or "")
+        records = run(cluster, "topic", "consume", "all", "-b", f"127.0.0.1:{node.kafka_port}").stdout
+        delivered = re.findall(r'"revision":(\d+)', records)
         return set(map(int, delivered)) >= set(range(old, newest + 1))
 
     cluster.until("the feed has every change", has_every_revision)
