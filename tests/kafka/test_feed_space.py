@@ -36,7 +36,6 @@ def fill_the_disk(cluster, backlog_mib, free_mib):
     cluster.until("the feed runs", lambda: node.command(*create) or feeds(node).get(topic.name, {}).get("state") == "running")
     etcd(cluster, node, "kv/put", key=b64("old/delivered"))
     cluster.until("the data is in files", lambda: node.command("defrag"))
-    cluster.until("the log has its next file", lambda: any((data_directory(node) / "log").glob("next*")))
     with (data_directory(node) / "other").open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(file.name).free - free_mib * MIB)
     cluster.until("the alarm is raised", lambda: "NOSPACE" in (node.command("alarm", "list") or ""))

@@ -3,7 +3,8 @@
 //! A key is noted before it is read, and a connection pushes nothing between that and the reply. So each later change is told,
 //! behind the value that it makes stale. A change shortly before the read may be told too, which costs one more read.
 //!
-//! The undeclared keys of a script are known only from its reply. If one may have changed since the call, that is told right away.
+//! The undeclared keys of a script are known only from its reply. A key that may have changed since the call is invalidated
+//! right away.
 
 use std::sync::Arc;
 
