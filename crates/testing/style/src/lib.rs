@@ -24,7 +24,7 @@ const FUNCTION_LINES_MAX: usize = 100;
 const MAY_BE_LONG: &[&str] = &[
     "crates/base/raft/tests/raft/script.rs: command",
     "crates/testing/check/src/linear/scenarios.rs: all",
-    "crates/cluster/server/src/node.rs: run",
+    "crates/server/server/src/node.rs: run",
 ];
 
 /// The longest line of a comment, in characters. Rows of tables may be longer.

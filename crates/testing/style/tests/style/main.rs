@@ -146,5 +146,5 @@ fn each_check_finds_what_it_is_for() {
     let replaced = "crates/lab/lab Exhibit Harness\n";
     assert_eq!(replaced_names(replaced, "crates/lab/lab/a.rs", "struct Exhibit;").len(), 1);
     assert_eq!(replaced_names(replaced, "crates/lab/lab/a.rs", "struct Exhibition;").len(), 0);
-    assert_eq!(replaced_names(replaced, "crates/etcd/store/a.rs", "struct Exhibit;").len(), 0);
+    assert_eq!(replaced_names(replaced, "crates/base/kv/a.rs", "struct Exhibit;").len(), 0);
 }
