@@ -47,9 +47,15 @@ impl<Q, A> Handle<Q, A> {
 
     /// Asks now; the answer may be waited for later.
     pub fn post(&self, request: Q) -> impl Future<Output = Result<A, Stopped>> + use<Q, A> {
+        let answered = self.send(request);
+        async { answered.await.map_err(|_| Stopped) }
+    }
+
+    /// Asks now, and returns the channel of the answer. The channel closes if the node stops.
+    pub fn send(&self, request: Q) -> oneshot::Receiver<A> {
         let (answer, answered) = oneshot::channel();
         // If the inbox is gone, the question is, and with it the other end of the answer.
         let _ = self.inbox.send(Question { request, answer, span: trace::current() });
-        async { answered.await.map_err(|_| Stopped) }
+        answered
     }
 }

@@ -9,7 +9,7 @@ pub use quorate_feed::FeedError;
 use quorate_frontend::access::{OpenTo, RedisNeed};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
-use quorate_node::error::Error as NodeError;
+use quorate_root::error::Error as NodeError;
 
 use crate::audit::{member, part};
 use crate::{feeds, health, recovery, shards, topology, version};

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::Principal;
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 use quorate_runtime::tasks;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

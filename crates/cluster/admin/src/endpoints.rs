@@ -22,7 +22,7 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_frontend::vitals::Vitals;
 use quorate_frontend::watch_server::WatchServer;
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 use quorate_runtime::Metrics as RuntimeMetrics;
 use quorate_tls::LogThrottle;
 

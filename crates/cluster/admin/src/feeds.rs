@@ -5,7 +5,7 @@ use prost::Message as _;
 use quorate_etcd_proto::shards as wire;
 use quorate_feed::{FeedError, NewFeed, Status};
 use quorate_frontend::node_client::NodeClient;
-use quorate_node::directory::{RANGE_KEYSPACE, SLOT_KEYSPACE};
+use quorate_multiraft::directory::{RANGE_KEYSPACE, SLOT_KEYSPACE};
 
 /// The prefix of the Redis keys that a request to create a feed would read.
 pub(crate) fn redis_prefix(message: Bytes) -> Option<Bytes> {

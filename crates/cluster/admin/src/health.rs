@@ -1,11 +1,12 @@
 //! The health of shards, from the node's last survey. Nothing here waits for a shard that is known to be unavailable.
 
+use quorate_etcd_keyspace::RangeStatus;
+use quorate_etcd_keyspace::client::RangesClient;
 use quorate_etcd_proto::shards as wire;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
-use quorate_node::error::Error;
-use quorate_node::health::{KeyspaceHealth, ShardHealth};
-use quorate_node::ranges::RangeStatus;
+use quorate_multiraft::health::{KeyspaceHealth, ShardHealth};
+use quorate_root::error::Error;
 
 use crate::topic_names;
 
@@ -26,7 +27,7 @@ pub(crate) async fn ranges(node: &NodeClient, vitals: &Vitals) -> Result<Vec<Ran
     loop {
         let skipped = vitals.unavailable_shards();
         tokio::select! {
-            shards = node.ranges(skipped.clone()) => return shards,
+            shards = RangesClient(node).list(skipped.clone()) => return shards,
             () = vitals.await_survey(|it| !it.health.unavailable().is_subset(&skipped)) => {}
         }
     }

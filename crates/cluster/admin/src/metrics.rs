@@ -26,8 +26,10 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
+use quorate_etcd_keyspace::client::RangesClient;
 use quorate_frontend::request_stats::BUCKETS;
-use quorate_node::error::Error;
+use quorate_redis_duties::SlotsClient;
+use quorate_root::error::Error;
 use quorate_runtime::metrics::Durations;
 
 use crate::endpoints::Endpoints;
@@ -130,17 +132,17 @@ pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error>
     // There are no shards before the first feature level.
     let shards = match status.level.0 {
         0 => Vec::new(),
-        _ => node.shards().await.unwrap_or_default(),
+        _ => SlotsClient(node).shards().await.unwrap_or_default(),
     };
-    let ranges = match status.level >= quorate_node::levels::RANGES {
+    let ranges = match status.level >= quorate_root::levels::RANGES {
         true => crate::health::ranges(node, vitals).await.unwrap_or_default(),
         false => Vec::new(),
     };
-    let contention = match status.level >= quorate_node::levels::RANGES {
-        true => node.contention().await.ok(),
+    let contention = match status.level >= quorate_root::levels::RANGES {
+        true => RangesClient(node).contention().await.ok(),
         false => None,
     };
-    let critical_zones = match status.level >= quorate_node::levels::KEYSPACES {
+    let critical_zones = match status.level >= quorate_root::levels::KEYSPACES {
         true => node.topology().await.map_or(0, |topology| topology.risks.len()),
         false => 0,
     };

@@ -3,15 +3,15 @@
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use percent_encoding::percent_decode_str;
+use quorate_duties::service::Alarm;
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyRange, Query, RangeRequest};
-use quorate_node::DEFAULT_GROUP;
-use quorate_node::directory::{EventualPrefix, Kind};
-use quorate_node::error::Error;
-use quorate_node::eventual::EVENTUAL;
-use quorate_node::service::Alarm;
+use quorate_multiraft::EVENTUAL;
+use quorate_multiraft::ROOT;
+use quorate_multiraft::directory::{EventualPrefix, Kind};
+use quorate_root::error::Error;
 
 use crate::endpoints::{Endpoints, JSON};
 
@@ -78,7 +78,7 @@ async fn missing_votes(endpoints: &Endpoints) -> Result<Option<String>, Error> {
     let status = endpoints.node.status().await?;
     let missing = endpoints.vitals.missing_votes.borrow();
     // The loss of a log's end may be found out after the start.
-    if missing.contains(&DEFAULT_GROUP) || !(status.is_counted || status.is_learner) {
+    if missing.contains(&ROOT) || !(status.is_counted || status.is_learner) {
         return Ok(Some("this node has yet to catch up and regain its vote in the cluster".into()));
     }
     if *missing == [EVENTUAL] {

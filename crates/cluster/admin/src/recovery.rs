@@ -1,16 +1,17 @@
-//! The handler of the command that [recovers shards](quorate_node::recovery).
+//! The handler of the command that [recovers shards](quorate_multiraft::recovery).
 
 use bytes::Bytes;
 use quorate_core::GroupId;
+use quorate_etcd_keyspace::KeyMap;
+use quorate_etcd_keyspace::client::RangesClient;
 use quorate_etcd_proto::shards as wire;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyRange, RangeEnd, Revision};
-use quorate_node::directory::Directory;
-use quorate_node::error::Error;
-use quorate_node::ranges::KeyMap;
-use quorate_node::recovery::{self, Finding, Plan, Refusal, Request, Successor};
+use quorate_multiraft::directory::Directory;
+use quorate_multiraft::recovery::{self, Finding, Plan, Refusal, Request, Successor};
+use quorate_root::error::Error;
 
 use crate::audit::member;
 
@@ -65,9 +66,9 @@ async fn try_once(
     };
     let Plan { directory: next, findings } =
         recovery::plan(&directory, asked).map_err(Error::Refused)?;
-    let last_commits = node.last_commits().await?;
+    let last_commits = RangesClient(node).last_commits().await?;
     if let Some(next) = next.filter(|_| request.confirm) {
-        node.propose_directory(next).await?;
+        node.call(quorate_duties::event_loops::Propose(next)).await?;
         findings.iter().for_each(log);
     }
     let described = |finding: Finding| {

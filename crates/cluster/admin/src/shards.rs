@@ -1,16 +1,19 @@
 //! The handlers of the shard commands, for all keyspaces.
 
 use quorate_core::{GroupId, NodeId};
+use quorate_etcd_keyspace::RangeStatus;
+use quorate_etcd_keyspace::client::RangesClient;
 use quorate_etcd_proto::shards as wire;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::request::RangeEnd;
-use quorate_node::directory::{Kind, PlacementChange};
-use quorate_node::error::Error;
-use quorate_node::ranges::RangeStatus;
-use quorate_node::service::ShardStatus;
+use quorate_multiraft::directory::{Kind, PlacementChange};
 use quorate_redis::Slot;
+use quorate_redis_duties::ShardStatus;
+use quorate_redis_duties::SlotsClient;
+use quorate_root::error::Error;
 
 use crate::{health, topic_names};
 
@@ -18,7 +21,7 @@ pub(crate) async fn shard_list(
     node: &NodeClient,
     _: wire::ListRequest,
 ) -> Result<wire::ListResponse, Error> {
-    let shards = node.shards().await?;
+    let shards = SlotsClient(node).shards().await?;
     Ok(wire::ListResponse { shards: shards.iter().map(shard).collect() })
 }
 
@@ -26,9 +29,11 @@ pub(crate) async fn partition_list(
     node: &NodeClient,
     _: wire::PartitionsRequest,
 ) -> Result<wire::PartitionsResponse, Error> {
-    let catalog = node.catalog(false).await?;
+    let catalog = KafkaClient::new(node).catalog(false).await?;
     let of_topics = catalog.topics.values().flat_map(|topic| &topic.partitions);
-    let leaders = node.leaders(of_topics.chain(&catalog.coordinators).collect::<Vec<_>>()).await;
+    let leaders = KafkaClient::new(node)
+        .leaders(of_topics.chain(&catalog.coordinators).collect::<Vec<_>>())
+        .await;
     let keyspaces = catalog.directory().keyspaces();
     let mut partitions = Vec::new();
     for keyspace in keyspaces.filter(|it| [Kind::COORDINATORS, Kind::TOPIC].contains(&it.kind)) {
@@ -53,7 +58,7 @@ pub(crate) async fn keyspace_create(
     node: &NodeClient,
     request: wire::CreateRequest,
 ) -> Result<wire::CreateResponse, Error> {
-    node.create_hash_keyspace(request.shards, request.replicas).await?;
+    SlotsClient(node).create(request.shards, request.replicas).await?;
     Ok(wire::CreateResponse {})
 }
 
@@ -66,7 +71,7 @@ pub(crate) async fn shard_split(
         0 => None,
         at => Some(slot(at).ok_or(Error::Refused("a slot above 16,383"))?),
     };
-    node.split_shard(GroupId(request.id), at).await?;
+    SlotsClient(node).split(GroupId(request.id), at).await?;
     Ok(wire::SplitResponse {})
 }
 
@@ -86,7 +91,7 @@ pub(crate) async fn range_split(
     wire::SplitRangeRequest { id, key }: wire::SplitRangeRequest,
 ) -> Result<wire::SplitRangeResponse, Error> {
     let at = Some(key).filter(|key| !key.is_empty());
-    node.split_range((id != 0).then_some(GroupId(id)), at).await?;
+    RangesClient(node).split((id != 0).then_some(GroupId(id)), at).await?;
     Ok(wire::SplitRangeResponse {})
 }
 

@@ -2,7 +2,8 @@
 
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
-use quorate_node::directory::TOPIC_PREFIX;
+use quorate_kafka_keyspace::KafkaClient;
+use quorate_multiraft::directory::TOPIC_PREFIX;
 
 /// Unless the user of `node` has the role root or authentication is off, renames each keyspace `topic/NAME` to `topic/#SHARD`,
 /// after the shard of its first partition. The topics move to the end, in the order of those shards.
@@ -15,7 +16,7 @@ pub(crate) async fn hide<T>(
     if !items.iter_mut().any(is_topic) || OpenTo::Root.check(node).await.is_ok() {
         return;
     }
-    let catalog = node.catalog(false).await.unwrap_or_default();
+    let catalog = KafkaClient::new(node).catalog(false).await.unwrap_or_default();
     let renamed = |mut item: T| {
         let name = keyspace(&mut item);
         // A topic that was just deleted is left out.

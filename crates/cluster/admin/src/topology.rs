@@ -3,12 +3,12 @@
 use std::hash::{BuildHasher, RandomState};
 
 use quorate_core::NodeId;
+use quorate_duties::service::MemberChange;
 use quorate_etcd_proto::shards as wire;
 use quorate_frontend::node_client::NodeClient;
-use quorate_node::directory::Kind;
-use quorate_node::error::Error;
-use quorate_node::service::MemberChange;
-use quorate_node::topology::{KeyspaceSummary, MemberLoad, Topology, ZoneRisk};
+use quorate_multiraft::directory::Kind;
+use quorate_root::error::Error;
+use quorate_root::topology::{KeyspaceSummary, MemberLoad, Topology, ZoneRisk};
 
 use crate::topic_names;
 

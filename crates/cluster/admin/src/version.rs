@@ -2,7 +2,7 @@
 
 use quorate_etcd_proto::shards as wire;
 use quorate_frontend::version::Version;
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 
 pub(crate) async fn version(
     own: Version,

@@ -1,15 +1,14 @@
 //! A node's replicas in all its event loops, for the tasks that look after their disk. Defragmentation is one.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use quorate_node::care::{Answer, Position, ReplicaInfo, Request, Task};
-use quorate_node::error::Error;
-use quorate_node::event_loops::LoopRequest;
-use quorate_node::service::{NodeResponse, RequestBody};
-use quorate_node::{Effort, EngineError};
-use tokio::task::JoinSet;
+use futures_util::future::join_all;
+use quorate_engine::{Effort, EngineError};
+use quorate_multiraft::care::{Answer, Position, ReplicaInfo, Request, Task};
+use quorate_root::error::Error;
 
-use crate::node_client::{NodeClient, refusal};
+use crate::LocalNode;
+use crate::event_loops::{Care, EventLoop};
 
 const ASK_EVERY: Duration = Duration::from_millis(25);
 const CHECK_USABLE_EVERY: Duration = Duration::from_secs(1);
@@ -21,20 +20,21 @@ const COLLECTED_WITHIN: Duration = Duration::from_secs(30);
 pub struct LocalReplica {
     /// The replica as it was when it was listed.
     pub info: ReplicaInfo,
-    client: NodeClient,
-    place: Option<usize>,
+    node: LocalNode,
+    event_loop: EventLoop,
 }
 
-impl NodeClient {
+impl LocalNode {
     /// The replicas of root and of all keyspaces on this node.
     ///
     /// # Errors
-    /// See [`NodeClient`].
+    /// See [`LocalNode`].
     pub async fn replicas(&self) -> Result<Vec<LocalReplica>, Error> {
         let mut all = Vec::new();
-        for place in self.places() {
-            if let Answer::Replicas(infos) = self.care(place, Request::List).await? {
-                let replica = |info| LocalReplica { info, client: self.clone(), place };
+        for event_loop in self.loops() {
+            if let Answer::Replicas(infos) = self.call_loop(event_loop, Care(Request::List)).await?
+            {
+                let replica = |info| LocalReplica { info, node: self.clone(), event_loop };
                 all.extend(infos.into_iter().map(replica));
             }
         }
@@ -54,18 +54,6 @@ impl NodeClient {
             error => error.map_or(Ok(()), |error| Err(error.into())),
         }
     }
-
-    fn places(&self) -> impl Iterator<Item = Option<usize>> + use<> {
-        [None].into_iter().chain((0..self.event_loops().running().len()).map(Some))
-    }
-
-    async fn care(&self, place: Option<usize>, request: Request) -> Result<Answer, Error> {
-        match self.send_to(place, RequestBody::Loops(LoopRequest::Care(request))).await? {
-            NodeResponse::Care(answer) => Ok(answer),
-            NodeResponse::Slot(step) => step.map(|_| Answer::NotYet),
-            other => Err(refusal(other)),
-        }
-    }
 }
 
 impl LocalReplica {
@@ -80,15 +68,16 @@ impl LocalReplica {
     /// Has the replica do a task. It counts as unusable if the node cannot be asked.
     pub async fn ask(&self, task: Task) -> Answer {
         let request = Request::Replica(self.info.group, task);
-        self.client.care(self.place, request).await.unwrap_or(Answer::Unusable)
+        self.node.call_loop(self.event_loop, Care(request)).await.unwrap_or(Answer::Unusable)
     }
 
     /// Waits until the data model has removed its garbage, for a limited time.
-    pub(crate) async fn await_collection(&self) {
-        let began = Instant::now();
-        while began.elapsed() < COLLECTED_WITHIN && self.ask(Task::Collect).await == Answer::NotYet
+    pub async fn await_collection(&self) {
+        let began = self.node.uptime();
+        while self.node.uptime() - began < COLLECTED_WITHIN
+            && self.ask(Task::Collect).await == Answer::NotYet
         {
-            tokio::time::sleep(ASK_EVERY).await;
+            self.node.sleep(ASK_EVERY).await;
         }
     }
 
@@ -99,18 +88,18 @@ impl LocalReplica {
         let Answer::Reclaiming(reclaim) = self.ask(Task::Reclaim(effort)).await else {
             return Ok(());
         };
-        let mut usable_at = Instant::now();
+        let mut usable_at = self.node.uptime();
         loop {
-            tokio::time::sleep(ASK_EVERY).await;
+            self.node.sleep(ASK_EVERY).await;
             if let Some(outcome) = reclaim.outcome() {
                 return outcome;
             }
-            if usable_at.elapsed() >= CHECK_USABLE_EVERY {
+            if self.node.uptime() - usable_at >= CHECK_USABLE_EVERY {
                 // The files of an unusable replica are replaced, or removed soon.
                 if self.ask(Task::Wake).await == Answer::Unusable {
                     return Ok(());
                 }
-                usable_at = Instant::now();
+                usable_at = self.node.uptime();
             }
         }
     }
@@ -119,12 +108,12 @@ impl LocalReplica {
 /// Has replicas free the space of their deleted data. Returns the error of one that could not.
 pub async fn reclaim(mut replicas: Vec<LocalReplica>, effort: Effort) -> Option<EngineError> {
     loop {
-        let (count, mut tasks) = (replicas.len(), JoinSet::new());
-        for replica in replicas {
-            tasks.spawn(async move { replica.reclaim(effort).await.err().map(|it| (replica, it)) });
-        }
-        let (failed, mut errors): (Vec<_>, Vec<_>) =
-            tasks.join_all().await.into_iter().flatten().unzip();
+        let count = replicas.len();
+        let reclaim = |replica: LocalReplica| async move {
+            replica.reclaim(effort).await.err().map(|it| (replica, it))
+        };
+        let outcomes = join_all(replicas.into_iter().map(reclaim).collect::<Vec<_>>()).await;
+        let (failed, mut errors): (Vec<_>, Vec<_>) = outcomes.into_iter().flatten().unzip();
         // The space that the others have freed may be enough for those that have failed.
         if failed.len() == count {
             return errors.pop();

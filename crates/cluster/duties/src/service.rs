@@ -1,31 +1,22 @@
-//! The requests that a node takes, and its answers. Every API is a translation to and from these.
+//! The messages between a process and its event loops: root's requests and answers, and the [calls](crate::call) of all others.
 
-use quorate_core::{GroupId, NodeId, UnixMillis};
+use std::any::{Any, type_name};
+
+use quorate_core::{GroupId, NodeId};
 use quorate_kv::auth::Principal;
 use quorate_kv::request::{Command, DeleteRangeRequest, Query, Response, Revision, TxnRequest};
 use quorate_kv::store::Findings;
 use quorate_kv::watch::{History, Known};
-use quorate_redis::Slot;
-pub use quorate_redis_keyspace::ShardStatus;
+use quorate_multiraft::directory::PlacementChange;
+use quorate_root::backup::Backup;
+use quorate_root::error::Error;
+use quorate_root::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 pub use quorate_root::members::{Alarm, Member, MemberChange, Members};
 pub use quorate_root::{Role, Status};
 
-use crate::backup::Backup;
-use crate::clock::ClockStatus;
-use crate::directory::{Directory, Placement, PlacementChange};
-use crate::drain::Remaining;
-use crate::error::Error;
-use crate::event_loops::{LoopRequest, RootState};
-use crate::eventual::{EventualRequest, EventualResponse};
-use crate::exports::Exported;
-use crate::health::LoopReport;
-use crate::kafka::{KafkaRequest, KafkaResponse};
-use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
-use crate::ranges::{RangesReply, RangesRequest};
-use crate::readiness::Votes;
-use crate::topology::Topology;
+use crate::call::{Call, Payload};
 
-/// A request to one node. Any node takes any request: if only the leader can carry it out, the node passes it on.
+/// A request to one node. Any node takes any request: if only the leader can execute it, the node passes it on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeRequest {
     /// The shard that it is about.
@@ -47,7 +38,7 @@ impl NodeRequest {
 /// What a node can be asked to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestBody {
-    /// Carry out a command. The answer comes once the effect is durable on a quorum and visible on this node.
+    /// Execute a command. The answer comes once the effect is durable on a quorum and visible on this node.
     Command(Command),
     /// Go on with a transaction that was answered with [`NodeResponse::LongConditions`]. The answer is that again, or one for
     /// [`answer_of_guarded`](quorate_kv::store::answer_of_guarded).
@@ -90,35 +81,8 @@ pub enum RequestBody {
     /// Change the members, or what is known of one. Only the leader can, and this is the only request that a node doesn't
     /// pass on.
     ChangeMembers(MemberChange),
-    /// The same for a removal that may lose eventual keys. The process checks for those before a removal reaches the node.
+    /// The same for a removal that may lose keys which are in no shard. The process checks for those before a removal reaches the node.
     GiveUpMember(NodeId),
-    /// Have the shard that owns a slot of the hash keyspace carry out a command. All of its keys should be in slots of that
-    /// shard. The request is not about [`NodeRequest::shard`].
-    Slot {
-        /// The slot.
-        slot: Slot,
-        /// The command.
-        command: quorate_redis::Command,
-        /// This node's [steady time](crate::clock).
-        at: UnixMillis,
-    },
-    /// Do something with the shards of etcd's keyspace.
-    Ranges(RangesRequest),
-    /// Do something for the Kafka API. The request is not about [`NodeRequest::shard`].
-    Kafka(Box<KafkaRequest>),
-    /// Do something with eventual keys. Only the first event loop has them.
-    Eventual(Box<EventualRequest>),
-    /// A request of the process itself to one of its event loops.
-    Loops(LoopRequest),
-    /// List the shards of the hash keyspace, as far as this node knows them.
-    Shards,
-    /// Split a shard of the hash keyspace. The plan is made when the answer comes, and the split follows soon.
-    SplitShard {
-        /// The shard.
-        group: GroupId,
-        /// The first slot of the new shard; if none is given, that in the middle.
-        at: Option<Slot>,
-    },
     /// Move a replica of a shard of either keyspace to another node, and pin the shard. The plan is made when the answer comes.
     MoveReplica {
         /// The shard.
@@ -128,9 +92,7 @@ pub enum RequestBody {
         /// The node that is to have it.
         to: NodeId,
     },
-    /// Report how the shards of the hash keyspace are placed, as far as this node knows.
-    Placement,
-    /// Change that. The directory has the change when the answer comes, and the balancer follows it.
+    /// Change how shards are placed. The directory has the change when the answer comes, and the balancer follows it.
     ChangePlacement(PlacementChange),
     /// Set the replica count of one keyspace, in the same way.
     SetReplicas {
@@ -139,15 +101,8 @@ pub enum RequestBody {
         /// How many replicas each of its shards has.
         replicas: u32,
     },
-    /// Report the members' zones and loads and the keyspaces, as far as this node knows.
-    Topology,
-    /// Make the hash keyspace. It is in the directory when the answer comes, and its shards begin soon after that.
-    CreateHashKeyspace {
-        /// How many shards it begins with.
-        shards: u32,
-        /// How many replicas each shard has, if there are so many voters; 0 for [the usual number](crate::directory::REPLICAS).
-        replicas: u32,
-    },
+    /// A [`Call`].
+    Call(Payload),
 }
 
 /// The answer to a [`NodeRequest`].
@@ -168,15 +123,11 @@ pub enum NodeResponse {
     Members(Result<Members, Error>),
     /// To a request for a backup.
     Backup(Result<Backup, Error>),
-    /// To [`LoopRequest::Backup`].
-    Exports(Vec<Exported>),
-    /// Views of the replicas of etcd's shards.
-    Sources(Vec<quorate_etcd_keyspace::salvage::Source>),
-    /// To a query whose answer takes long: the caller carries it out.
+    /// To a query whose answer takes long: the caller executes it.
     LongRead(LongRead),
     /// To a command or a query whose answer takes long to put together. The caller does that, on another thread.
     LongAnswer(LongAnswer),
-    /// To a transaction whose conditions pass over many keys. It has not happened: the caller judges them, and asks for
+    /// To a transaction whose conditions pass over many keys. It has not happened: the caller evaluates them, and asks for
     /// [`RequestBody::Judged`].
     LongConditions(TxnRequest, LongWork<Findings>),
     /// To a deletion that passes over many deleted keys. It has not happened: the caller computes a transaction that does the
@@ -186,44 +137,17 @@ pub enum NodeResponse {
     Digest(Result<LongDigest, Error>),
     /// To a request for what was changed.
     History(Result<History, Error>),
-    /// To a command of the hash keyspace. It is [`Moved`](quorate_redis::Reply::Moved) if one of its keys is in a slot of
-    /// another shard than the one that was named.
-    Slot(Result<quorate_redis::Reply, Error>),
-    /// To a question about the shards of the hash keyspace, in the order of their slots.
-    Shards(Vec<ShardStatus>),
-    /// To a command of the hash keyspace whose slot is in another event loop. It did not happen, and is given back.
+    /// To a [`Call`].
+    Reply(Payload),
+    /// To a call whose shard is in another event loop. The call did not happen, and is given back.
     OtherLoop(Box<RequestBody>),
-    /// To a request about the shards of etcd's keyspace.
-    Ranges(Result<RangesReply, Error>),
-    /// To [`RequestBody::Kafka`].
-    Kafka(Box<KafkaResponse>),
-    /// To [`RequestBody::Eventual`].
-    Eventual(Box<EventualResponse>),
+}
 
-    /// To [`LoopRequest::Root`].
-    Root(RootState),
-    /// To [`LoopRequest::Follow`]: the next directory, if a shard of the loop was changed and root does not know it yet.
-    DueDirectory(Option<Directory>),
-    /// To [`LoopRequest::AwaitParcel`].
-    Parcel(Option<quorate_etcd_keyspace::Parcel>),
-    /// To [`LoopRequest::Clock`].
-    Clock(ClockStatus),
-    /// To [`LoopRequest::Orphans`].
-    Orphans(Vec<quorate_redis::cross_shard::Orphan>),
-    /// To [`LoopRequest::Census`]: the commands that the process is to send to the shards of these slots.
-    Census(Vec<(Slot, quorate_redis::Command)>),
-    /// To [`LoopRequest::Care`].
-    Care(crate::care::Answer),
-    /// To [`LoopRequest::Votes`].
-    Votes(Votes),
-    /// To [`LoopRequest::Replicas`].
-    Replicas(LoopReport),
-    /// To [`LoopRequest::Drain`].
-    Draining(Remaining),
-    /// To a question about their placement; none without a hash keyspace, or until all members know the balancer.
-    Placement(Option<Placement>),
-    /// To [`RequestBody::Topology`].
-    Topology(Topology),
+impl RequestBody {
+    /// The call in this request, if it is a `C`.
+    pub fn call<C: Call>(&self) -> Option<&C> {
+        if let RequestBody::Call(call) = self { call.get() } else { None }
+    }
 }
 
 impl NodeResponse {
@@ -237,16 +161,43 @@ impl NodeResponse {
             other => other,
         }
     }
-}
 
-impl NodeResponse {
-    /// Panics, because the node never answers `request` like this.
+    /// The reply in this response, if it has the type of `C`'s reply.
+    pub fn reply<C: Call>(&self) -> Option<&C::Reply> {
+        if let NodeResponse::Reply(reply) = self { reply.get() } else { None }
+    }
+
+    /// The reply in the response to a `C`.
     ///
-    /// Each crate that formats a response compiles `Debug` again for hundreds of types. This function does that once.
-    #[cold]
-    #[inline(never)]
-    #[track_caller]
-    pub fn unexpected(&self, request: &str) -> ! {
-        unreachable!("the node answered {request} with {self:?}")
+    /// # Errors
+    /// If root has refused the call.
+    pub fn into_reply<C: Call>(self) -> Result<C::Reply, Error> {
+        self.into_value()
+    }
+
+    pub(crate) fn into_value<T: Any>(self) -> Result<T, Error> {
+        let value = self.into_any()?.downcast();
+        Ok(*value.unwrap_or_else(|_| unreachable!("a reply is no {}", type_name::<T>())))
+    }
+
+    /// The term and the outcome of a command or a query that has left no work to the caller.
+    pub(crate) fn into_done(self) -> (u64, Result<Response, Error>) {
+        let NodeResponse::Done { term, outcome } = self else {
+            unreachable!("the node answered a command or a query with {self:?}")
+        };
+        (term, outcome)
+    }
+
+    fn into_any(self) -> Result<Box<dyn Any>, Error> {
+        Ok(match self {
+            NodeResponse::Reply(reply) => reply.into_any(),
+            NodeResponse::Status(status) => Box::new(status),
+            NodeResponse::Transfer(begun) => begun.map(Box::new)?,
+            NodeResponse::Members(members) => Box::new(members?),
+            NodeResponse::Backup(backup) => Box::new(backup?),
+            NodeResponse::Digest(digest) => Box::new(digest?),
+            NodeResponse::History(history) => Box::new(history?),
+            done => done.into_done().1.map(|_| Box::new(()))?,
+        })
     }
 }

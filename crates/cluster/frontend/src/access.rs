@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_kv::auth::{AuthCommand, AuthQuery, Principal};
 use quorate_kv::request::Query;
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 use quorate_runtime::Handle;
 
 use crate::node_client::NodeClient;

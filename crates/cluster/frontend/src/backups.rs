@@ -1,7 +1,7 @@
 //! How an API gets a backup of the whole cluster from the server.
 
 use bytes::Bytes;
-use quorate_node::backup::Backup;
+use quorate_root::backup::Backup;
 use quorate_runtime::Handle;
 use tokio::sync::mpsc::Receiver;
 

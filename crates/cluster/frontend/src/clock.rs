@@ -1,11 +1,11 @@
-//! Reads this process's clocks. [`quorate_node::clock`] says how they become cluster time.
+//! Reads this process's clocks. [`quorate_multiraft::clock`] says how they become cluster time.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_node::clock::Reading;
-use quorate_redis::command::UnixMillis;
+use quorate_core::UnixMillis;
+use quorate_multiraft::clock::Reading;
 use rustix::time::{ClockId, clock_gettime};
 
 /// A monotonic clock that also runs while the machine is suspended.

@@ -1,13 +1,12 @@
 //! The event loops of a node beside the first: which of them takes a request, and on which thread a connection is served.
 //!
-//! [`quorate_node::event_loops`] says how the hash keyspace is divided among them.
+//! [`quorate_duties::event_loops`] says how the hash keyspace is divided among them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quorate_node::event_loops::EventLoop;
-use quorate_node::service::{NodeRequest, NodeResponse};
-use quorate_redis::Slot;
+use quorate_duties::event_loops::EventLoop;
+use quorate_duties::service::{NodeRequest, NodeResponse};
 use quorate_runtime::Handle;
 use tokio::runtime;
 use tokio::sync::SetOnce;
@@ -52,10 +51,9 @@ impl EventLoops {
         self.0.running.get().map_or(&[], Vec::as_slice)
     }
 
-    /// The place of a slot's loop in [`EventLoops::running`]; none for the first loop.
-    pub(crate) fn place_of(&self, slot: Slot) -> Option<usize> {
-        let EventLoop(number) = EventLoop::of(slot.number(), self.running().len() as u32 + 1);
-        (number as usize).checked_sub(1)
+    /// A loop beside the first, if it runs.
+    pub(crate) fn get(&self, EventLoop(number): EventLoop) -> Option<&RunningLoop> {
+        self.running().get((number as usize).checked_sub(1)?)
     }
 
     /// Waits until the loops run.

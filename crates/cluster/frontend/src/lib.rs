@@ -1,7 +1,7 @@
-//! What every client protocol needs to serve clients of a node: those of etcd, Redis and Kafka.
+//! What every client protocol needs to serve clients of a node.
 //!
 //! A client protocol is a crate such as `quorate-api-etcd`. It reads requests, turns them into the node's
-//! ([`quorate_node::service`]), and turns the answers and errors back.
+//! ([`quorate_duties::service`]), and turns the answers and errors back.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -13,9 +13,7 @@
 //! | [`users`] | logs a connection in, and tells when its access ends |
 //! | [`plain_http`] | builds HTTP responses, and lets another API share the client port |
 //! | [`duration`] | parses durations like `1h30m` |
-//! | [`node_client`] | asks the node for one user |
-//! | [`kafka`] | asks the node for topics, partitions and coordinators |
-//! | [`eventual`] | asks the node for eventual keys, and knows their prefixes |
+//! | [`node_client`] | runs calls and duties in the real process |
 //! | [`backups`] | asks the server for a backup of all keyspaces |
 //! | [`event_loops`] | says which event loop takes a request, and which thread serves a connection |
 //! | [`store_readers`] | reads long answers from the store, on other threads than the event loop |
@@ -38,16 +36,13 @@ mod blocking;
 pub mod clock;
 pub mod duration;
 pub mod event_loops;
-pub mod eventual;
 pub mod head_timeout;
-pub mod kafka;
 pub mod listener;
 pub mod memory_budget;
 pub mod node_client;
 pub mod password;
 pub mod plain_http;
 pub mod process_stats;
-pub mod replicas;
 pub mod request_stats;
 pub mod scram;
 pub mod spans;
@@ -58,11 +53,5 @@ pub mod version;
 pub mod vitals;
 pub mod watch_server;
 
+pub use quorate_duties::boxed;
 pub use quorate_runtime::tasks;
-
-/// Makes a future in a box, for a rare branch of a frequent one. Neither the size of the caller's future nor that of its stack
-/// frame then depends on it.
-#[inline(never)]
-pub fn boxed<F: Future>(make: impl FnOnce() -> F) -> std::pin::Pin<Box<F>> {
-    Box::pin(make())
-}

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 
 /// The budget of one node.
 #[derive(Debug)]

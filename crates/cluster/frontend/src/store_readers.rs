@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How many answers are read at one time, unless the node is told otherwise.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_kv::auth::Principal;
 use quorate_kv::request::{Event, KeyRange, Revision};
 use quorate_kv::watch::{Notice, StreamId, Watch};
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::watch_server::{Order, WatchServer};

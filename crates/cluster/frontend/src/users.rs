@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 use tokio::time::timeout;
 
 /// How long a request waits for the node's lease on the users.

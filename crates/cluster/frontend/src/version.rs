@@ -1,6 +1,6 @@
 //! The version of the binary that runs a node.
 
-use quorate_node::levels::LEVEL;
+use quorate_root::levels::LEVEL;
 
 /// Only the binary knows its commit and whether it has the lab. The default has neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{GroupId, NodeId};
-use quorate_node::clock::ClockStatus;
-use quorate_node::health::{Health, NodeReport};
+use quorate_multiraft::clock::ClockStatus;
+use quorate_multiraft::health::{Health, NodeReport};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::version::Version;
@@ -30,13 +30,13 @@ pub struct Vitals {
     /// The disk of the data directory.
     pub disk: watch::Sender<Disk>,
     /// The state of the node's eventual keys; none until a prefix is declared.
-    pub eventual: watch::Sender<Option<quorate_node::eventual::machine::Stats>>,
+    pub eventual: watch::Sender<Option<quorate_eventual::Stats>>,
     /// The eventual prefixes that the node serves.
-    pub eventual_prefixes: watch::Sender<Vec<quorate_node::directory::EventualPrefix>>,
+    pub eventual_prefixes: watch::Sender<Vec<quorate_multiraft::directory::EventualPrefix>>,
     /// Whether the node has Redis ports, and they have begun to admit clients.
     pub admits_redis_clients: watch::Sender<bool>,
     /// What this node has seen of the members that have eventual keys.
-    pub ring_memory: watch::Sender<quorate_node::health::RingMemory>,
+    pub ring_memory: watch::Sender<quorate_multiraft::health::RingMemory>,
     /// What is known of damage on this node.
     pub integrity: watch::Sender<Integrity>,
 }

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use quorate_core::Mutants;
 use quorate_kv::watch::{History, Hub, Limits, Notice, Refusal, SilentShard, StreamId, Watch};
-use quorate_node::error::Error;
-use quorate_node::ranges::{RangesReply, RangesRequest};
+use quorate_root::error::Error;
 use quorate_runtime::tasks;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -342,19 +341,16 @@ impl Serving {
 /// The shards that do not give their changes after a pause; none if the node cannot tell.
 async fn silent_shards(node: &NodeClient, pause: Duration) -> Option<Vec<SilentShard>> {
     tokio::time::sleep(pause).await;
-    match node.ask_ranges(RangesRequest::Silent).await.ok()? {
-        RangesReply::Silent(shards) => Some(shards),
-        other => unreachable!("the node answered a question about silent shards with {other:?}"),
-    }
+    node.silent_shards().await
 }
 
 #[cfg(test)]
 mod tests {
     use quorate_core::GroupId;
+    use quorate_duties::service::{NodeResponse, RequestBody};
     use quorate_engine::{MemoryDisk, MemoryEngine};
     use quorate_kv::request::{Command, KeyRange, LeaseId, PutRequest, RangeEnd, Revision};
     use quorate_kv::store::Store;
-    use quorate_node::service::{NodeResponse, RequestBody};
     use quorate_runtime::Handle;
 
     use super::*;

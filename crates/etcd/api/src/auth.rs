@@ -13,13 +13,14 @@ use bytes::Bytes;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::access::RedisNeed;
 use quorate_frontend::password::PASSWORD_BYTES_MAX;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::{
     Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, Permission, Principal, TokenKey,
 };
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, Response};
-use quorate_node::error::Error as NodeError;
-use quorate_node::levels::{KAFKA, REDIS_USERS};
+use quorate_root::error::Error as NodeError;
+use quorate_root::levels::{KAFKA, REDIS_USERS};
 use tokio::time::{Instant, sleep};
 
 use crate::convert;
@@ -358,7 +359,8 @@ impl Face {
             }
             sleep(LEVEL_EVERY).await;
         }
-        Ok(self.serves_kafka || !self.node.catalog(false).await?.coordinators.is_empty())
+        Ok(self.serves_kafka
+            || !KafkaClient::new(&self.node).catalog(false).await?.coordinators.is_empty())
     }
 
     async fn change_auth(

@@ -5,8 +5,8 @@
 
 use quorate_admin::topology::draw_id;
 use quorate_core::NodeId;
+use quorate_duties::service::{Member, MemberChange, Members};
 use quorate_kv::request::Revision;
-use quorate_node::service::{Member, MemberChange, Members};
 
 use crate::error::Error;
 use crate::face::Face;

@@ -22,7 +22,7 @@ use hyper::body::Body;
 use quorate_admin::console::{self, Console, PAGE_ITEMS, Refusal, ViewRequest};
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_kv::request::{KeyValue, Query, RangeRequest, Response as Answer};
-use quorate_node::error::Error as NodeError;
+use quorate_root::error::Error as NodeError;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tonic::Status;

@@ -5,7 +5,7 @@ use std::io;
 use quorate_admin::command::{CommandError, FeedError};
 use quorate_frontend::password::{PASSWORD_BYTES_MAX, PasswordError};
 use quorate_kv::error::Error as StoreError;
-use quorate_node::error::Error as NodeError;
+use quorate_root::error::Error as NodeError;
 use tonic::{Code, Status};
 
 use crate::refusal::{node_code, node_text, store_code, store_text};

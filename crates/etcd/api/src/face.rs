@@ -9,6 +9,7 @@ use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::grpc::GrpcMetrics;
 use quorate_core::{GroupId, NodeId};
+use quorate_duties::service::{NodeRequest, NodeResponse};
 use quorate_frontend::access::{RedisGuard, RedisPasswords};
 use quorate_frontend::backups::Backups;
 use quorate_frontend::event_loops::EventLoops;
@@ -23,8 +24,7 @@ use quorate_frontend::watch_server::WatchServer;
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Revision;
-use quorate_node::error::Error as NodeError;
-use quorate_node::service::{NodeRequest, NodeResponse};
+use quorate_root::error::Error as NodeError;
 use quorate_runtime::{Handle, Metrics};
 use quorate_tls::LogThrottle;
 use tokio::sync::{Semaphore, watch};
@@ -199,7 +199,11 @@ impl Face {
         runtime: Arc<Metrics>,
     ) -> Self {
         let readers = StoreReaders::new(config.readers_max, config.long_answers_max);
-        let client = |node| NodeClient::new(node, config.group, readers.clone(), runtime.clone());
+        let client = |node| {
+            let client = NodeClient::new(node, config.group, readers.clone(), runtime.clone());
+            client.set_key_shards(&quorate_etcd_keyspace::client::RangeReader);
+            client
+        };
         let (node, leading_node) = (client(node), client(leader));
         let watch_server =
             Arc::new(WatchServer::new(node.clone(), config.progress_notify_interval));

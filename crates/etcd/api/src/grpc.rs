@@ -19,7 +19,7 @@ use http::{HeaderMap, HeaderValue, Response, header};
 use hyper::body::{Body, Frame, SizeHint};
 use prost::Message;
 use quorate_kv::error::Error as StoreError;
-use quorate_node::error::Error as NodeError;
+use quorate_root::error::Error as NodeError;
 use tonic::{Code, Status};
 
 use crate::audit;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_frontend::boxed;
 use quorate_frontend::node_client::Ranged;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::request::{Command, Operation, Query, Response, TxnRequest, TxnResponse};
 
 use crate::convert;
@@ -130,11 +131,11 @@ impl Face {
         let (revision, is_physical) = (request.revision, request.physical);
         match self.command(Command::Compact(request)).await? {
             (term, Response::Compact(compact)) => {
-                if !self.node.follow_compaction(revision, FEEDS_WITHIN).await? {
+                if !KafkaClient::new(&self.node).follow_compaction(revision, FEEDS_WITHIN).await? {
                     return Err(Error::CompactionDeferred);
                 }
                 if is_physical {
-                    self.node.finish_physical_compaction().await?;
+                    KafkaClient::new(&self.node).finish_physical_compaction().await?;
                 }
                 Ok(wire::CompactionResponse { header: self.header(compact.revision, term) })
             }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_frontend::node_client::NodeClient;
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 use quorate_runtime::tasks;
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -13,7 +13,7 @@ use prost::Message;
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId, Query, Response};
-use quorate_node::error::Error as NodeError;
+use quorate_root::error::Error as NodeError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::error::Error;

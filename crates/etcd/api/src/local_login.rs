@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
-use quorate_node::error::Error as NodeError;
+use quorate_root::error::Error as NodeError;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

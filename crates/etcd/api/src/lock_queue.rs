@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_frontend::spans;
 use quorate_kv::lock_queue::{self, Joined, Seen, Waiter};
 use quorate_kv::request::{KeyRange, KeyValue, LeaseId, Operation, PutRequest, RangeEnd, Revision};
-use quorate_node::error::Error as NodeError;
+use quorate_root::error::Error as NodeError;
 use tokio::sync::oneshot;
 
 use crate::error::Error;

@@ -16,7 +16,7 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len, message};
 use quorate_kv::request::{KeyValue, Revision};
 use quorate_kv::store::Measure;
-use quorate_node::long_read::{LongRead, Reader};
+use quorate_root::long_read::{LongRead, Reader};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Sender, channel};
 

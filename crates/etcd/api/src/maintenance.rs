@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_duties::service::{Alarm, Member, MemberChange};
 use quorate_frontend::access::OpenTo;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Revision;
-use quorate_node::error::Error as NodeError;
-use quorate_node::members::NO_MEMBER;
-use quorate_node::service::{Alarm, Member, MemberChange};
+use quorate_root::error::Error as NodeError;
+use quorate_root::members::NO_MEMBER;
 
 use crate::error::Error;
 use crate::face::{ETCD_RELEASE, ETCD_VERSION, Face};

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use quorate_admin::metrics::grpc::OpenCall;
-use quorate_node::error::Error as NodeError;
+use quorate_root::error::Error as NodeError;
 use tokio::sync::mpsc::Receiver;
 use tonic::Code;
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KEY_BYTES_MAX, NAME_BYTES_MAX};
-use quorate_node::error::Error as NodeError;
+use quorate_root::error::Error as NodeError;
 use tonic::Code;
 
 /// The code for a refusal of the node.

@@ -11,7 +11,7 @@ use quorate_kv::request::{
     TxnResponse,
 };
 use quorate_kv::reserved;
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 
 /// Guards the [reserved] keys.
 #[derive(Clone, Debug)]

@@ -14,7 +14,7 @@ use quorate_kv::auth::{Denial, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KEY_BYTES_MAX, Revision};
 use quorate_kv::watch::{Notice, Refusal, StreamId, Watch};
-use quorate_node::error::Error as NodeError;
+use quorate_root::error::Error as NodeError;
 use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver, channel};
 
 use crate::convert;

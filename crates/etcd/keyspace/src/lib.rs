@@ -39,6 +39,7 @@ mod background;
 mod batches;
 mod calls;
 mod changes;
+pub mod client;
 mod commits;
 mod conditions;
 mod endings;

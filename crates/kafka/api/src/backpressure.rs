@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use quorate_core::GroupId;
-use quorate_frontend::kafka::Failure;
-use quorate_node::kafka::log::Reply;
+use quorate_kafka_keyspace::Failure;
+use quorate_kafka_log::Reply;
 use tokio::sync::Semaphore;
 
 /// What a partition may have in flight, and the least that a batch takes of it.

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_frontend::kafka::Catalog;
 use quorate_frontend::memory_budget::Reservation;
-use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::request_stats::OpenConnection;
 use quorate_frontend::users::{Admission, Denial, Login};
+use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_wire::{ErrorCode, RequestHeader, Response};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -166,8 +166,8 @@ impl Context {
         }
     }
 
-    pub(crate) fn node(&self) -> &NodeClient {
-        &self.session.service.node
+    pub(crate) fn node(&self) -> &KafkaClient {
+        &self.session.service.topics
     }
 
     pub(crate) fn config(&self) -> &Config {

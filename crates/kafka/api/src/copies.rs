@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_frontend::kafka::Catalog;
+use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_log::{Command, Reply, Stretch};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::batch::{self, BatchError};
 use quorate_kafka_wire::messages::{
     CopiedPartition, CopiedPartitionResult, CopyRecordsRequest, CopyRecordsResponse, FOLLOWS_CONFIG,
 };
-use quorate_node::kafka::log::{Command, Reply, Stretch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout_at;
 

@@ -4,11 +4,11 @@
 
 use std::io;
 
-use quorate_frontend::kafka::{Failure, TopicError, TopicRefusal};
+use quorate_kafka_keyspace::{Failure, TopicError, TopicRefusal};
+use quorate_kafka_log::Refusal;
 use quorate_kafka_wire::{DecodeError, ErrorCode};
-use quorate_node::directory::{PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
-use quorate_node::error::Error;
-use quorate_node::kafka::log::Refusal;
+use quorate_multiraft::directory::{PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
+use quorate_root::error::Error;
 
 /// The codes that have a series in the metrics.
 const COUNTED: [ErrorCode; 24] = [

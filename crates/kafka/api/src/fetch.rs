@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join_all, ready, select_all};
-use quorate_frontend::kafka::{Catalog, Shard};
+use quorate_kafka_keyspace::{Catalog, Shard};
+use quorate_kafka_log::{Aborted, Command, Records, Reply, Request};
 use quorate_kafka_wire::messages::{
     AbortedTransaction, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
     FetchableTopicResponse, PartitionData,
 };
 use quorate_kafka_wire::{ErrorCode, Uuid};
-use quorate_node::kafka::log::{Aborted, Command, Records, Reply, Request};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::access::{Operation, Resource};

@@ -4,7 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_frontend::kafka::{Catalog, Failure, Shard, Topic};
+use quorate_engine::EngineError;
+use quorate_kafka_keyspace::{Catalog, Failure, Shard, Topic};
+use quorate_kafka_log::{Command, Found, Reply, Target};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
@@ -12,8 +14,6 @@ use quorate_kafka_wire::messages::{
     ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
-use quorate_node::EngineError;
-use quorate_node::kafka::log::{Command, Found, Reply, Target};
 use tokio::time::timeout_at;
 
 use crate::access::{Operation, Resource};
@@ -246,7 +246,7 @@ pub(crate) async fn off_loop<T: Send + 'static>(
     cx: &Context,
     read: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ErrorCode> {
-    let readers = cx.node().readers();
+    let readers = cx.session.service.node.readers();
     let outcome = readers.run(readers.await_permit().await, read).await;
     outcome.map_err(|_stopped| ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_frontend::kafka::Catalog;
 use quorate_kafka_groups::transactions::Producer;
+use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_log::{Command, Reply};
 use quorate_kafka_wire::batch::{self, BatchError, BatchHeader, Compression, Rules, Validated};
 use quorate_kafka_wire::messages::{
     BatchIndexAndErrorMessage, InitProducerIdRequest, InitProducerIdResponse, PartitionProduceData,
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
 use quorate_kafka_wire::{ErrorCode, Message};
-use quorate_node::kafka::log::{Command, Reply};
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::{Instant, timeout_at};
 

@@ -10,6 +10,7 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::request_stats::RequestStats;
 use quorate_frontend::users::Users;
 use quorate_frontend::vitals::Vitals;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
 
@@ -47,6 +48,7 @@ pub struct Config {
 /// The Kafka API of one node.
 pub struct Service {
     pub(crate) node: NodeClient,
+    pub(crate) topics: KafkaClient,
     pub(crate) users: Arc<dyn Users>,
     pub(crate) table: Arc<dyn UserTable>,
     pub(crate) config: Config,
@@ -68,6 +70,7 @@ impl Service {
         config: Config,
     ) -> Self {
         Service {
+            topics: KafkaClient::new(&node),
             node,
             users,
             table,

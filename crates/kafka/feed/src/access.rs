@@ -6,11 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_feed_relay::{Interruption, etcd};
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::acl::{Operation, ResourceType};
 use quorate_kv::auth::{Access, Principal, ROOT};
 use quorate_kv::request::{KeyRange, RangeEnd};
 use quorate_kv::store::AuthTable;
-use quorate_node::directory::Feed;
+use quorate_multiraft::directory::Feed;
 
 /// Says whether the creator of a Redis feed may still read its keys.
 pub type RedisCheck = Arc<dyn Fn(&AuthTable, &Feed) -> bool + Send + Sync>;
@@ -26,7 +27,8 @@ pub(crate) async fn check(
         return Ok(());
     }
     // This node's copy may lack a change that was made before the records were written, or before the feed was created.
-    let (catalog, users) = (node.catalog(true).await?, node.history(None).await?.auth);
+    let (catalog, users) =
+        (KafkaClient::new(node).catalog(true).await?, node.history(None).await?.auth);
     let topic = catalog.directory().feeds().find(|(_, it)| it.id == feed.id);
     let (topic, _) = topic.ok_or(Interruption::Ended)?;
     let lost = |user: Option<&String>, what: &str| {

@@ -5,16 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_feed_relay::{Interruption, duties, etcd, redis};
-use quorate_frontend::kafka::{NewTopic, TopicError, TopicRefusal};
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_keyspace::KafkaClient;
+use quorate_kafka_keyspace::{NewTopic, TopicError, TopicRefusal};
 use quorate_kv::auth::acl::{CLUSTER_NAME, Operation, ResourceType};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Query, RangeRequest};
-use quorate_node::directory::{
+use quorate_multiraft::directory::{
     Feed, FeedRefusal, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX, is_topic_name,
 };
-use quorate_node::error::Error;
 use quorate_redis::capture::Outbox;
+use quorate_root::error::Error;
 use tokio::time::timeout;
 
 use crate::access::may;
@@ -155,7 +156,8 @@ pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
             "the bound of the backlog is at least {BYTES_MIN} bytes"
         )));
     }
-    let (catalog, users) = (node.catalog(true).await?, node.history(None).await?.auth);
+    let (catalog, users) =
+        (KafkaClient::new(node).catalog(true).await?, node.history(None).await?.auth);
     if !may(&users, node.user(), Operation::Write, (ResourceType::Topic, &topic)) {
         return Err(FeedError::Denied("a feed needs an ACL that allows WRITE on its topic"));
     }
@@ -194,15 +196,16 @@ pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
         redis_user,
         ..Feed::default()
     };
-    let id = match node.add_feed(&topic, &feed, may_create.then_some(&new)).await? {
-        Ok(id) => id,
-        Err(FeedRefusal::NoTopic) => {
-            return Err(FeedError::Denied(
-                "the topic does not exist, and no ACL allows CREATE on it",
-            ));
-        }
-        Err(refusal) => return Err(FeedError::Refused(refusal.to_string())),
-    };
+    let id =
+        match KafkaClient::new(node).add_feed(&topic, &feed, may_create.then_some(&new)).await? {
+            Ok(id) => id,
+            Err(FeedRefusal::NoTopic) => {
+                return Err(FeedError::Denied(
+                    "the topic does not exist, and no ACL allows CREATE on it",
+                ));
+            }
+            Err(refusal) => return Err(FeedError::Refused(refusal.to_string())),
+        };
     timeout(ANSWER_WITHIN, duties::start(&NodeHost::new(node), id)).await.ok();
     Ok(id)
 }
@@ -212,7 +215,8 @@ pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
 /// # Errors
 /// See [`FeedError`].
 pub async fn delete(node: &NodeClient, topic: &str) -> Result<(), FeedError> {
-    let (catalog, users) = (node.catalog(true).await?, node.history(None).await?.auth);
+    let (catalog, users) =
+        (KafkaClient::new(node).catalog(true).await?, node.history(None).await?.auth);
     if !may(&users, node.user(), Operation::Write, (ResourceType::Topic, topic)) {
         return Err(FeedError::Denied(
             "to delete a feed needs an ACL that allows WRITE on its topic",
@@ -222,7 +226,7 @@ pub async fn delete(node: &NodeClient, topic: &str) -> Result<(), FeedError> {
     let id = id.ok_or_else(|| {
         FeedError::Refused("no feed writes to this topic; see `quorate feed list`".into())
     })?;
-    node.change_feeds(|directory| directory.delete_feed(id)).await?;
+    KafkaClient::new(node).change_feeds(|directory| directory.delete_feed(id)).await?;
     Ok(())
 }
 
@@ -233,7 +237,8 @@ pub async fn delete(node: &NodeClient, topic: &str) -> Result<(), FeedError> {
 pub async fn list(node: &NodeClient, topic: Option<&str>) -> Result<Vec<Status>, FeedError> {
     // Without a majority, an operator gets what this node knows.
     let has_leader = node.status().await?.leader.is_some();
-    let (catalog, users) = (node.catalog(has_leader).await?, node.history(None).await?.auth);
+    let (catalog, users) =
+        (KafkaClient::new(node).catalog(has_leader).await?, node.history(None).await?.auth);
     let mut feeds: Vec<_> = catalog.directory().feeds().collect();
     feeds.retain(|(name, _)| {
         topic.is_none_or(|it| it == *name)

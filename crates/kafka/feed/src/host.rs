@@ -4,19 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, UnixMillis};
+use quorate_duties::event_loops::EventLoop;
+use quorate_duties::service::Status;
 use quorate_feed_relay::{DirectoryChange, Host, Interruption};
 use quorate_frontend::clock;
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_keyspace::KafkaClient;
+use quorate_kafka_log::{self as log, Routed};
 use quorate_kv::request::{Command, Query, Response};
 use quorate_kv::store::AuthTable;
 use quorate_kv::watch::{History, Known};
-use quorate_node::Failure;
-use quorate_node::directory::{Directory, Feed};
-use quorate_node::error::Error;
-use quorate_node::event_loops::EventLoop;
-use quorate_node::kafka::log::{self, Routed};
-use quorate_node::service::Status;
+use quorate_multiraft::Failure;
+use quorate_multiraft::directory::{Directory, Feed};
 use quorate_redis::Slot;
+use quorate_redis_duties::SlotsClient;
+use quorate_root::error::Error;
 use quorate_tls::LogThrottle;
 
 use crate::{RedisCheck, access};
@@ -61,11 +63,11 @@ impl Host for NodeHost {
     }
 
     async fn directory(&self, is_linearizable: bool) -> Result<Arc<Directory>, Error> {
-        Ok(self.node.catalog(is_linearizable).await?.shared_directory())
+        Ok(KafkaClient::new(&self.node).catalog(is_linearizable).await?.shared_directory())
     }
 
     async fn change_directory(&self, change: DirectoryChange<'_>) -> Result<bool, Error> {
-        self.node.change_feeds(|directory| change(directory)).await
+        KafkaClient::new(&self.node).change_feeds(|directory| change(directory)).await
     }
 
     async fn status(&self) -> Result<Status, Error> {
@@ -89,7 +91,7 @@ impl Host for NodeHost {
         slot: Slot,
         command: quorate_redis::Command,
     ) -> Result<quorate_redis::Reply, Error> {
-        self.node.command_slot(slot, command).await
+        SlotsClient(&self.node).command(slot, command).await
     }
 
     async fn command_partition(
@@ -97,7 +99,9 @@ impl Host for NodeHost {
         (event_loop, group): (EventLoop, GroupId),
         command: Routed,
     ) -> Result<log::Reply, Failure> {
-        self.node.ask_partitions(event_loop, log::Request::Routed(group, command)).await
+        KafkaClient::new(&self.node)
+            .ask_partitions(event_loop, log::Request::Routed(group, command))
+            .await
     }
 
     async fn check_access(&self, feed: &Feed) -> Result<(), Interruption> {

@@ -7,6 +7,7 @@ use quorate_core::NodeId;
 use quorate_feed_relay::{duties, relay};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::tasks;
+use quorate_kafka_keyspace::KafkaClient;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -22,7 +23,10 @@ pub(crate) async fn run(node: NodeClient, me: NodeId, redis_check: RedisCheck) {
     // A task ends when its set is dropped.
     let (mut relays, mut duties) = (BTreeMap::<u64, JoinSet<()>>::new(), JoinSet::new());
     loop {
-        let catalog = node.catalog(false).await.unwrap_or_else(|_| node.cached_catalog());
+        let catalog = KafkaClient::new(&node)
+            .catalog(false)
+            .await
+            .unwrap_or_else(|_| KafkaClient::new(&node).cached_catalog());
         if catalog.directory().feeds_version() == 0 {
             sleep(CHECK_WITHOUT_FEEDS_EVERY).await;
             continue;
@@ -34,8 +38,9 @@ pub(crate) async fn run(node: NodeClient, me: NodeId, redis_check: RedisCheck) {
                 first.filter(|_| feed.is_live() && feed.start.is_some()).map(|it| (it, feed)),
             );
         }
-        let leaders =
-            node.leaders(started.iter().map(|(first, _)| *first).collect::<Vec<_>>()).await;
+        let leaders = KafkaClient::new(&node)
+            .leaders(started.iter().map(|(first, _)| *first).collect::<Vec<_>>())
+            .await;
         started.retain(|(first, _)| leaders.get(&first.group).is_some_and(|it| it.node == me));
         relays.retain(|id, _| started.iter().any(|(_, feed)| feed.id == *id));
         for (_, feed) in started {

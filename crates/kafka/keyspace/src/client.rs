@@ -3,10 +3,10 @@
 //! | file | what it has |
 //! |---|---|
 //! | this one | the requests to shards |
-//! | `kafka/catalog.rs` | the topics and brokers at one moment |
-//! | `kafka/changes.rs` | changes of topics, the registration of brokers, and producer ids |
-//! | `kafka/feeds.rs` | changes of feeds |
-//! | `kafka/transactions.rs` | brings the verdicts of transactions to their participants |
+//! | `client/catalog.rs` | the topics and brokers at one moment |
+//! | `client/changes.rs` | changes of topics, the registration of brokers, and producer ids |
+//! | `client/feeds.rs` | changes of feeds |
+//! | `client/transactions.rs` | brings the verdicts of transactions to their participants |
 
 mod catalog;
 mod changes;
@@ -15,25 +15,22 @@ mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
-pub use quorate_node::Failure;
-pub use quorate_node::directory::{NewTopic, TopicRefusal};
-use quorate_node::error::Error;
-pub use quorate_node::event_loops::EventLoop;
-use quorate_node::kafka::{KafkaRequest, KafkaResponse, groups, log};
-use quorate_node::service::{NodeResponse, RequestBody};
-use tokio::time::{Instant, sleep};
+use quorate_duties::LocalNode;
+use quorate_multiraft::{EventLoop, Failure};
+use quorate_root::error::Error;
 
-use crate::clock;
-use crate::node_client::NodeClient;
+use crate::{KafkaRequest, KafkaResponse, groups, log};
 pub use catalog::{Broker, Catalog, Shard, Topic, TopicId};
 pub use changes::TopicError;
 
-/// How long a linearizable read waits for a replica of root that is slow to apply its log, and how often it checks.
-const APPLIED_WITHIN: Duration = Duration::from_secs(5);
-const APPLIED_CHECK_EVERY: Duration = Duration::from_millis(5);
+/// A node as a client of topics and coordinators. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct KafkaClient {
+    node: LocalNode,
+    kafka: Arc<Shared>,
+}
 
 /// The leader of a partition or of a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,16 +41,19 @@ pub struct Leader {
     pub epoch: i32,
 }
 
-/// What the clones of a [`NodeClient`] share.
+/// What the clones of a [`KafkaClient`] share.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     catalog: RwLock<Arc<Catalog>>,
-    /// Held during a change of the directory, so that this node's changes do not overtake each other.
-    changing: tokio::sync::Mutex<()>,
     producer_ids: tokio::sync::Mutex<Option<changes::Block>>,
 }
 
-impl NodeClient {
+impl KafkaClient {
+    /// All clients of one node share their cached catalog.
+    pub fn new(node: &LocalNode) -> Self {
+        KafkaClient { node: node.clone(), kafka: node.state() }
+    }
+
     /// The newest catalog that was read, without asking the node. A broker's server reads one several times a second.
     pub fn cached_catalog(&self) -> Arc<Catalog> {
         self.kafka.catalog.read().unwrap_or_else(PoisonError::into_inner).clone()
@@ -62,16 +62,9 @@ impl NodeClient {
     /// The topics and brokers: with every change that was acknowledged before, or as far as this node knows.
     ///
     /// # Errors
-    /// See [`NodeClient`].
+    /// See [`LocalNode`](quorate_duties::LocalNode).
     pub async fn catalog(&self, is_linearizable: bool) -> Result<Arc<Catalog>, Error> {
-        if is_linearizable {
-            self.catch_up().await?;
-        }
-        let Ok(KafkaResponse::Cluster(cluster)) =
-            self.post_kafka(EventLoop::FIRST, KafkaRequest::Cluster).await
-        else {
-            return Err(Error::Stopped);
-        };
+        let cluster = self.cluster(is_linearizable).await?;
         let cached = self.cached_catalog();
         if cached.is_of(&cluster) {
             return Ok(cached);
@@ -111,7 +104,7 @@ impl NodeClient {
     /// Sends a command to a partition now, so that commands keep the order of the calls. The reply may be awaited later.
     ///
     /// # Errors
-    /// As [`NodeClient::ask_partitions`].
+    /// As [`KafkaClient::ask_partitions`].
     pub fn command_partition(
         &self,
         shard: &Shard,
@@ -138,7 +131,7 @@ impl NodeClient {
                     | log::Command::Copy(_)
             )
         );
-        let request = KafkaRequest::Partition { request, at: clock::steady() };
+        let request = KafkaRequest::Partition { request, at: self.steady_time() };
         let answer =
             (!is_append || !self.is_disk_full()).then(|| self.post_kafka(event_loop, request));
         async move {
@@ -168,36 +161,25 @@ impl NodeClient {
         }
     }
 
-    /// Waits until root has applied all that was committed before. A read of the members waits only for the commit index.
-    async fn catch_up(&self) -> Result<(), Error> {
-        self.members(true).await?;
-        let (mut status, deadline) = (self.status().await?, Instant::now() + APPLIED_WITHIN);
-        let commit = status.commit_index;
-        while status.applied_index < commit {
-            if Instant::now() >= deadline {
-                return Err(Error::NoLeader);
-            }
-            sleep(APPLIED_CHECK_EVERY).await;
-            status = self.status().await?;
-        }
-        Ok(())
-    }
-
     fn post_kafka(
         &self,
         event_loop: EventLoop,
         request: KafkaRequest,
     ) -> impl Future<Output = Result<KafkaResponse, Failure>> + use<> {
-        let request = self.request(RequestBody::Kafka(Box::new(request)));
-        let answer = self.running_loop(event_loop).map(|node| node.post(request));
+        let answer = self.call_loop(event_loop, request);
         async move {
-            // The first loop knows of the others before they run.
-            match answer.ok_or(Failure::Unavailable)?.await {
-                Ok(NodeResponse::Kafka(response)) => Ok(*response),
-                Ok(NodeResponse::Done { outcome: Err(_), .. }) => Err(Failure::Unavailable),
-                Ok(other) => other.unexpected("the Kafka API"),
-                Err(_stopped) => Err(Failure::Unknown),
-            }
+            answer.await.map_err(|error| match error {
+                Error::Stopped | Error::TimedOut => Failure::Unknown,
+                _ => Failure::Unavailable,
+            })
         }
+    }
+}
+
+impl std::ops::Deref for KafkaClient {
+    type Target = LocalNode;
+
+    fn deref(&self) -> &LocalNode {
+        &self.node
     }
 }

@@ -7,10 +7,10 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_core::{GroupId, Mutants};
+use quorate_duties::event_loops::EventLoop;
+use quorate_kafka_log::{Delivery, Reply, Routed, Source};
 use quorate_kafka_wire::batch::{Builder, Compression, partition_of_key};
-use quorate_node::directory::Feed;
-use quorate_node::event_loops::EventLoop;
-use quorate_node::kafka::log::{Delivery, Reply, Routed, Source};
+use quorate_multiraft::directory::Feed;
 
 use crate::{Host, Interruption};
 
@@ -198,8 +198,8 @@ mod tests {
     use std::sync::Mutex;
 
     use futures_util::FutureExt;
+    use quorate_kafka_log::Cursors;
     use quorate_kafka_wire::batch::Records;
-    use quorate_node::kafka::log::Cursors;
 
     use super::*;
 

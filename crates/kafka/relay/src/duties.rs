@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use quorate_kv::request::{Command, CompactRequest, Revision};
 use quorate_kv::reserved;
-use quorate_node::directory::Feed;
+use quorate_multiraft::directory::Feed;
 
 use crate::delivery::Target;
 use crate::host::until;

@@ -16,8 +16,8 @@ use quorate_core::UnixMillis;
 use quorate_kv::request::{KeyRange, KeyValue, Query, RangeEnd, RangeRequest, Response, Revision};
 use quorate_kv::store::{Changes, Portion};
 use quorate_kv::watch::{History, Known, Wanted};
-use quorate_node::directory::Feed;
-use quorate_node::error::Error;
+use quorate_multiraft::directory::Feed;
+use quorate_root::error::Error;
 
 use crate::delivery::{Record, Target, Writer};
 use crate::{Host, Interruption, json};

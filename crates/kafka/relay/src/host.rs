@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use quorate_core::{GroupId, Mutants, UnixMillis};
+use quorate_duties::event_loops::EventLoop;
+use quorate_duties::service::Status;
+use quorate_kafka_log::{self as log, Routed};
 use quorate_kv::request::{Command, Query, Response};
 use quorate_kv::watch::{History, Known};
-use quorate_node::Failure;
-use quorate_node::directory::{Directory, Feed};
-use quorate_node::error::Error;
-use quorate_node::event_loops::EventLoop;
-use quorate_node::kafka::log::{self, Routed};
-use quorate_node::service::Status;
+use quorate_multiraft::Failure;
+use quorate_multiraft::directory::{Directory, Feed};
 use quorate_redis::Slot;
+use quorate_root::error::Error;
 
 use crate::Interruption;
 

@@ -24,9 +24,9 @@ pub mod redis;
 
 use std::time::Duration;
 
-use quorate_node::Failure;
-use quorate_node::directory::Feed;
-use quorate_node::error::Error;
+use quorate_multiraft::Failure;
+use quorate_multiraft::directory::Feed;
+use quorate_root::error::Error;
 
 pub use host::{DirectoryChange, Host};
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use quorate_node::directory::{Directory, Feed};
+use quorate_multiraft::directory::{Directory, Feed};
 use quorate_redis::capture::{Capture, Change, Effect, Glance, Page, Wanted, Write};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use tokio::sync::{Notify, Semaphore};

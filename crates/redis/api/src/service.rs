@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorate_frontend::event_loops::EventLoops;
-use quorate_frontend::eventual::EventualClient;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::request_stats::RequestStats;
 use quorate_frontend::spans::Spans;
+use quorate_redis_eventual::EventualClient;
 use quorate_tls::LogThrottle;
 use tokio::sync::{Notify, Semaphore};
 

@@ -1,39 +1,51 @@
-//! Carries each event loop's questions about the Redis memory limit to the shards, which may be in other loops.
+//! Carries each event loop's questions about the memory limit to the shards, which may be in other loops.
 
 use std::time::Duration;
 
-use quorate_frontend::node_client::NodeClient;
-use quorate_node::event_loops::LoopRequest;
-use quorate_node::service::NodeResponse;
-use quorate_runtime::tasks;
+use quorate_duties::event_loops::EventLoop;
+use quorate_duties::{LocalNode, calls};
+use quorate_redis::{Command, Reply, Slot};
 
-use crate::event_loops::{Loop, request};
+use crate::SlotsClient;
 
-/// The least time between two censuses of a loop. Writes that wait for an eviction ask for one after another.
+/// The least time between two rounds of a loop. Writes that wait for an eviction ask for one round after another.
 const PAUSE: Duration = Duration::from_millis(1);
+const NAME: &str = "key counts";
 
-/// Serves all loops until the node stops.
-pub(crate) async fn run(first: Loop, client: NodeClient) {
-    tasks::spawn("key counts", serve(first, client.clone()));
-    client.event_loops().started().await;
-    for other in client.event_loops().running() {
-        other
-            .thread
-            .spawn(tasks::supervised("key counts", serve(other.node.clone(), client.clone())));
-    }
+calls! {
+    /// Waits until a loop has questions: commands for the shards of some slots. A loop takes one such call at a time.
+    AwaitQuestions -> Vec<(Slot, Command)>;
+    /// Gives the loop the answer to one question.
+    ReportCounts {
+        /// The slot that was asked.
+        slot: Slot,
+        /// The shard's reply; none if the request has failed.
+        reply: Option<Reply>,
+    } -> ();
 }
 
-async fn serve(event_loop: Loop, client: NodeClient) {
-    while let Ok(NodeResponse::Census(questions)) =
-        event_loop.ask(request(LoopRequest::Census)).await
-    {
-        for (slot, command) in questions {
-            let (event_loop, client) = (event_loop.clone(), client.clone());
-            tokio::spawn(async move {
-                let reply = client.command_slot(slot, command).await.ok();
-                event_loop.ask(request(LoopRequest::Report { slot, reply })).await.ok();
-            });
+/// Serves all loops until the node stops.
+pub fn start(node: &LocalNode) {
+    node.spawn(NAME, serve(node.clone(), EventLoop::FIRST));
+    let local = node.clone();
+    node.spawn(NAME, async move {
+        local.loops_started().await;
+        for other in local.loops().skip(1) {
+            local.spawn_on(other, NAME, Box::pin(serve(local.clone(), other)));
         }
-        tokio::time::sleep(PAUSE).await;
+    });
+}
+
+async fn serve(node: LocalNode, event_loop: EventLoop) {
+    while let Ok(questions) = node.call_loop(event_loop, AwaitQuestions).await {
+        for (slot, command) in questions {
+            let local = node.clone();
+            let ask = async move {
+                let reply = SlotsClient(&local).command(slot, command).await.ok();
+                local.call_loop(event_loop, ReportCounts { slot, reply }).await.ok();
+            };
+            node.spawn_on(event_loop, NAME, Box::pin(ask));
+        }
+        node.sleep(PAUSE).await;
     }
 }

@@ -5,19 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_core::UnixMillis;
+use quorate_duties::LocalNode;
+use quorate_duties::service::NodeResponse;
 use quorate_kv::error::Error as StoreError;
-use quorate_node::DEFAULT_GROUP;
-pub use quorate_node::directory::{Directory, EventualPrefix, EventualRefusal, PrefixState};
-pub use quorate_node::error::Error;
-pub use quorate_node::eventual::{Change, machine};
-use quorate_node::eventual::{EventualRequest, EventualResponse};
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_multiraft::EventLoop;
 use quorate_redis::reserved::Prefixes;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::clock;
-use crate::node_client::{NodeClient, refusal};
+use crate::{
+    Change, Directory, Error, EventualRefusal, EventualRequest, EventualResponse, machine,
+};
 
 /// How long a request waits for an engine that is being created, or for the feature level of a new cluster.
 const READY_WITHIN: Duration = Duration::from_secs(5);
@@ -26,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// See the module.
 #[derive(Debug)]
 pub struct EventualClient {
-    node: NodeClient,
+    node: LocalNode,
     directory: watch::Sender<Arc<Directory>>,
     /// How many prefixes are active. That number only rises, so it tells whether a copy of them is old.
     active: AtomicU64,
@@ -50,7 +48,7 @@ pub enum ChangeError {
 
 impl EventualClient {
     /// It knows no prefix until it is [told](EventualClient::learn).
-    pub fn new(node: NodeClient) -> Self {
+    pub fn new(node: LocalNode) -> Self {
         EventualClient { node, directory: watch::Sender::default(), active: AtomicU64::new(0) }
     }
 
@@ -124,8 +122,8 @@ impl EventualClient {
             let error = match self.send(EventualRequest::Change(change.clone())).await? {
                 Ok(EventualResponse::Refused(refusal)) => return Err(refusal.into()),
                 Ok(EventualResponse::BeforeUpgrade) => ChangeError::BeforeUpgrade,
-                Ok(_) | Err(NodeResponse::Done { outcome: Ok(_), .. }) => return Ok(()),
-                Err(other) => match refusal(other) {
+                Ok(_) => return Ok(()),
+                Err(other) => match other {
                     error @ Error::Store(StoreError::DirectoryChanged) => error.into(),
                     error => return Err(error.into()),
                 },
@@ -189,12 +187,13 @@ impl EventualClient {
     ) -> Result<machine::Response, Error> {
         let mut deadline = None;
         loop {
-            let response = match self.send(EventualRequest::Keys(request(clock::steady()))).await? {
-                Ok(EventualResponse::Keys(response)) => response,
-                other => {
-                    unreachable!("the node was asked for eventual keys, and answered {other:?}")
-                }
-            };
+            let response =
+                match self.send(EventualRequest::Keys(request(self.node.steady_time()))).await? {
+                    Ok(EventualResponse::Keys(response)) => response,
+                    other => {
+                        unreachable!("the node was asked for eventual keys, and answered {other:?}")
+                    }
+                };
             let is_early = matches!(response, Err(machine::Error::NoPrefix));
             if !is_early
                 || Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + READY_WITHIN)
@@ -209,11 +208,10 @@ impl EventualClient {
     async fn send(
         &self,
         request: EventualRequest,
-    ) -> Result<Result<EventualResponse, NodeResponse>, Error> {
-        let request = NodeRequest::new(DEFAULT_GROUP, RequestBody::Eventual(Box::new(request)));
-        Ok(match self.node.pass_on(request).await? {
-            NodeResponse::Eventual(response) => Ok(*response),
-            other => Err(other),
+    ) -> Result<Result<EventualResponse, Error>, Error> {
+        Ok(match self.node.send_to(EventLoop::FIRST, request.into()).await? {
+            NodeResponse::Done { outcome, .. } => outcome.map(|_| EventualResponse::Unchanged),
+            response => response.into_reply::<EventualRequest>(),
         })
     }
 }

@@ -7,7 +7,6 @@ use quorate_redis::Command;
 use quorate_root::Root;
 
 use crate::node::Models;
-use crate::service::NodeResponse;
 
 impl Models {
     /// Returns the answer if it is known now.
@@ -16,7 +15,7 @@ impl Models {
         id: RequestId,
         request: Request,
         cx: &mut Context<'_>,
-    ) -> Option<NodeResponse> {
+    ) -> Option<Answer> {
         let Models { roots, slots, ranges, partitions, coordinators, eventual, .. } = self;
         let answer = match request {
             Request::List => {
@@ -43,12 +42,15 @@ impl Models {
                     && let Some(own) =
                         slots.shards.get(group).and_then(|it| it.state.store.slots().first())
                 {
-                    let refusal = slots.ask(id, own.first, Command::Tick, cx).err()?;
-                    return Some(NodeResponse::Slot(Err(refusal.into())));
+                    if slots.ask(id, own.first, Command::Tick, cx).is_err() {
+                        return Some(Answer::Unusable);
+                    }
+                    self.collections.insert(id);
+                    return None;
                 }
                 answer.unwrap_or(Answer::Unusable)
             }
         };
-        Some(NodeResponse::Care(answer))
+        Some(answer)
     }
 }

@@ -10,77 +10,19 @@ mod backup;
 mod care;
 mod hosting;
 
-use std::sync::Arc;
-
 use quorate_core::{RequestId, UnixMillis};
 pub use quorate_eventual as machine;
-use quorate_eventual::{Eventual, Request, Response, Space, Stats};
+use quorate_eventual::{Eventual, Request};
 pub use quorate_multiraft::EVENTUAL;
-use quorate_multiraft::directory::{Directory, EventualPrefix, EventualRefusal};
+use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{Context, Host, ROOT};
+pub use quorate_redis_eventual::{Change, EventualRequest, EventualResponse};
 use quorate_root::levels;
 
 use crate::Node;
 use crate::node::Models;
-use crate::service::NodeResponse;
 pub use backup::{count_keys, holding_of, restore};
 pub(crate) use hosting::EventualHost;
-
-/// A request about eventual keys.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EventualRequest {
-    /// To the machine. A time in it is the node's [steady time](crate::clock). The answer is [`EventualResponse::Keys`].
-    Keys(Request),
-    /// Propose a change of the directory that this node has. The answer is [`NodeResponse::Done`], as to any change of it, or
-    /// says why nothing was proposed.
-    Change(Change),
-    /// Give the directory, once its version is not this one. After a start, root first applies all that its log has committed.
-    Directory {
-        /// The version that the caller has.
-        known: Option<u64>,
-    },
-    /// Give the machine's [`EventualResponse::Stats`].
-    Stats {
-        /// Whether the disk or the quota is used up.
-        space: Space,
-    },
-}
-
-/// A step of a declaration. [`Directory`] has a method for each.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
-    /// Adds a pending prefix.
-    Declare(EventualPrefix),
-    /// Says whether a pending prefix was empty after all Redis shards had begun to refuse its keys.
-    Decide(EventualPrefix, bool),
-    /// Drops a withdrawn prefix, after all Redis shards were told.
-    Drop(EventualPrefix),
-    /// Says that all Redis shards of a directory with this last raised token were told.
-    Confirm(u64),
-}
-
-/// The answer to an [`EventualRequest`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EventualResponse {
-    /// The machine's answer.
-    Keys(Response),
-    /// The directory has the change already, or the change is out of date.
-    Unchanged,
-    /// Some member does not know eventual keys yet.
-    BeforeUpgrade,
-    /// The declaration is invalid.
-    Refused(EventualRefusal),
-    /// The directory.
-    Directory(Arc<Directory>),
-    /// None while the node has no machine.
-    Stats(Option<Stats>),
-}
-
-impl From<EventualResponse> for NodeResponse {
-    fn from(response: EventualResponse) -> Self {
-        NodeResponse::Eventual(Box::new(response))
-    }
-}
 
 impl Node {
     /// The machine of eventual keys. There is none until a prefix is declared.

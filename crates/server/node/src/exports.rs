@@ -3,6 +3,8 @@
 //! The shards of etcd's keyspace are not among them: a backup has their keys in etcd's own format.
 
 use quorate_core::Mutants;
+use quorate_duties::call::Dispatch;
+use quorate_duties::calls;
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_etcd_keyspace::salvage::{Source, salvage};
 use quorate_kafka_groups::GroupState;
@@ -16,26 +18,24 @@ use quorate_multiraft::directory::{Kind, RestoredShard};
 use quorate_multiraft::{Host, ROOT};
 use quorate_redis_keyspace::SlotState;
 use quorate_root::Answer;
+use quorate_root::backup::Backup;
 use quorate_root::error::Error;
 
 use crate::Node;
 use crate::node::Models;
-use crate::service::NodeResponse;
 
-/// What the process asks of its event loops for a backup. None of it causes a message or a log entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BackupRequest {
-    /// To every loop: take views of its replicas. The answer is [`NodeResponse::Exports`].
-    Export(Selection),
-    /// To the first loop: take a view of its eventual keys. The answer is [`NodeResponse::Exports`].
-    ExportEventual,
-    /// To the first loop: compact no shard of etcd's keyspace beyond this revision, and delete no hint of eventual keys, if
-    /// there is one. The answer is an empty [`NodeResponse::Exports`].
-    KeepHistory(Option<Revision>),
-    /// To every loop: take views of its replicas of etcd's shards. The answer is [`NodeResponse::Sources`].
-    Sources,
-    /// To the first loop: give root, with etcd's keys from these sources. The answer is [`NodeResponse::Backup`].
-    Salvage(Vec<Source>),
+// None of these calls causes a message or a log entry.
+calls! {
+    /// Takes views of a loop's replicas.
+    Export(Selection) -> Vec<Exported>;
+    /// Takes a view of the first loop's eventual keys.
+    ExportEventual -> Vec<Exported>;
+    /// With a revision, the first loop compacts no etcd shard beyond it, and deletes no hint of eventual keys.
+    KeepHistory(Option<Revision>) -> ();
+    /// Takes views of a loop's replicas of etcd's shards.
+    GetSources -> Vec<Source>;
+    /// Asks the first loop for root, with etcd's keys from these sources.
+    Salvage(Vec<Source>) -> Result<Backup, Error>;
 }
 
 impl Node {
@@ -50,33 +50,28 @@ impl Node {
 }
 
 impl Models {
-    pub(crate) fn ask_for_backup(&mut self, request: BackupRequest, host: &Host) -> NodeResponse {
-        match request {
-            BackupRequest::Export(selection) => {
-                let mut views = self.slots.shards.export(selection, host);
-                views.extend(self.coordinators.shards.export(selection, host));
-                views.extend(self.partitions.shards.export(selection, host));
-                NodeResponse::Exports(views)
-            }
-            BackupRequest::ExportEventual => {
-                NodeResponse::Exports(self.eventual.export().into_iter().collect())
-            }
-            BackupRequest::KeepHistory(revision) => {
-                self.eventual.set_in_backup(revision.is_some());
-                self.ranges.keep_history(revision);
-                NodeResponse::Exports(Vec::new())
-            }
-            BackupRequest::Sources => NodeResponse::Sources(self.ranges.sources()),
-            BackupRequest::Salvage(sources) => {
-                let root = self.roots.0.get_mut(&ROOT).map(|root| (root.backup(), root));
-                NodeResponse::Backup(match root {
-                    Some((Answer::Backup(backup), root)) => {
-                        backup.map(|backup| salvage(backup, root, &sources))
-                    }
-                    _ => Err(Error::Unsupported("a backup in an event loop without root")),
-                })
-            }
-        }
+    pub(crate) fn call_for_backup(&mut self, call: &mut Dispatch, host: &Host) {
+        call.on(|Export(selection)| {
+            let mut views = self.slots.shards.export(selection, host);
+            views.extend(self.coordinators.shards.export(selection, host));
+            views.extend(self.partitions.shards.export(selection, host));
+            Some(views)
+        });
+        call.on(|ExportEventual| Some(self.eventual.export().into_iter().collect()));
+        call.on(|KeepHistory(revision)| {
+            self.eventual.set_in_backup(revision.is_some());
+            self.ranges.keep_history(revision);
+            Some(())
+        });
+        call.on(|GetSources| Some(self.ranges.sources()));
+        call.on(|Salvage(sources)| {
+            Some(match self.roots.0.get_mut(&ROOT).map(|root| (root.backup(), root)) {
+                Some((Answer::Backup(backup), root)) => {
+                    backup.map(|backup| salvage(backup, root, &sources))
+                }
+                _ => Err(Error::Unsupported("a backup in an event loop without root")),
+            })
+        });
     }
 }
 

@@ -2,96 +2,15 @@
 
 pub mod transactions;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use quorate_core::{GroupId, RequestId, UnixMillis};
+use quorate_core::{GroupId, RequestId};
 pub use quorate_kafka_groups as groups;
+pub use quorate_kafka_keyspace::{KafkaRequest, KafkaResponse};
 pub use quorate_kafka_log as log;
-use quorate_multiraft::directory::Directory;
 pub use quorate_multiraft::host::Leader;
 use quorate_multiraft::{Context, Failure, Host, Replica};
-use quorate_raft::Membership;
 use quorate_root::levels::{KAFKA_TRANSACTIONS, KAFKA_VERDICTS};
 
 use crate::node::{Models, Node};
-use crate::service::NodeResponse;
-
-/// A request to the event loop that has the shards which it names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KafkaRequest {
-    /// For partitions that are led from this node. The answer is [`KafkaResponse::Partition`].
-    Partition {
-        /// What they are asked.
-        request: log::Request,
-        /// This node's [steady time](crate::clock).
-        at: UnixMillis,
-    },
-    /// For a coordinator on any node. The answer is [`KafkaResponse::Coordinator`].
-    Coordinator(groups::Request),
-    /// Who leads these shards, as far as this node knows? The answer is [`KafkaResponse::Leaders`].
-    Leaders(Vec<GroupId>),
-    /// To the first loop: what does its replica of root say? The answer is [`KafkaResponse::Cluster`].
-    Cluster,
-    /// To every loop, several times a second: which transactions need help? The answer is [`KafkaResponse::Unfinished`].
-    Unfinished {
-        /// Whether participants are asked too. That visits all partitions.
-        with_doubts: bool,
-    },
-}
-
-/// The answer to a [`KafkaRequest`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KafkaResponse {
-    /// A partition's reply.
-    Partition(Result<log::Reply, Failure>),
-    /// A coordinator's reply.
-    Coordinator(Result<groups::Reply, Failure>),
-    /// The leaders that are known.
-    Leaders(BTreeMap<GroupId, Leader>),
-    /// What root says.
-    Cluster(Cluster),
-    /// The transactions that need help.
-    Unfinished(transactions::Unfinished),
-}
-
-/// What a replica of root says about topics, brokers and members. Cheap to clone.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cluster {
-    /// The directory.
-    pub directory: Arc<Directory>,
-    /// The committed members.
-    pub members: Arc<Membership>,
-    /// The feature level.
-    pub level: u32,
-}
-
-impl KafkaResponse {
-    /// Whether a participant confirms that it has the verdict of a transaction.
-    pub fn is_settled(&self) -> bool {
-        matches!(
-            self,
-            Self::Partition(Ok(log::Reply::Settled))
-                | Self::Coordinator(Ok(groups::Reply::Done(())))
-        )
-    }
-
-    /// The outcome that a participant has stored, if this answers a [recall](transactions::Delivery::of_recall).
-    pub fn recalled(&self) -> Option<Option<bool>> {
-        match self {
-            Self::Partition(Ok(log::Reply::Recalled(outcome))) => Some(*outcome),
-            Self::Coordinator(Ok(groups::Reply::Verdict(verdict))) => Some(Some(verdict.commits)),
-            Self::Coordinator(Ok(groups::Reply::Pending(()))) => Some(None),
-            _ => None,
-        }
-    }
-}
-
-impl From<KafkaResponse> for NodeResponse {
-    fn from(response: KafkaResponse) -> Self {
-        NodeResponse::Kafka(Box::new(response))
-    }
-}
 
 impl Node {
     /// The replica of a partition.
@@ -154,11 +73,6 @@ impl Models {
                 let leader = |group| Some((group, self.leader_of(group, cx.host)?));
                 Some(KafkaResponse::Leaders(groups.into_iter().filter_map(leader).collect()))
             }
-            KafkaRequest::Cluster => Some(KafkaResponse::Cluster(Cluster {
-                directory: cx.host.directory().clone(),
-                members: cx.host.root().members.clone(),
-                level: cx.host.root().level,
-            })),
         }
     }
 

@@ -5,19 +5,18 @@
 //!
 //! What must never live here: a decision about data or replicas, and reading a clock, a socket, a file or randomness.
 //!
-//! Open first: `service.rs`, `node.rs`, `requests.rs`.
+//! Open first: `node.rs`, `requests.rs`.
 
 mod care_requests;
 mod config;
 mod durable;
-pub mod event_loops;
 pub mod eventual;
 pub mod exports;
 pub mod kafka;
 mod node;
 mod requests;
-pub mod service;
 
+pub use quorate_duties::{event_loops, service};
 pub use quorate_engine::{Effort, EngineError, Reclaim};
 pub use quorate_etcd_keyspace as ranges;
 pub use quorate_multiraft::host::{drain, readiness};

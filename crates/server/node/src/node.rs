@@ -7,21 +7,26 @@
 //! Answers leave early ([`Out::reply_early`]): each is about committed entries, which a majority holds durably, or says that
 //! nothing was done. Neither depends on this node's own disk. So a node whose disk is full still answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId, UnixMillis};
+use quorate_duties::Call;
+use quorate_duties::event_loops::{Care, GetRoot};
 use quorate_engine::{AnyEngine, EngineError};
-use quorate_etcd_keyspace::{Progress, RangeShard, Ranges};
+use quorate_etcd_keyspace::client::AwaitParcel;
+use quorate_etcd_keyspace::{Progress, RangeShard, Ranges, RangesRequest};
 use quorate_kafka_groups::{self as groups, Coordinators};
 use quorate_kafka_log::{Partitions, Volume};
 use quorate_kv::request::Level;
 use quorate_multiraft::activity::Observer;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::{
-    Context, EVENTUAL, Envelope, Groups, Host, Notice, ROOT, Record, Timer, Volumes, member,
+    Context, EVENTUAL, Envelope, Groups, Host, Notice, ROOT, Record, Timer, Volumes, care, member,
 };
 use quorate_raft::Raft;
+use quorate_redis_duties::SlotCommand;
+use quorate_redis_duties::key_counts::AwaitQuestions;
 use quorate_redis_keyspace::{SlotShard, Slots};
 use quorate_root::{Root, Roots};
 
@@ -59,6 +64,8 @@ pub(crate) struct Models {
     pub(crate) partitions: Partitions,
     pub(crate) coordinators: Coordinators,
     pub(crate) eventual: EventualHost,
+    /// The calls of [`Care`] that wait for a step of garbage collection in a Redis shard.
+    pub(crate) collections: BTreeSet<RequestId>,
     /// The answers of this step.
     pub(crate) answers: Vec<(RequestId, NodeResponse)>,
 }
@@ -254,20 +261,26 @@ impl Models {
                 Progress::Idle => break,
                 Progress::Made => {}
                 Progress::Answer(id, answer) => self.pass_on(id, answer, cx),
-                Progress::Reply(id, reply) => self.answers.push((id, NodeResponse::Ranges(reply))),
+                Progress::Reply(id, reply) => self.answers.push((id, RangesRequest::answer(reply))),
             }
         }
         while let Some((id, parcel)) =
             self.ranges.take_parcel(self.roots.0.get(&ROOT), cx.host.directory())
         {
-            self.answers.push((id, NodeResponse::Parcel(Some(parcel))));
+            self.answers.push((id, AwaitParcel::answer(parcel)));
         }
         loop {
             while let Some((id, result)) = self.slots.run(cx) {
-                self.answers.push((id, NodeResponse::Slot(result.map_err(Into::into))));
+                let answer = match self.collections.remove(&id) {
+                    true => Care::answer(
+                        result.map_or(care::Answer::Unusable, |_| care::Answer::NotYet),
+                    ),
+                    false => SlotCommand::answer(result.map_err(Into::into)),
+                };
+                self.answers.push((id, answer));
             }
             let Some((id, questions)) = self.slots.begin_census(cx) else { break };
-            self.answers.push((id, NodeResponse::Census(questions)));
+            self.answers.push((id, AwaitQuestions::answer(questions)));
         }
         self.run_kafka(cx);
         self.run_eventual(cx);
@@ -321,6 +334,7 @@ impl Protocol for Node {
             partitions,
             coordinators,
             eventual,
+            collections: BTreeSet::new(),
             answers: Vec::new(),
         };
         models.run(&mut cx);
@@ -361,10 +375,10 @@ impl Protocol for Node {
         models.run(&mut cx);
         cx.end_step();
         for (id, answer) in models.answers.drain(..) {
-            match answer {
+            match answer.reply::<GetRoot>() {
                 // The run and the incarnation must be durable in this log before the log of another loop depends on them.
-                NodeResponse::Root(_) => out.reply(id, answer),
-                _ => out.reply_early(id, answer),
+                Some(_) => out.reply(id, answer),
+                None => out.reply_early(id, answer),
             }
         }
         models.eventual.reply(out);

@@ -1,37 +1,34 @@
 //! Gives each request to the part of the node that it is for, and passes root's answers on.
 
 use quorate_core::{GroupId, RequestId};
+use quorate_duties::call::{Dispatch, Payload};
+use quorate_etcd_keyspace::RangesRequest;
+use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kv::request::Command;
 use quorate_multiraft::EVENTUAL;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{Context, Host, ROOT};
 use quorate_raft as raft;
 use quorate_redis::Slot;
+use quorate_redis_duties::key_counts::{AwaitQuestions, ReportCounts};
+use quorate_redis_duties::orphans::GetOrphans;
+use quorate_redis_duties::{CreateSlots, ListSlotShards, SlotCommand, SplitSlots};
 use quorate_root::error::Error;
-use quorate_root::topology::Topology;
-use quorate_root::{Admitted, Answer, OWN_REQUESTS, Status};
+use quorate_root::{Admitted, Answer, OWN_REQUESTS, Root, Status};
 
-use crate::event_loops::LoopRequest;
+use crate::event_loops::{
+    Care, ClusterView, Drain, Follow, GetCluster, GetReplicas, GetRoot, GetVotes, Propose,
+    SetClocks,
+};
 use crate::node::Models;
 use crate::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
+
+const NO_ROOT: Error = Error::Unsupported("this node has no replica of that shard");
 
 impl Models {
     pub(crate) fn ask(&mut self, id: RequestId, request: NodeRequest, cx: &mut Context<'_>) {
         let answer = match request.body {
-            RequestBody::Slot { slot, .. } if !self.slots.is_here(slot, cx.host.directory()) => {
-                Some(NodeResponse::OtherLoop(Box::new(request.body)))
-            }
-            RequestBody::Slot { slot, command, at } => {
-                self.slots.note_time(at);
-                self.slots
-                    .ask(id, slot, command, cx)
-                    .err()
-                    .map(|it| NodeResponse::Slot(Err(it.into())))
-            }
-            RequestBody::Shards => Some(NodeResponse::Shards(self.slots.status(cx.host))),
-            RequestBody::Kafka(request) => self.ask_kafka(id, *request, cx).map(Into::into),
-            RequestBody::Eventual(request) => self.ask_eventual(id, *request, cx).map(Into::into),
-            RequestBody::Loops(request) => self.ask_loop(id, request, cx),
+            RequestBody::Call(call) => self.call(id, call, cx),
             _ => self.ask_root(id, request, cx),
         };
         self.answers.extend(answer.map(|answer| (id, answer)));
@@ -78,8 +75,7 @@ impl Models {
             .then(|| self.due_directory(cx.host).or_else(|| self.due_ring(cx.host)))
             .flatten();
         let Some(root) = self.roots.0.get_mut(&shard) else {
-            let refusal = Error::Unsupported("this node has no replica of that shard");
-            return Some(NodeResponse::Done { term: 0, outcome: Err(refusal) });
+            return Some(NodeResponse::Done { term: 0, outcome: Err(NO_ROOT) });
         };
         let admitted = match body {
             RequestBody::Command(command) => root.command(user, command),
@@ -103,95 +99,126 @@ impl Models {
             RequestBody::GiveUpMember(node) => {
                 root.change_members(id, MemberChange::Remove { node })
             }
-            RequestBody::Ranges(request) => root.refuse(self.ranges.ask(id, request, root).err()?),
-            RequestBody::SplitShard { group, at } => {
-                root.plan(root.directory().plan_split(group, at.map(Slot::number)))
-            }
             RequestBody::MoveReplica { group, from, to } => root.move_replica(group, from, to),
-            RequestBody::Placement => {
-                return Some(NodeResponse::Placement(root.directory().placement().cloned()));
-            }
             RequestBody::ChangePlacement(change) => root.change_placement(change),
             RequestBody::SetReplicas { keyspace, replicas } => {
                 root.set_replicas(&keyspace, replicas)
             }
-            RequestBody::Topology => {
-                let topology = Topology::of(&cx.host.root().members, cx.host.directory());
-                return Some(NodeResponse::Topology(topology));
-            }
-            RequestBody::CreateHashKeyspace { shards, replicas } => {
-                root.create_hash_keyspace(shards, replicas)
-            }
-            RequestBody::Slot { .. }
-            | RequestBody::Shards
-            | RequestBody::Kafka(_)
-            | RequestBody::Eventual(_)
-            | RequestBody::Loops(_) => {
-                unreachable!("this request is not for root")
-            }
+            RequestBody::Call(call) => return self.call(id, call, cx),
         };
         root.submit(id, admitted, cx);
         None
     }
 
     /// Returns the answer if it is known now.
-    fn ask_loop(
+    fn call(&mut self, id: RequestId, call: Payload, cx: &mut Context<'_>) -> Option<NodeResponse> {
+        if let Some(SlotCommand { slot, .. }) = call.get()
+            && !self.slots.is_here(*slot, cx.host.directory())
+        {
+            return Some(NodeResponse::OtherLoop(Box::new(RequestBody::Call(call))));
+        }
+        let mut call = Dispatch::Open(call);
+        self.call_slots(id, &mut call, cx);
+        call.on(|request| self.ask_kafka(id, request, cx));
+        call.on(|request| self.ask_eventual(id, request, cx));
+        self.call_ranges(id, &mut call, cx);
+        self.call_loop(id, &mut call, cx);
+        self.call_for_backup(&mut call, cx.host);
+        match call {
+            Dispatch::Taken(answer) => answer,
+            Dispatch::Open(call) => unreachable!("this event loop has no handler for {call:?}"),
+        }
+    }
+
+    fn call_slots(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
+        let slots = &mut self.slots;
+        call.on(|SlotCommand { slot, command, at }| {
+            slots.note_time(at);
+            slots.ask(id, slot, command, cx).err().map(|it| Err(it.into()))
+        });
+        call.on(|ListSlotShards| Some(slots.status(cx.host)));
+        call.on(|GetOrphans| Some(slots.orphans()));
+        call.on(|AwaitQuestions| {
+            slots.poll_census(id);
+            None
+        });
+        call.on(|ReportCounts { slot, reply }| {
+            slots.on_report(slot, reply.as_ref(), cx);
+            Some(())
+        });
+        call.on(|SplitSlots { group, at }| {
+            self.submit(id, cx, |root| {
+                root.plan(root.directory().plan_split(group, at.map(Slot::number)))
+            })
+        });
+        call.on(|CreateSlots { shards, replicas }| {
+            self.submit(id, cx, |root| root.create_hash_keyspace(shards, replicas))
+        });
+    }
+
+    fn call_ranges(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
+        call.on(|request: RangesRequest| {
+            let Some(root) = self.roots.0.get_mut(&ROOT) else { return Some(Err(NO_ROOT)) };
+            let error = self.ranges.ask(id, request, root).err()?;
+            root.submit(id, root.refuse(error), cx);
+            None
+        });
+        call.on(|AwaitParcel(to)| {
+            self.ranges.await_parcel(id, to);
+            None
+        });
+        call.on(|DeliverParcel(parcel)| {
+            self.ranges.on_parcel(parcel, self.roots.0.get_mut(&ROOT), cx);
+            Some(())
+        });
+    }
+
+    fn call_loop(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
+        call.on(|GetRoot| Some(cx.host.root().clone()));
+        call.on(|Follow(root)| {
+            cx.follow(&mut self.owners(), root);
+            Some(self.due_directory(cx.host))
+        });
+        call.on(|Propose(directory)| self.submit(id, cx, |root| root.plan(Ok(directory))));
+        call.on(|GetCluster| {
+            let (root, directory) = (cx.host.root(), cx.host.directory().clone());
+            Some(ClusterView { directory, members: root.members.clone(), level: root.level })
+        });
+        call.on(|SetClocks(reading)| {
+            self.slots.note_data_times(self.partitions.append_times());
+            let status = self.slots.on_clock_reading(reading, cx);
+            self.note_eventual_time(reading.steady, cx.host);
+            Some(status)
+        });
+        call.on(|GetVotes { directory_version }| {
+            let mut votes = cx.check_votes(&mut self.owners(), directory_version);
+            // Until root has caught up, the directory may lack the prefixes.
+            if votes.missing != [ROOT] && self.eventual.check_lacks_keys(cx.host) {
+                votes.missing.push(EVENTUAL);
+            }
+            Some(votes)
+        });
+        call.on(|GetReplicas| {
+            let mut report = cx.report_replicas(&self.owners());
+            report.replicas.extend(self.eventual.report(cx.host));
+            Some(report)
+        });
+        call.on(|Care(request)| self.care(id, request, cx));
+        call.on(|Drain| Some(cx.drain(&mut self.owners())));
+    }
+
+    /// Leaves a call to root, which answers it later.
+    fn submit(
         &mut self,
         id: RequestId,
-        request: LoopRequest,
         cx: &mut Context<'_>,
-    ) -> Option<NodeResponse> {
-        Some(match (request, self.roots.0.get_mut(&ROOT)) {
-            (LoopRequest::Root, Some(_)) => NodeResponse::Root(cx.host.root().clone()),
-            (LoopRequest::Propose(directory), Some(root)) => {
-                root.submit(id, root.plan(Ok(directory)), cx);
-                return None;
-            }
-            (LoopRequest::Backup(request), _) => self.ask_for_backup(request, cx.host),
-            (LoopRequest::Follow(root), None) => {
-                cx.follow(&mut self.owners(), root);
-                NodeResponse::DueDirectory(self.due_directory(cx.host))
-            }
-            (LoopRequest::Clock(reading), _) => {
-                self.slots.note_data_times(self.partitions.append_times());
-                let status = self.slots.on_clock_reading(reading, cx);
-                self.note_eventual_time(reading.steady, cx.host);
-                NodeResponse::Clock(status)
-            }
-            (LoopRequest::Votes { directory_version }, _) => {
-                let mut votes = cx.check_votes(&mut self.owners(), directory_version);
-                // Until root has caught up, the directory may lack the prefixes.
-                if votes.missing != [ROOT] && self.eventual.check_lacks_keys(cx.host) {
-                    votes.missing.push(EVENTUAL);
-                }
-                NodeResponse::Votes(votes)
-            }
-            (LoopRequest::Replicas, _) => {
-                let mut report = cx.report_replicas(&self.owners());
-                report.replicas.extend(self.eventual.report(cx.host));
-                NodeResponse::Replicas(report)
-            }
-            (LoopRequest::AwaitParcel { to }, _) => {
-                self.ranges.await_parcel(id, to);
-                return None;
-            }
-            (LoopRequest::Parcel(parcel), root) => {
-                self.ranges.on_parcel(parcel, root, cx);
-                NodeResponse::Parcel(None)
-            }
-            (LoopRequest::Orphans, _) => NodeResponse::Orphans(self.slots.orphans()),
-            (LoopRequest::Census, _) => {
-                self.slots.poll_census(id);
-                return None;
-            }
-            (LoopRequest::Report { slot, reply }, _) => {
-                self.slots.on_report(slot, reply.as_ref(), cx);
-                NodeResponse::Census(Vec::new())
-            }
-            (LoopRequest::Care(request), _) => return self.care(id, request, cx),
-            (LoopRequest::Drain, _) => NodeResponse::Draining(cx.drain(&mut self.owners())),
-            (request, _) => unreachable!("the process has sent {request:?} to the wrong loop"),
-        })
+        admit: impl FnOnce(&Root) -> Admitted,
+    ) -> Option<()> {
+        match self.roots.0.get_mut(&ROOT) {
+            Some(root) => root.submit(id, admit(root), cx),
+            None => self.answers.push((id, NodeResponse::Done { term: 0, outcome: Err(NO_ROOT) })),
+        }
+        None
     }
 
     fn due_directory(&self, host: &Host) -> Option<Directory> {

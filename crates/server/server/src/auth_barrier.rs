@@ -6,12 +6,14 @@ use std::future::pending;
 use std::sync::Arc;
 
 use quorate_api_etcd::AuthBarrier;
-use quorate_frontend::eventual::EventualClient;
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::AuthCommand;
 use quorate_kv::auth::redis::RedisChange;
 use quorate_kv::request::Command;
 use quorate_node::recovery;
+use quorate_redis_duties::SlotsClient;
+use quorate_redis_eventual::EventualClient;
 use quorate_runtime::Handle;
 use quorate_runtime::handle::Question;
 use quorate_runtime::tasks;
@@ -58,8 +60,11 @@ async fn log_the_commit(node: &NodeClient) {
 
 /// Whether the cluster has a keyspace whose API keeps a copy of the users, though this node does not serve it.
 async fn may_others_cache(node: &NodeClient) -> bool {
-    !node.shards().await.is_ok_and(|shards| shards.is_empty())
-        || !node.catalog(false).await.is_ok_and(|catalog| catalog.coordinators.is_empty())
+    !SlotsClient(node).shards().await.is_ok_and(|shards| shards.is_empty())
+        || !KafkaClient::new(node)
+            .catalog(false)
+            .await
+            .is_ok_and(|catalog| catalog.coordinators.is_empty())
 }
 
 /// Ends only if every member confirms a refresh. A refused connection proves nothing: a firewall may hide a running node.

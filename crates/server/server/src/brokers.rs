@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_frontend::kafka::TopicError;
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_keyspace::KafkaClient;
+use quorate_kafka_keyspace::TopicError;
 use quorate_node::error::Error;
 use quorate_node::service::Role;
 use quorate_runtime::tasks;
@@ -63,7 +64,7 @@ impl Registration {
             }
             sleep(READ_EVERY).await;
         }
-        if let Some(broker) = self.client.cached_catalog().broker_of(self.me) {
+        if let Some(broker) = KafkaClient::new(&self.client).cached_catalog().broker_of(self.me) {
             info!(
                 id = broker.id,
                 address = self.address.authority(),
@@ -74,29 +75,33 @@ impl Registration {
 
     async fn attempt(&self, is_late: bool) -> Result<(), TopicError> {
         let client = &self.client;
-        if client.catalog(false).await?.coordinators.is_empty() {
+        if KafkaClient::new(client).catalog(false).await?.coordinators.is_empty() {
             if !is_late && client.status().await?.role != Role::Leader {
                 return Err(TopicError::NotReady);
             }
             if self.has_zone {
                 zones::await_all(client).await;
             }
-            client.create_coordinators(self.event_loops).await?;
+            KafkaClient::new(client).create_coordinators(self.event_loops).await?;
         }
-        client.register_broker(self.me, (&self.address.host, self.address.port)).await
+        KafkaClient::new(client)
+            .register_broker(self.me, (&self.address.host, self.address.port))
+            .await
     }
 }
 
 async fn keep_catalog(client: NodeClient) {
-    while client.catalog(false).await.is_ok() {
+    while KafkaClient::new(&client).catalog(false).await.is_ok() {
         sleep(READ_EVERY).await;
     }
 }
 
 /// Keeps a node without the Kafka API out of the brokers. It goes on, because a registration of the last run may commit late.
 async fn keep_closed(client: NodeClient, me: NodeId) {
-    while let Ok(catalog) = client.catalog(false).await {
-        if catalog.broker_of(me).is_some() && client.close_broker(me).await.is_ok() {
+    while let Ok(catalog) = KafkaClient::new(&client).catalog(false).await {
+        if catalog.broker_of(me).is_some()
+            && KafkaClient::new(&client).close_broker(me).await.is_ok()
+        {
             info!(
                 "this node runs without --kafka; it is no broker any more, and keeps its replicas as a follower"
             );

@@ -3,16 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use quorate_core::{Mutants, NodeId};
+use quorate_core::NodeId;
+use quorate_duties::LocalNode;
 use quorate_frontend::clock;
-use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::vitals::Vitals;
 use quorate_node::clock::{ClockStatus, SHARD_AHEAD_MS_MAX};
-use quorate_node::event_loops::LoopRequest;
-use quorate_node::service::NodeResponse;
+use quorate_node::event_loops::SetClocks;
 use tracing::{info, warn};
 
-use crate::event_loops::{Loop, request};
 use crate::mutant::CLOCK_PANICS;
 
 const READ_EVERY: Duration = Duration::from_millis(100);
@@ -28,26 +26,20 @@ struct ClockLog {
 }
 
 /// Runs until the node stops.
-pub(crate) async fn run(first: Loop, loops: EventLoops, vitals: Vitals, mutants: Mutants) {
-    assert!(!mutants.has(CLOCK_PANICS), "the mutant {CLOCK_PANICS} is on");
+pub(crate) async fn run(node: LocalNode, vitals: Vitals) {
+    assert!(!node.mutants().has(CLOCK_PANICS), "the mutant {CLOCK_PANICS} is on");
     let mut log =
         ClockLog { wrong: BTreeSet::new(), agreed_at: Some(Instant::now()), is_shard_ahead: false };
-    while let Some(mut status) = send_reading(&first).await {
+    while let Ok(mut status) = node.call(SetClocks(clock::read())).await {
         clock::correct(status.correction_ms);
-        for other in loops.running() {
-            let ahead_ms = send_reading(&other.node).await.map_or(0, |it| it.shard_ahead_ms);
+        for other in node.loops().skip(1) {
+            let reply = node.call_loop(other, SetClocks(clock::read())).await;
+            let ahead_ms = reply.map_or(0, |it| it.shard_ahead_ms);
             status.shard_ahead_ms = status.shard_ahead_ms.max(ahead_ms);
         }
         log.update(&status);
         vitals.clocks.send_replace(status);
         tokio::time::sleep(READ_EVERY).await;
-    }
-}
-
-async fn send_reading(event_loop: &Loop) -> Option<ClockStatus> {
-    match event_loop.ask(request(LoopRequest::Clock(clock::read()))).await.ok()? {
-        NodeResponse::Clock(status) => Some(status),
-        other => unreachable!("a loop was sent a clock reading, and answered {other:?}"),
     }
 }
 

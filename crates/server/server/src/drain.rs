@@ -2,13 +2,10 @@
 
 use std::time::Duration;
 
-use quorate_frontend::event_loops::EventLoops;
+use quorate_duties::LocalNode;
 use quorate_node::drain::Remaining;
-use quorate_node::event_loops::LoopRequest;
-use quorate_node::service::NodeResponse;
+use quorate_node::event_loops::Drain;
 use tracing::warn;
-
-use crate::event_loops::{Loop, request};
 
 /// The longest that a stopping node waits for its peers.
 const DRAIN_WITHIN: Duration = Duration::from_secs(10);
@@ -16,15 +13,11 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// Returns when other nodes need nothing more from this one and `are_clients_gone` says so, or when the time is up. The peers
 /// are reminded of the stop until then.
-pub(crate) async fn run(
-    first: &Loop,
-    loops: &EventLoops,
-    mut are_clients_gone: impl FnMut() -> bool,
-) {
+pub(crate) async fn run(node: &LocalNode, mut are_clients_gone: impl FnMut() -> bool) {
     let mut remaining = Remaining::default();
     let drained = async {
         loop {
-            remaining = drain_once(first, loops).await;
+            remaining = drain_once(node).await;
             if remaining.is_empty() && are_clients_gone() {
                 return;
             }
@@ -40,13 +33,11 @@ pub(crate) async fn run(
     }
 }
 
-async fn drain_once(first: &Loop, loops: &EventLoops) -> Remaining {
+async fn drain_once(node: &LocalNode) -> Remaining {
     let mut all = Remaining::default();
-    for event_loop in [first].into_iter().chain(loops.running().iter().map(|other| &other.node)) {
+    for event_loop in node.loops() {
         // A loop that has failed has nothing to pass on.
-        if let Ok(NodeResponse::Draining(remaining)) =
-            event_loop.ask(request(LoopRequest::Drain)).await
-        {
+        if let Ok(remaining) = node.call_loop(event_loop, Drain).await {
             all.led.extend(remaining.led);
             all.peers.extend(remaining.peers);
         }

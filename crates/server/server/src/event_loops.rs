@@ -1,4 +1,4 @@
-//! The event loops beside the first: their directories, their threads, and the task that tells them of root.
+//! The event loops beside the first: their directories and their threads.
 //!
 //! [`quorate_node::event_loops`] says what the loops are. They start once the node's replica of root shows a keyspace that
 //! has several. Loop N keeps its log and engines in `loop-N` in the data directory, which is laid out as a data directory itself.
@@ -13,26 +13,23 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
 use quorate_admin::spans::observer;
-use quorate_frontend::event_loops::{EventLoops, RunningLoop};
+use quorate_frontend::event_loops::RunningLoop;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::spans::Spans;
 use quorate_node::directory::Directory;
 use quorate_node::error::Error as NodeError;
-use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
-use quorate_node::{self as node, DEFAULT_GROUP, Envelope, Node};
-use quorate_runtime::tasks;
+use quorate_node::event_loops::{EventLoop, Follow, GetCluster, RootState, TELL_EVERY};
+use quorate_node::service::NodeRequest;
+use quorate_node::{self as node, DEFAULT_GROUP, Envelope};
 
-use quorate_runtime::{Driver, Metrics, NodeHandle, PeerPort};
+use quorate_runtime::{Driver, Metrics, PeerPort};
 use quorate_storage::data_dir::{self, DataDir, Identity};
 use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
 use tokio::runtime;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
 use tracing::info;
 
 use crate::codec::NodeCodec;
@@ -41,8 +38,6 @@ use crate::node::ServerError;
 use crate::recovery::{self, draw_log_id};
 use crate::wal_dir;
 
-/// How often the loops are told the state of root.
-const TELL_EVERY: Duration = Duration::from_millis(100);
 /// The file that says that the directories of all loops were made.
 pub(crate) const MARK: &str = "event-loops";
 
@@ -91,8 +86,6 @@ pub(crate) struct Threads {
     failures: mpsc::UnboundedReceiver<ServerError>,
 }
 
-pub(crate) type Loop = NodeHandle<Node>;
-
 impl Threads {
     /// None yet.
     pub(crate) fn new(setup: Setup) -> Self {
@@ -100,28 +93,13 @@ impl Threads {
         Threads { setup, threads: Vec::new(), stop: watch::Sender::new(()), failed, failures }
     }
 
-    /// Starts the loops when a keyspace needs them, and keeps them informed. Ends only if one of them cannot go on.
-    pub(crate) async fn run(&mut self, first: Loop, loops: EventLoops) -> ServerError {
-        let running = match self.start(&first).await {
+    /// Starts the loops when a keyspace needs them. Ends only if one of them cannot go on.
+    pub(crate) async fn run(&mut self, node: NodeClient) -> ServerError {
+        let running = match self.start(&node).await {
             Ok(running) => running,
             Err(error) => return error,
         };
-        // A task for each: a loop that is busy must not delay the others.
-        let mut telling = JoinSet::new();
-        for (running, number) in running.iter().zip(1..) {
-            let RunningLoop { node, thread } = running;
-            telling.spawn(tasks::supervised(
-                "root's state",
-                keep_informed(first.clone(), node.clone()),
-            ));
-            for (from, to, receiver) in
-                [(&first, node, EventLoop(number)), (node, &first, EventLoop::FIRST)]
-            {
-                let carrying = carry(from.clone(), to.clone(), receiver);
-                telling.spawn_on(tasks::supervised("loop messages", carrying), thread);
-            }
-        }
-        loops.set(running);
+        node.event_loops().set(running);
         self.failure().await
     }
 
@@ -140,9 +118,9 @@ impl Threads {
     }
 
     /// Waits for a keyspace that fixes their number, and starts the loops. They read their logs at the same time.
-    async fn start(&mut self, first: &Loop) -> Result<Vec<RunningLoop>, ServerError> {
+    async fn start(&mut self, node: &NodeClient) -> Result<Vec<RunningLoop>, ServerError> {
         let (root, count) = loop {
-            let root = root_state(first).await;
+            let root = node.root_state().await.ok();
             match root.and_then(|root| root.event_loops().map(|count| (root, count))) {
                 Some(found) => break found,
                 None => tokio::time::sleep(TELL_EVERY).await,
@@ -234,7 +212,7 @@ fn serve(
         let (driver, node) =
             Driver::<_, NodeCodec, _>::start_beside(config, recovered, &port, event_loop.0);
         // It is taken before any request of a client. The answer is of no use: the next one says the same.
-        drop(node.post(request(LoopRequest::Follow(root))));
+        drop(node.post(NodeRequest::new(DEFAULT_GROUP, Follow(root).into())));
         // If the receiver is gone, the node stops already.
         let _ = started.send(RunningLoop { node, thread: runtime::Handle::current() });
         driver
@@ -246,27 +224,6 @@ fn serve(
     })?;
     engines::close(node);
     Ok(())
-}
-
-/// Tells a loop the state of root, and root what the loop has changed, until one of them stops.
-async fn keep_informed(first: Loop, other: Loop) {
-    while let Some(root) = root_state(&first).await
-        && let Ok(answer) = other.ask(request(LoopRequest::Follow(root))).await
-    {
-        if let NodeResponse::DueDirectory(Some(directory)) = answer {
-            // If it is refused or lost, the loop gives it again.
-            let _ = first.ask(request(LoopRequest::Propose(directory))).await;
-        }
-        tokio::time::sleep(TELL_EVERY).await;
-    }
-}
-
-/// Carries the parcels of one loop to another, until one of them stops. Mail collects while a parcel is on its way.
-async fn carry(sender: Loop, receiver: Loop, to: EventLoop) {
-    while let Ok(NodeResponse::Parcel(Some(parcel))) =
-        sender.ask(request(LoopRequest::AwaitParcel { to })).await
-        && receiver.ask(request(LoopRequest::Parcel(parcel))).await.is_ok()
-    {}
 }
 
 /// What all loops know of recovered shards.
@@ -299,27 +256,11 @@ impl KnownRecoveries {
 
 /// Waits until all loops have a version of the directory.
 async fn await_directory(node: &NodeClient, version: u64) -> Result<(), NodeError> {
-    node.event_loops().started().await;
-    for other in node.event_loops().running() {
-        loop {
-            match other.node.ask(request(LoopRequest::Replicas)).await {
-                Ok(NodeResponse::Replicas(it)) if it.directory.version >= version => break,
-                Ok(_) => tokio::time::sleep(TELL_EVERY / 4).await,
-                Err(_) => return Err(NodeError::Stopped),
-            }
+    node.loops_started().await;
+    for other in node.loops().skip(1) {
+        while node.call_loop(other, GetCluster).await?.directory.version < version {
+            node.sleep(TELL_EVERY / 4).await;
         }
     }
     Ok(())
-}
-
-/// None if the first loop has stopped.
-async fn root_state(first: &Loop) -> Option<RootState> {
-    match first.ask(request(LoopRequest::Root)).await.ok()? {
-        NodeResponse::Root(root) => Some(root),
-        other => unreachable!("the first loop was asked for root, and answered {other:?}"),
-    }
-}
-
-pub(crate) fn request(request: LoopRequest) -> NodeRequest {
-    NodeRequest::new(DEFAULT_GROUP, RequestBody::Loops(request))
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_frontend::eventual::EventualClient;
-use quorate_frontend::eventual::machine::Space;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::{KeyspaceSize, Vitals};
 use quorate_node::directory::SLOT_KEYSPACE;
 use quorate_node::error::Error;
+use quorate_redis_eventual::EventualClient;
+use quorate_redis_eventual::machine::Space;
 use quorate_runtime::tasks;
 
 use crate::auth_cache::AuthCache;
@@ -21,7 +21,7 @@ pub(crate) fn start(
     users: &Arc<AuthCache>,
     vitals: &Vitals,
 ) -> Arc<EventualClient> {
-    let client = Arc::new(EventualClient::new(node.clone()));
+    let client = Arc::new(EventualClient::new(node.local()));
     tasks::spawn("eventual prefixes", follow(client.clone(), users.clone()));
     tasks::spawn("eventual space", check(client.clone(), vitals.clone()));
     client

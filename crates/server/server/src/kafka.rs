@@ -15,6 +15,7 @@ use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
 use quorate_frontend::vitals::Vitals;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::store::AuthTable;
 use quorate_node::error::Error;
 use tokio::sync::watch;
@@ -81,7 +82,7 @@ pub(crate) fn serve(
             // Clients wait in the backlog until it is known whether they must log in, and Metadata can name this node.
             let is_ready = async {
                 auth.changed(0).await;
-                while client.cached_catalog().broker_of(me).is_none() {
+                while KafkaClient::new(&client).cached_catalog().broker_of(me).is_none() {
                     tokio::time::sleep(LOOK_EVERY).await;
                 }
             };

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_admin::metrics::transactions::TransactionMetrics;
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_node::kafka::groups::transactions::{DOUBT_AFTER_MS, Participant, Ticket};
 use quorate_runtime::tasks;
 use tokio::task::JoinSet;
@@ -30,12 +31,16 @@ async fn run(client: NodeClient, metrics: Arc<TransactionMetrics>) {
     let (mut endings, mut in_flight) = (JoinSet::new(), BTreeSet::new());
     let (mut inquiries, mut doubt_at) = (JoinSet::new(), Instant::now());
     let mut asked = BTreeSet::new();
-    while client.catalog(false).await.is_ok_and(|it| it.coordinators.is_empty()) {
+    while KafkaClient::new(&client).catalog(false).await.is_ok_and(|it| it.coordinators.is_empty())
+    {
         sleep(LOOK_FOR_COORDINATORS_EVERY).await;
     }
     loop {
         let with_doubts = doubt_at <= Instant::now();
-        let Some(unfinished) = client.unfinished_transactions(with_doubts).await else { return };
+        let Some(unfinished) = KafkaClient::new(&client).unfinished_transactions(with_doubts).await
+        else {
+            return;
+        };
         metrics.set(unfinished.census);
         for ending in
             unfinished.endings.into_iter().filter(|it| in_flight.insert(it.verdict.ticket))
@@ -43,7 +48,8 @@ async fn run(client: NodeClient, metrics: Arc<TransactionMetrics>) {
             let client = client.clone();
             endings.spawn(tasks::supervised("Kafka verdicts", async move {
                 // After a failure, the coordinator gives it out again.
-                if let Ok(completion) = client.finish_transaction(&ending).await {
+                if let Ok(completion) = KafkaClient::new(&client).finish_transaction(&ending).await
+                {
                     completion.await.ok();
                 }
                 ending.verdict.ticket
@@ -82,7 +88,9 @@ async fn resolve(client: NodeClient, doubts: Vec<(Ticket, Participant)>) {
             tasks.join_next().await;
         }
         let client = client.clone();
-        tasks.spawn(async move { client.resolve_doubt(ticket, participant).await });
+        tasks.spawn(
+            async move { KafkaClient::new(&client).resolve_doubt(ticket, participant).await },
+        );
     }
     while tasks.join_next().await.is_some() {}
 }

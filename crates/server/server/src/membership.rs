@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_api_etcd::{ClockReading, Clocks, RunClock};
 use quorate_core::NodeId;
+use quorate_duties::peers::PeerServices;
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, CompactRequest, Revision};
@@ -178,6 +180,7 @@ impl MembershipService {
     /// Answers the requests of other nodes, and the changes that this node's API asks for. It ends when all handles are dropped.
     pub(crate) fn serve(
         self,
+        services: PeerServices,
         mut enquiries: UnboundedReceiver<Question<Bytes, Bytes>>,
         mut requests: UnboundedReceiver<Question<NodeRequest, NodeResponse>>,
     ) {
@@ -186,8 +189,11 @@ impl MembershipService {
         tasks::spawn("peer requests", async move {
             while let Some(Question { request, answer, .. }) = enquiries.recv().await {
                 let membership = for_nodes.clone();
+                let answering = services.answer(membership.cluster, request.clone());
                 tokio::spawn(async move {
-                    if let Some(peer_request) = peer_rpc::read(membership.cluster, request) {
+                    if let Some(answering) = answering {
+                        let _ = answer.send(answering.await);
+                    } else if let Some(peer_request) = peer_rpc::read(membership.cluster, request) {
                         let outcome = membership.answer(peer_request).await;
                         // Who asked may have left.
                         let _ = answer.send(peer_rpc::answer(membership.cluster, outcome));
@@ -206,7 +212,12 @@ impl MembershipService {
                         RequestBody::GiveUpMember(node) => {
                             Ok(NodeResponse::Members(membership.give_up(node).await))
                         }
-                        _ => membership.node.pass_on(request).await,
+                        body => {
+                            membership
+                                .node
+                                .send_to(quorate_node::event_loops::EventLoop::FIRST, body)
+                                .await
+                        }
                     };
                     if let Ok(response) = response {
                         let _ = answer.send(response);
@@ -343,7 +354,7 @@ impl MembershipService {
         let root = Principal { user: ROOT.to_owned(), checked_at: None };
         let command = Command::Compact(CompactRequest { revision, physical: false });
         self.node.on_behalf_of(root).command(command).await?;
-        self.node.follow_compaction(revision, Duration::ZERO).await.map(|_| ())
+        KafkaClient::new(&self.node).follow_compaction(revision, Duration::ZERO).await.map(|_| ())
     }
 
     pub(crate) async fn status(&self) -> Result<Status, Error> {

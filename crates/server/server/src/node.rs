@@ -10,8 +10,9 @@ use quorate_admin::spans::{Exporter, observer};
 use quorate_agent::Agent;
 use quorate_api_etcd::{ClientListener, Face, FaceConfig, TokenKind};
 use quorate_core::NodeId;
+use quorate_duties::peers::PeerServices;
 use quorate_frontend::event_loops::EventLoops;
-use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::node_client::{NodeClient, Peering};
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_frontend::vitals::Vitals;
 use quorate_kv::request::Level;
@@ -36,7 +37,7 @@ use crate::auth_barrier;
 use crate::auth_cache::AuthCache;
 use crate::callers::Callers;
 use crate::codec::NodeCodec;
-use crate::config::{Config, Listener, TlsConfig};
+use crate::config::{Config, HttpUrl, Listener, TlsConfig};
 use crate::engines::{self, EngineResources, EnginesError};
 use crate::event_loops::{EventLoopError, Setup, Threads};
 use crate::kafka;
@@ -53,7 +54,7 @@ use crate::standalone::Standalone;
 use crate::survey::Surveyor;
 use crate::tokens::{self, TokenError};
 use crate::wal_dir::{self, WalDirError};
-use crate::{census, clocks, discovery, drain, founders, memory_size, readiness, zones};
+use crate::{clocks, discovery, drain, founders, memory_size, readiness, zones};
 
 /// How long one that is no member any more may still be told so.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
@@ -303,32 +304,33 @@ async fn run(
         resources,
         spans: spans.clone(),
     });
-    let loop_failed = threads.run(handle.clone(), loops.clone());
     let vitals = Vitals { version: config.version, ..Vitals::default() };
-    tasks::spawn(
-        "clock",
-        clocks::run(handle.clone(), loops.clone(), vitals.clone(), config.mutants),
-    );
-
     let (leader, changes) = Handle::channel();
     let client =
         NodeClient::new(handle.clone(), DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
             .with_event_loops(loops.clone())
-            .with_spans(spans.clone());
+            .with_spans(spans.clone())
+            .with_mutants(config.mutants)
+            .with_peers(Peering {
+                me: node_identity.node(),
+                cluster_id: cluster,
+                routes: routes.clone(),
+                addresses: peer_addresses,
+            });
+    client.set_key_shards(&node::ranges::client::RangeReader);
+    let loop_failed = threads.run(client.clone());
+    node::event_loops::start(&client);
+    node::ranges::client::connect_loops(&client);
+    tasks::spawn("clock", clocks::run(client.local(), vitals.clone()));
+    let (local, peer_services) = (client.local(), PeerServices::default());
     let awaits_broker = crate::brokers::start(&config, &client, node_identity.node());
-    readiness::start(
-        handle.clone(),
-        loops.clone(),
-        vitals.clone(),
-        !ports.redis.is_empty(),
-        awaits_broker,
-    );
+    readiness::start(client.local(), vitals.clone(), !ports.redis.is_empty(), awaits_broker);
     tasks::spawn(
         "ready message",
         readiness::announce(vitals.clone(), config.listen_client.clone()),
     );
-    tasks::spawn("Redis recovery", crate::orphans::run(handle.clone(), client.clone()));
-    tasks::spawn("key counts", census::run(handle.clone(), client.clone()));
+    quorate_redis_duties::orphans::start(&client);
+    quorate_redis_duties::key_counts::start(&client);
     let (me, auth) =
         (node_identity.node(), AuthCache::new(client.clone(), config.election_timeout));
     let surveyor = Surveyor {
@@ -350,7 +352,7 @@ async fn run(
     if caches_users {
         tasks::spawn("users' lease", auth.clone().keep_fresh());
     }
-    membership.clone().serve(enquired, changes);
+    membership.clone().serve(peer_services, enquired, changes);
     tasks::spawn(
         "peer admission",
         self::callers(&config, &node_identity, membership.clone()).serve(called),
@@ -430,7 +432,7 @@ async fn run(
                 while faces.try_join_next().is_some() {}
                 faces.is_empty()
             };
-            drain::run(&handle, &loops, are_clients_gone).await;
+            drain::run(&local, are_clients_gone).await;
         }
     });
     let node = run.await?;
@@ -449,6 +451,11 @@ fn known_urls(durable: &Durable, node: NodeId) -> Vec<String> {
     member
         .map(|member| MemberInfo::decode_or_default(&member.context).peer_urls)
         .unwrap_or_default()
+}
+
+fn peer_addresses(member: &node::service::Member) -> Vec<String> {
+    let urls = member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok());
+    urls.map(|url| url.address()).collect()
 }
 
 fn log_start(config: &Config, node_identity: &NodeIdentity) {

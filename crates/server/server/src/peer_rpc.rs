@@ -13,10 +13,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_api_etcd::ClockReading;
 use quorate_core::{GroupId, NodeId};
-use quorate_kv::error::Error as StoreError;
+use quorate_duties::peers::{ANSWER_WITHIN, error_of, number_of};
 use quorate_kv::request::{Level, Revision};
 use quorate_node::error::Error;
-use quorate_node::members::{DATA_NODE_TOO_EARLY, MemberInfo, TOO_MANY_DATA_NODES};
+use quorate_node::members::MemberInfo;
 use quorate_node::service::{Alarm, Member, MemberChange, Members};
 use quorate_raft::Index;
 use quorate_runtime::{Routes, RpcError, enquire_timed};
@@ -25,9 +25,6 @@ use crate::backup::views::{ViewAnswer, ViewRequest};
 use crate::fingerprint::Fingerprint;
 use crate::integrity::digests::{ShardDigest, ShardQuestion};
 use crate::survey::{WireReplicas, WireSurvey};
-
-/// How long an answer may take. A change of membership takes a node that is asked for it a few seconds at most.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// What is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -357,39 +354,6 @@ pub(crate) fn answer(cluster: u64, outcome: Result<Reply, Error>) -> Bytes {
     answer.encode_to_vec().into()
 }
 
-/// The errors that travel, each with its number, which is never used again.
-const ERRORS: &[(u32, Error)] = &[
-    (1, Error::NotLeader),
-    (2, Error::NoLeader),
-    (3, Error::TooManyRequests),
-    (4, Error::MemberNotFound),
-    (5, Error::MemberExists),
-    (6, Error::PeerUrlExists),
-    (7, Error::MemberBadUrls),
-    (8, Error::MemberNotEnoughStarted),
-    (9, Error::MemberNotLearner),
-    (10, Error::LearnerNotReady),
-    (11, Error::TooManyLearners),
-    (12, Error::ChangeUnderWay),
-    (13, Error::TimedOut),
-    (14, Error::Store(StoreError::FutureRevision)),
-    (15, Error::Store(StoreError::Compacted)),
-    (16, Error::Store(StoreError::PermissionDenied)),
-    (17, Error::MemberHasReplicas),
-    (18, DATA_NODE_TOO_EARLY),
-    (19, TOO_MANY_DATA_NODES),
-];
-
-fn number_of(error: &Error) -> u32 {
-    // Of what has no number nothing is known, and so neither is what came of the request.
-    ERRORS.iter().find(|(_, known)| known == error).map_or(13, |(number, _)| *number)
-}
-
-fn error_of(number: u32) -> Error {
-    let known = ERRORS.iter().find(|(known, _)| *known == number);
-    known.map_or(Error::TimedOut, |(_, error)| error.clone())
-}
-
 #[derive(Clone, PartialEq, prost::Message)]
 struct WireQuestion {
     /// 0 for whichever it is.
@@ -636,7 +600,7 @@ mod tests {
 
     #[test]
     fn every_error_that_travels_arrives_as_it_was() {
-        for (number, error) in ERRORS {
+        for (number, error) in quorate_duties::peers::ERRORS {
             assert_eq!(number_of(error), *number);
             assert_eq!(error_of(*number), *error);
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::GroupId;
+use quorate_etcd_keyspace::client::RangesClient;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::request::Level;
 use quorate_node::error::Error;
@@ -27,7 +28,7 @@ pub(crate) async fn keep(client: NodeClient, wanted: u32, event_loops: u32, has_
     let level = if event_loops > 1 { RESERVATIONS } else { RANGES };
     let (mut known, throttle) = (BTreeMap::new(), LogThrottle::default());
     for looks in 1.. {
-        let shards = match client.ranges(BTreeSet::new()).await {
+        let shards = match RangesClient(&client).list(BTreeSet::new()).await {
             Err(Error::Stopped) => return,
             Err(_) => None,
             Ok(shards) => Some(shards),
@@ -57,7 +58,7 @@ async fn begin(client: &NodeClient, shards: u32, level: Level, is_late: bool) {
             );
         }
     } else if status.role == Role::Leader
-        && let Err(error) = client.begin_ranges(shards).await
+        && let Err(error) = RangesClient(client).begin(shards).await
     {
         // It is tried again.
         tracing::debug!(%error, "the first shards were not made");

@@ -2,17 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_frontend::event_loops::EventLoops;
+use quorate_duties::LocalNode;
 use quorate_frontend::vitals::Vitals;
 use quorate_node::DEFAULT_GROUP;
-use quorate_node::event_loops::LoopRequest;
+use quorate_node::event_loops::GetVotes;
 use quorate_node::readiness::Votes;
-use quorate_node::service::NodeResponse;
 use quorate_runtime::tasks;
 use tracing::info;
 
 use crate::config::Listener;
-use crate::event_loops::{Loop, request};
 
 const CHECK_EVERY: Duration = Duration::from_millis(25);
 /// How long a node that serves Redis or Kafka waits for the first shards. They never come while another member runs without that
@@ -21,8 +19,7 @@ const KEYSPACE_WITHIN: Duration = Duration::from_secs(5);
 
 /// Keeps `vitals` up to date until no vote is missing. The node is unready when this returns.
 pub(crate) fn start(
-    first: Loop,
-    loops: EventLoops,
+    node: LocalNode,
     vitals: Vitals,
     serves_redis: bool,
     awaits_broker: impl Fn() -> bool + Send + 'static,
@@ -33,7 +30,7 @@ pub(crate) fn start(
         loop {
             // Before the votes, so that these include the coordinators.
             let is_no_broker = awaits_broker();
-            let Some(Votes { mut missing, has_slots, .. }) = all_votes(&first, &loops).await else {
+            let Some(Votes { mut missing, has_slots, .. }) = all_votes(&node).await else {
                 return;
             };
             let lacks_keyspace =
@@ -68,22 +65,17 @@ pub(crate) async fn announce(vitals: Vitals, listeners: Vec<Listener>) {
 }
 
 /// None if the node has stopped.
-async fn all_votes(first: &Loop, loops: &EventLoops) -> Option<Votes> {
-    let Votes { mut missing, directory_version, event_loops, has_slots } = votes(first, 0).await?;
+async fn all_votes(node: &LocalNode) -> Option<Votes> {
+    let Votes { mut missing, directory_version, event_loops, has_slots } =
+        node.call(GetVotes { directory_version: 0 }).await.ok()?;
     if event_loops > Some(1) && missing != [DEFAULT_GROUP] {
-        loops.started().await;
-        for other in loops.running() {
-            missing.extend(votes(&other.node, directory_version).await?.missing);
+        node.loops_started().await;
+        for other in node.loops().skip(1) {
+            missing
+                .extend(node.call_loop(other, GetVotes { directory_version }).await.ok()?.missing);
         }
     }
     missing.sort();
     missing.dedup();
     Some(Votes { missing, directory_version, event_loops, has_slots })
-}
-
-async fn votes(event_loop: &Loop, directory_version: u64) -> Option<Votes> {
-    match event_loop.ask(request(LoopRequest::Votes { directory_version })).await.ok()? {
-        NodeResponse::Votes(votes) => Some(votes),
-        other => unreachable!("a loop was asked for its votes, and answered {other:?}"),
-    }
 }

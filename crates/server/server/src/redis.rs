@@ -18,15 +18,17 @@ use quorate_api_redis::keyspace::{
 };
 use quorate_api_redis::{Config as ApiConfig, Port, Service};
 use quorate_core::{GroupId, NodeId};
-use quorate_frontend::eventual::EventualClient;
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
 use quorate_kv::error::Error as StoreError;
 use quorate_node::directory::Kind;
 use quorate_node::error::Error;
-use quorate_node::service::{Alarm, ShardStatus};
+use quorate_node::service::Alarm;
 use quorate_redis::{Command, Reply, Slot};
+use quorate_redis_duties::ShardStatus;
+use quorate_redis_duties::SlotsClient;
+use quorate_redis_eventual::EventualClient;
 use quorate_runtime::tasks;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -183,16 +185,16 @@ impl NodeKeyspace {
         log: &mut ShardLog,
         leaderships: &mut Leaderships,
     ) -> Result<(), Error> {
-        let mut shards = self.client.shards().await?;
+        let mut shards = SlotsClient(&self.client).shards().await?;
         if shards.is_empty() {
             if self.has_zone {
                 zones::await_all(&self.client).await;
             }
             // Another node may be faster, or the cluster may have no leader yet. It is tried again.
-            if let Err(error) = self.client.create_hash_keyspace(self.first_shards, 0).await {
+            if let Err(error) = SlotsClient(&self.client).create(self.first_shards, 0).await {
                 tracing::debug!(%error, "the hash keyspace was not created");
             }
-            shards = self.client.shards().await?;
+            shards = SlotsClient(&self.client).shards().await?;
         }
         let members = self.client.members(false).await?;
         log.tell(&shards, &members.members);
@@ -237,7 +239,7 @@ impl NodeKeyspace {
 impl Keyspace for NodeKeyspace {
     fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
         Box::pin(async move {
-            let reply = match self.client.command_slot(slot, command).await {
+            let reply = match SlotsClient(&self.client).command(slot, command).await {
                 // Boxed, so that the future of every other command stays small.
                 Err(Error::NoSpace) => return Err(Box::pin(self.why_no_space()).await),
                 outcome => outcome.map_err(unavailable)?,

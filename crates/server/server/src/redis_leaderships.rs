@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use quorate_core::NodeId;
-use quorate_node::service::ShardStatus;
 use quorate_redis::SlotRange;
+use quorate_redis_duties::ShardStatus;
 
 /// For how long a former leader scans a shard. A scan of all nodes finds those keys more than once meanwhile.
 const REMEMBERED_FOR: Duration = Duration::from_secs(3600);

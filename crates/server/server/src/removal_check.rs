@@ -10,10 +10,12 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_etcd_keyspace::client::RangesClient;
 use quorate_frontend::node_client::NodeClient;
 use quorate_node::error::Error;
 use quorate_node::health::can_do_without;
 use quorate_redis::Command;
+use quorate_redis_duties::SlotsClient;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -48,15 +50,15 @@ pub(crate) async fn check_shards_of(member: NodeId, surveyor: &Surveyor) -> Resu
 
 async fn read_shards_of(member: NodeId, client: &NodeClient) -> Result<(), Error> {
     let mut reads = JoinSet::new();
-    for shard in client.shards().await? {
+    for shard in SlotsClient(client).shards().await? {
         if shard.nodes.contains(&member) || shard.leaving.contains(&member) {
             let (client, slot) = (client.clone(), shard.slots.first);
             let read = Command::Count { from: slot, upto: slot };
-            reads.spawn(async move { client.command_slot(slot, read).await.is_ok() });
+            reads.spawn(async move { SlotsClient(&client).command(slot, read).await.is_ok() });
         }
     }
     let client = client.clone();
-    reads.spawn(async move { client.confirm_ranges(member).await.is_ok() });
+    reads.spawn(async move { RangesClient(&client).confirm(member).await.is_ok() });
     match timeout(ANSWERS_WITHIN, reads.join_all()).await {
         Ok(answered) if !answered.contains(&false) => Ok(()),
         _ => Err(Error::MemberHasReplicas),

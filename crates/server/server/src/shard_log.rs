@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{GroupId, NodeId};
-use quorate_node::service::{Member, ShardStatus};
+use quorate_node::service::Member;
+use quorate_redis_duties::ShardStatus;
 use tracing::info;
 
 /// The most lines for one look. Further changes are only counted.

@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_duties::replicas::{self, LocalReplica};
 use quorate_engine::{DiskSpace, Effort};
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::replicas::{self, LocalReplica};
 use quorate_frontend::vitals::{Disk, KeyspaceSize, Vitals};
 use quorate_node::directory::{Kind, SLOT_KEYSPACE};
 use quorate_node::error::Error;

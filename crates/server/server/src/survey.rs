@@ -14,9 +14,9 @@ use quorate_frontend::vitals::{Reports, Survey, Vitals};
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{Query, Response};
 use quorate_node::error::Error;
-use quorate_node::event_loops::LoopRequest;
+use quorate_node::event_loops::GetReplicas;
 use quorate_node::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
-use quorate_node::service::{Member, NodeResponse};
+use quorate_node::service::Member;
 use quorate_runtime::{Routes, RpcError, tasks};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -24,7 +24,6 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::config::HttpUrl;
-use crate::event_loops::request;
 use crate::peer_rpc::{self, Failure, PeerRequest};
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -94,11 +93,9 @@ impl Surveyor {
     /// The replicas in all event loops of this node.
     pub(crate) async fn own_replicas(&self) -> Result<WireReplicas, Error> {
         let LoopReport { mut replicas, directory, .. } = self.first_loop().await?;
-        let others = self.node.event_loops().running();
-        let is_partial = others.len() + 1 < directory.event_loops() as usize;
-        for other in others {
-            let answer = other.node.ask(request(LoopRequest::Replicas)).await;
-            replicas.extend(loop_report(answer.map_err(|_| Error::Stopped)?).replicas);
+        let is_partial = self.node.loop_count() < directory.event_loops();
+        for other in self.node.loops().skip(1) {
+            replicas.extend(self.node.call_loop(other, GetReplicas).await?.replicas);
         }
         let auth_revision = self.auth_revision(true).await.unwrap_or(0);
         let (node, serves_redis) = (self.me.0, self.serves_redis);
@@ -189,7 +186,7 @@ impl Surveyor {
     }
 
     pub(crate) async fn first_loop(&self) -> Result<LoopReport, Error> {
-        self.node.pass_on(request(LoopRequest::Replicas)).await.map(loop_report)
+        self.node.call(GetReplicas).await
     }
 
     async fn fetch_from_leader(&self, members: &[Member]) -> Option<Survey> {
@@ -273,13 +270,6 @@ impl Surveyor {
 
     fn answer_time(&self) -> Duration {
         self.election_timeout.max(ANSWER_TIME_MIN)
-    }
-}
-
-fn loop_report(answer: NodeResponse) -> LoopReport {
-    match answer {
-        NodeResponse::Replicas(report) => report,
-        other => unreachable!("a loop was asked for its replicas, and answered {other:?}"),
     }
 }
 

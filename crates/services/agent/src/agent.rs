@@ -10,10 +10,10 @@ use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Query, Response, Revision};
 use quorate_kv::store::AuthTable;
-use quorate_node::error::Error;
 use quorate_registry::topic::{Changed, Topic};
 use quorate_registry::view::View;
 use quorate_registry::write::{Outcome, Refusal, Step, Write, Writer};
+use quorate_root::error::Error;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 

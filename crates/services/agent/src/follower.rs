@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_etcd_keyspace::client::RangesClient;
+use quorate_etcd_keyspace::remote;
 use quorate_frontend::node_client::Ranged;
 use quorate_frontend::tasks;
 use quorate_kv::error::Error as StoreError;
@@ -18,10 +20,9 @@ use quorate_kv::request::{KeyValue, RangeRequest, Revision};
 use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::{Changes, Portion};
 use quorate_kv::watch::{History, Known, Wanted};
-use quorate_node::error::Error;
-use quorate_node::ranges::remote;
 use quorate_registry::layout::{self, PREFIX, Section};
 use quorate_registry::view::View;
+use quorate_root::error::Error;
 use tokio::time::{sleep, timeout};
 
 use crate::agent::Agent;
@@ -118,7 +119,7 @@ impl Follower {
         if history.is_sharded {
             // This tells a compaction from other errors, which the history does not.
             remote::wanted_changes(
-                &self.agent.node().fetch(),
+                &RangesClient(self.agent.node()).fetch(),
                 (from, upto),
                 PrefixCompaction::NONE,
                 PORTION,

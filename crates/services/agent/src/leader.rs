@@ -11,11 +11,11 @@ use quorate_core::NodeId;
 use quorate_frontend::node_client::Ranged;
 use quorate_frontend::tasks;
 use quorate_kv::request::{Command, RangeRequest, Revision};
-use quorate_node::error::Error;
 use quorate_registry::duties::{Duties, TOMBSTONES_MAX};
 use quorate_registry::layout;
 use quorate_registry::retention::{Retention, Sample};
 use quorate_registry::write::Write;
+use quorate_root::error::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

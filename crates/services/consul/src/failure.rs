@@ -5,8 +5,8 @@ use std::fmt;
 use http::StatusCode;
 use quorate_agent::WriteError;
 use quorate_kv::error::Error as StoreError;
-use quorate_node::error::Error;
 use quorate_registry::write::Refusal;
+use quorate_root::error::Error;
 
 /// An error response. Its text never has a token.
 #[derive(Clone, Debug, PartialEq, Eq)]

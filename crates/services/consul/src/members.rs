@@ -2,7 +2,7 @@
 
 use http::Uri;
 use quorate_agent::Agent;
-use quorate_node::service::Member;
+use quorate_duties::service::Member;
 use quorate_registry::{DATACENTER, NODE};
 use serde_json::{Value, json};
 

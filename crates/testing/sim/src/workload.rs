@@ -232,6 +232,27 @@ impl<P: Protocol> Clients<'_, P> {
             .collect()
     }
 
+    /// How the nodes form machines.
+    pub fn layout(&self) -> crate::Machines {
+        self.shared.machines
+    }
+
+    /// How much longer a node is paused; none if it is not.
+    pub fn paused_for(&self, node: NodeId) -> Option<Duration> {
+        let until = self.processes[node.0 as usize - 1].paused_until;
+        (until > self.shared.now).then(|| until - self.shared.now)
+    }
+
+    /// The delay of a message that a workload sends between two nodes; none if the network loses it.
+    pub fn carry(&mut self, from: NodeId, to: NodeId) -> Option<Duration> {
+        if from == to {
+            return Some(Duration::ZERO);
+        }
+        let Shared { network, now, workload_rng, .. } = &mut *self.shared;
+        let link = (from.0 as usize - 1, to.0 as usize - 1);
+        Some(network.carry(link, *now, workload_rng, &mut Counters::default()).ok()?.at - *now)
+    }
+
     /// What has happened so far.
     pub fn counters(&self) -> &Counters {
         &self.shared.counters

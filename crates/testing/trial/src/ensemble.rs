@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{NodeId, RequestId};
+use quorate_duties::Call;
 use quorate_node::error::Error;
 use quorate_node::service::NodeResponse;
 use quorate_node::{Envelope, Node};
 use quorate_redis::{Refusal, Reply};
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Clients, Cluster, Loss, Workload};
 
 /// The tokens of a part's wake-ups are below this.
@@ -103,13 +105,13 @@ impl Workload<Node> for Ensemble {
         let owner = self.owners[id.0 as usize];
         let is_etcd_client = self.parts[owner].is_etcd_client(node, id);
         self.parts.iter_mut().for_each(|part| part.observe(node, &response, is_etcd_client));
-        let response = match response {
-            NodeResponse::Slot(Ok(Reply::Refused(Refusal::Locked | Refusal::OtherShard)))
+        let response = match response.reply::<SlotCommand>() {
+            Some(Ok(Reply::Refused(Refusal::Locked | Refusal::OtherShard)))
                 if !self.parts[owner].handles_locks() =>
             {
-                NodeResponse::Slot(Err(Error::NoLeader))
+                SlotCommand::answer(Err(Error::NoLeader))
             }
-            response => response,
+            _ => response,
         };
         self.call(owner, clients, |part, clients| part.reply(node, id, response, clients));
     }

@@ -6,8 +6,9 @@ mod script;
 use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, UnixMillis};
+use quorate_duties::event_loops::GetVotes;
+use quorate_duties::event_loops::Propose;
 use quorate_node::directory::{EventualPrefix, Feed, NewTopic, PlacementChange, ShardEntry};
-use quorate_node::event_loops::LoopRequest;
 use quorate_node::eventual::machine::{self, Request};
 use quorate_node::eventual::{Change, EventualRequest, EventualResponse};
 use quorate_node::service::{Alarm, MemberChange, NodeResponse, RequestBody};
@@ -15,6 +16,9 @@ use quorate_node::{Config, Node};
 use quorate_redis::extended::Extended;
 use quorate_redis::lock::Lock;
 use quorate_redis::{Command, Reply};
+use quorate_redis_duties::CreateSlots;
+use quorate_redis_duties::SlotCommand;
+use quorate_redis_duties::SplitSlots;
 
 use crate::members;
 use script::{Stage, Step};
@@ -69,16 +73,19 @@ const NEW_DISK: &[Step] = &[
             None => Change::Declare(EventualPrefix::new("e".into(), [3, 2, 3])),
             Some(pending) => Change::Decide(pending.clone(), true),
         };
-        it.ask_leader(RequestBody::Eventual(Box::new(EventualRequest::Change(change))));
+        it.ask_leader(EventualRequest::Change(change).into());
         directory.eventual().is_some_and(|keys| keys.active().count() == 1)
     }),
     ("keys are written", |it| {
-        if let Some(NodeResponse::Eventual(answer)) = it.notes.answer.take() {
-            it.notes.count += u64::from(matches!(*answer, EventualResponse::Keys(Ok(_))));
+        if let Some(answer) = it.notes.answer.take() {
+            it.notes.count += u64::from(matches!(
+                answer.reply::<EventualRequest>(),
+                Some(EventualResponse::Keys(Ok(_)))
+            ));
         }
         let (key, now) = (format!("e{}", it.notes.count).into(), now(it));
         let request = Request::Key { key, command: machine::Command::Set("v".into()), now };
-        it.ask(NodeId(1), RequestBody::Eventual(Box::new(EventualRequest::Keys(request))));
+        it.ask(NodeId(1), EventualRequest::Keys(request).into());
         it.notes.count == EVENTUAL_KEYS
     }),
     ("a disk is replaced", |it| {
@@ -87,10 +94,11 @@ const NEW_DISK: &[Step] = &[
     }),
     ("the node is down", |it| it.clients.cluster().state(NodeId(2)).is_none()),
     ("the node is ready", |it| {
-        it.ask(NodeId(2), RequestBody::Loops(LoopRequest::Votes { directory_version: 1 }));
+        it.ask(NodeId(2), GetVotes { directory_version: 1 }.into());
         let machine = it.clients.cluster().state(NodeId(2)).and_then(Node::eventual);
         it.notes.count = machine.map_or(0, |it| it.stats().elements);
-        matches!(&it.notes.answer, Some(NodeResponse::Votes(votes)) if votes.missing.is_empty())
+        let votes = it.notes.answer.as_ref().and_then(NodeResponse::reply::<GetVotes>);
+        votes.is_some_and(|votes| votes.missing.is_empty())
     }),
     ("it had its keys by then", |it| it.notes.count >= EVENTUAL_KEYS),
 ];
@@ -110,8 +118,7 @@ const TWO_OF_FIVE: &[Step] = &[
             2 => directory.create_topic(&topic("feed", 3), [2; 16], &root).ok(),
             _ => directory.successor().with_feed("feed", &Feed::default()).ok().map(|it| it.0),
         };
-        next.into_iter()
-            .for_each(|next| it.ask_leader(RequestBody::Loops(LoopRequest::Propose(next))));
+        next.into_iter().for_each(|next| it.ask_leader(Propose(next).into()));
         directory.feeds().count() == 1
     }),
     ("five seconds pass", |it| it.clients.now().since_start() > Duration::from_secs(5)),
@@ -187,7 +194,7 @@ const DEATH_IN_A_SPLIT: &[Step] = &[
         has_no_vote
     }),
     ("a split is planned", |it| {
-        it.ask_leader(RequestBody::SplitShard { group: SHARD, at: None });
+        it.ask_leader(SplitSlots { group: SHARD, at: None }.into());
         it.directory().planned().count() == 1
     }),
     ("both halves have three live replicas", |it| {
@@ -224,7 +231,7 @@ fn give_up_soon(config: &mut Config) {
 }
 
 fn create_shard(stage: &mut Stage<'_, '_>) -> bool {
-    stage.ask_leader(RequestBody::CreateHashKeyspace { shards: 1, replicas: 3 });
+    stage.ask_leader(CreateSlots { shards: 1, replicas: 3 }.into());
     leader_of(SHARD, stage).is_some()
 }
 
@@ -248,10 +255,12 @@ fn ask_shard(
     ahead_ms: u32,
     stage: &mut Stage<'_, '_>,
 ) -> Option<Reply> {
-    if let Some(NodeResponse::Slot(Ok(reply))) = &stage.notes.answer {
+    if let Some(Ok(reply)) =
+        stage.notes.answer.as_ref().and_then(NodeResponse::reply::<SlotCommand>)
+    {
         return Some(reply.clone());
     }
     let (slot, at) = (command.slot()?, now(stage).after(ahead_ms.into()));
-    stage.ask(node, RequestBody::Slot { slot, command, at });
+    stage.ask(node, SlotCommand { slot, command, at }.into());
     None
 }

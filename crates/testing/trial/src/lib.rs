@@ -36,6 +36,7 @@ mod administrator;
 mod asking;
 mod churn;
 mod disk;
+mod duties;
 mod engine_disks;
 mod engines;
 mod ensemble;

@@ -1,24 +1,26 @@
-//! What a process does between its event loops, around a workload that knows nothing of them.
+//! Machines with several event loops, around a workload that knows nothing of them.
 //!
-//! Each loop is told the state of root regularly, root is given the directories that the loop has come to, and a command that
-//! reaches the wrong loop goes on to the right one. The parcels of etcd's shards are carried between the loops.
+//! The server's duties connect the loops. A workload's Redis command that reaches the wrong loop goes on to the right one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_duties::Call;
 use quorate_node::error::Error;
-use quorate_node::event_loops::{EventLoop, LoopRequest};
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::event_loops::{self, EventLoop};
+use quorate_node::ranges::client::{DeliverParcel, connect_loops};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Envelope, Node};
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Clients, Cluster, Loss, Machines, Workload};
 
-use crate::members;
+use crate::duties::Duties;
 
 /// If parcels are lost, it is one in so many.
 const PARCELS_PER_LOSS: u64 = 200;
-/// The token of the wake-ups at which loops are told of root. No client has it.
-const TELL: u64 = u64::MAX;
+/// The tokens of the duties' wake-ups are counted from here. No workload has such a token.
+const DUTY_TOKENS: u64 = 1 << 62;
 /// Sometimes far longer than in production, so that loops act on old states.
 const TELL_AFTER: std::ops::Range<Duration> = Duration::from_millis(5)..Duration::from_millis(900);
 
@@ -26,104 +28,35 @@ const TELL_AFTER: std::ops::Range<Duration> = Duration::from_millis(5)..Duration
 pub(crate) struct InLoops<W> {
     pub(crate) workload: W,
     machines: Machines,
-    /// Whether some parcels are lost while faults strike.
-    pub(crate) loses_parcels: bool,
-    /// The requests that the process has made itself.
-    own: BTreeMap<(NodeId, RequestId), Purpose>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    /// To tell this loop of root, or root of this loop.
-    Tell(NodeId),
-    /// A request of the workload that was passed on.
-    PassedOn(NodeId, RequestId),
-    /// To wait for a parcel to this loop.
-    Carry(NodeId),
+    /// None with one loop.
+    duties: Option<Duties>,
+    /// The workload's request behind each request that was passed on.
+    passed_on: BTreeMap<RequestId, (NodeId, RequestId)>,
 }
 
 impl<W: Workload<Node>> InLoops<W> {
-    pub(crate) fn new(workload: W, machines: Machines) -> Self {
-        InLoops { workload, machines, loses_parcels: false, own: BTreeMap::new() }
+    pub(crate) fn new(workload: W, machines: Machines, loses_parcels: bool) -> Self {
+        let mut duties = Duties::new(Mutants::NONE, |node, _| {
+            event_loops::start(node);
+            connect_loops(node);
+        });
+        duties.sleeps = Some(TELL_AFTER);
+        if loses_parcels {
+            duties.requests_per_failure =
+                |it| it.call::<DeliverParcel>().map(|_| PARCELS_PER_LOSS / 2);
+        }
+        let duties = (machines.loops > 1).then_some(duties);
+        InLoops { workload, machines, duties, passed_on: BTreeMap::new() }
     }
 
-    /// Returns whether the node is up.
-    fn ask(
+    fn in_duties(
         &mut self,
-        node: NodeId,
-        body: RequestBody,
-        purpose: Purpose,
         clients: &mut Clients<'_, Node>,
-    ) -> bool {
-        let id = clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body));
-        self.own.extend(id.map(|id| ((node, id), purpose)));
-        id.is_some()
-    }
-
-    fn tell_all(&mut self, clients: &mut Clients<'_, Node>) {
-        for other in clients.cluster().nodes().skip(self.machines.count) {
-            let body = RequestBody::Loops(LoopRequest::Root);
-            self.ask(self.machines.machine_of(other), body, Purpose::Tell(other), clients);
-        }
-        if !members::directory(&clients.cluster()).ranges().is_empty() {
-            for other in clients.cluster().nodes().skip(self.machines.count) {
-                let first = self.machines.machine_of(other);
-                self.await_parcel(first, other, clients);
-                self.await_parcel(other, first, clients);
-            }
-        }
-        let after = clients.rng().duration_by_magnitude(&TELL_AFTER);
-        clients.wake_after(after, TELL);
-    }
-
-    /// Does nothing if the process waits for that parcel already.
-    fn await_parcel(&mut self, from: NodeId, to: NodeId, clients: &mut Clients<'_, Node>) {
-        if !self
-            .own
-            .iter()
-            .any(|((node, _), purpose)| (*node, *purpose) == (from, Purpose::Carry(to)))
-        {
-            let request =
-                LoopRequest::AwaitParcel { to: EventLoop(self.machines.loop_of(to) as u32) };
-            self.ask(from, RequestBody::Loops(request), Purpose::Carry(to), clients);
-        }
-    }
-
-    fn carry(
-        &mut self,
-        (from, to): (NodeId, NodeId),
-        response: NodeResponse,
-        clients: &mut Clients<'_, Node>,
+        act: impl FnOnce(&mut Duties, &mut Clients<'_, Node>),
     ) {
-        if let NodeResponse::Parcel(Some(parcel)) = response
-            && (!self.loses_parcels
-                || clients.is_calm()
-                || clients.rng().below(PARCELS_PER_LOSS) > 0)
-        {
-            self.ask(
-                to,
-                RequestBody::Loops(LoopRequest::Parcel(parcel)),
-                Purpose::Tell(to),
-                clients,
-            );
+        if let Some(duties) = &mut self.duties {
+            act(duties, &mut clients.with_tokens_from(DUTY_TOKENS));
         }
-        self.await_parcel(from, to, clients);
-    }
-
-    fn go_on_telling(
-        &mut self,
-        other: NodeId,
-        response: NodeResponse,
-        clients: &mut Clients<'_, Node>,
-    ) {
-        let (node, request) = match response {
-            NodeResponse::Root(root) => (other, LoopRequest::Follow(root)),
-            NodeResponse::DueDirectory(Some(directory)) => {
-                (self.machines.machine_of(other), LoopRequest::Propose(directory))
-            }
-            _ => return,
-        };
-        self.ask(node, RequestBody::Loops(request), Purpose::Tell(other), clients);
     }
 
     /// Gives the workload its answer, or passes its request on.
@@ -134,13 +67,14 @@ impl<W: Workload<Node>> InLoops<W> {
         clients: &mut Clients<'_, Node>,
     ) {
         if let NodeResponse::OtherLoop(body) = response {
-            let RequestBody::Slot { slot, .. } = *body else { panic!("{body:?} was given back") };
+            let slot = body.call::<SlotCommand>().expect("only Redis commands are given back").slot;
             let EventLoop(number) = EventLoop::of(slot.number(), self.machines.loops as u32);
             let right = self.machines.node(self.machines.machine_of(node), number as usize);
-            if self.ask(right, *body, Purpose::PassedOn(node, id), clients) {
+            if let Some(next) = clients.ask(right, NodeRequest::new(DEFAULT_GROUP, *body)) {
+                self.passed_on.insert(next, (node, id));
                 return;
             }
-            response = NodeResponse::Slot(Err(Error::NoLeader));
+            response = SlotCommand::answer(Err(Error::NoLeader));
         }
         self.workload.reply(node, id, response, clients);
     }
@@ -149,15 +83,13 @@ impl<W: Workload<Node>> InLoops<W> {
 impl<W: Workload<Node>> Workload<Node> for InLoops<W> {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
         self.workload.start(clients);
-        if self.machines.loops > 1 {
-            self.tell_all(clients);
-        }
+        self.in_duties(clients, Duties::start);
     }
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
-        match token {
-            TELL => self.tell_all(clients),
-            token => self.workload.wake(token, clients),
+        match token.checked_sub(DUTY_TOKENS) {
+            Some(token) => self.in_duties(clients, |it, clients| it.wake(token, clients)),
+            None => self.workload.wake(token, clients),
         }
     }
 
@@ -168,12 +100,11 @@ impl<W: Workload<Node>> Workload<Node> for InLoops<W> {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        match self.own.remove(&(node, id)) {
-            Some(Purpose::Tell(other)) => self.go_on_telling(other, response, clients),
-            Some(Purpose::Carry(to)) => self.carry((node, to), response, clients),
-            Some(Purpose::PassedOn(node, id)) => self.answer((node, id), response, clients),
-            None => self.answer((node, id), response, clients),
+        if self.duties.as_ref().is_some_and(|it| it.has_sent(id)) {
+            return self.in_duties(clients, |it, clients| it.reply(node, id, response, clients));
         }
+        let asked = self.passed_on.remove(&id).unwrap_or((node, id));
+        self.answer(asked, response, clients);
     }
 
     fn crashed(
@@ -182,9 +113,10 @@ impl<W: Workload<Node>> Workload<Node> for InLoops<W> {
         orphans: &BTreeSet<RequestId>,
         clients: &mut Clients<'_, Node>,
     ) {
+        self.in_duties(clients, |it, clients| it.crashed(node, orphans, clients));
         for orphan in orphans {
-            if let Some(Purpose::PassedOn(asked, id)) = self.own.remove(&(node, *orphan)) {
-                self.workload.reply(asked, id, NodeResponse::Slot(Err(Error::TimedOut)), clients);
+            if let Some((asked, id)) = self.passed_on.remove(orphan) {
+                self.workload.reply(asked, id, SlotCommand::answer(Err(Error::TimedOut)), clients);
             }
         }
         self.workload.crashed(node, orphans, clients);
@@ -192,6 +124,7 @@ impl<W: Workload<Node>> Workload<Node> for InLoops<W> {
 
     fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
         self.workload.booted(node, clients);
+        self.in_duties(clients, |it, clients| it.booted(node, clients));
     }
 
     fn lost_memory(&mut self, node: NodeId, loss: Loss, clients: &mut Clients<'_, Node>) {

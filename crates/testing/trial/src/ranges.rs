@@ -262,7 +262,7 @@ impl RangeTrial {
             keys: vec![KeyRange::all()],
         };
         let node = clients.any_machine();
-        match ask(clients, node, RequestBody::Ranges(request)) {
+        match ask(clients, node, request.into()) {
             Some(id) => drop(self.open.insert((node, id), Purpose::Watch(watcher))),
             None => RangeTrial::think(WATCHERS[watcher], clients),
         }
@@ -361,7 +361,9 @@ impl Workload<Node> for RangeTrial {
                 self.pause(client, clients);
             }
             Some(Purpose::Watch(watcher)) => {
-                if let NodeResponse::Ranges(Ok(RangesReply::Changes(changes))) = response {
+                if let Ok(Ok(RangesReply::Changes(changes))) =
+                    response.into_reply::<RangesRequest>()
+                {
                     let before = self.watched[watcher];
                     self.watched[watcher] = before.max(changes.upto);
                     self.judge.watched(watcher, before, changes);

@@ -7,13 +7,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
+use quorate_duties::event_loops::SetClocks;
 use quorate_node::clock::Reading;
-use quorate_node::event_loops::LoopRequest;
 use quorate_node::levels::LEVEL;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis::command::UnixMillis;
 use quorate_redis::{Command, Reply, Slot};
+use quorate_redis_duties::CreateSlots;
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Bounds, Clients, Cluster, Machines, Plan, Workload};
 
 use crate::slots::{ask, unbalanced};
@@ -101,7 +103,7 @@ impl Meter {
             let body = match change {
                 Some(change) => RequestBody::ChangeMembers(change),
                 None if members::directory(&cluster).is_empty() => {
-                    RequestBody::CreateHashKeyspace { shards, replicas: REPLICAS }
+                    CreateSlots { shards, replicas: REPLICAS }.into()
                 }
                 None if unbalanced(&cluster, self.machines, REPLICAS).is_some() => {
                     RequestBody::Tick
@@ -143,9 +145,7 @@ impl Workload<Node> for Meter {
                     (all / self.machines.count as f64, max);
                 return clients.cluster().nodes().for_each(|node| write(node, clients));
             }
-            READ_CLOCKS => {
-                (RequestBody::Loops(LoopRequest::Clock(Reading { steady: now, system: now })), 100)
-            }
+            READ_CLOCKS => (SetClocks(Reading { steady: now, system: now }).into(), 100),
             _ => (RequestBody::Tick, 250),
         };
         for node in clients.cluster().nodes() {
@@ -161,7 +161,7 @@ impl Workload<Node> for Meter {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let NodeResponse::Slot(outcome) = response else { return };
+        let Some(outcome) = response.reply::<SlotCommand>() else { return };
         assert!(matches!(outcome, Ok(Reply::Integer(_))), "a write was answered with {outcome:?}");
         self.answered += 1;
         if self.answered == WRITES_PER_NODE * self.machines.count {

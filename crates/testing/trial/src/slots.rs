@@ -6,7 +6,6 @@
 //! drawn from by chance: all replicas must have drawn the same. The balancer runs, and must leave replicas and leaders spread.
 
 mod cache;
-mod census;
 mod clocks;
 mod growth;
 mod pubsub;
@@ -36,6 +35,9 @@ use quorate_raft::properties::Properties;
 use quorate_redis::collection::{self, Collection, End, ListAction, Named};
 use quorate_redis::command::{Expiry, Kind, Set, SetCondition, UnixMillis};
 use quorate_redis::{Command, Reply, Slot, Store};
+use quorate_redis_duties::CreateSlots;
+use quorate_redis_duties::SlotCommand;
+use quorate_redis_duties::SplitSlots;
 use quorate_sim::{Bounds, Clients, Cluster, Machines, Outcome, Plan, Workload};
 
 use crate::ensemble::{Ensemble, Part, Tallies};
@@ -170,7 +172,7 @@ pub(crate) fn ask(
     clients: &mut Clients<'_, Node>,
 ) -> Option<RequestId> {
     let at = UnixMillis(clients.now().0 / 1_000_000);
-    clients.ask(node, NodeRequest::new(DEFAULT_GROUP, RequestBody::Slot { slot, command, at }))
+    clients.ask(node, NodeRequest::new(DEFAULT_GROUP, SlotCommand { slot, command, at }.into()))
 }
 
 /// Whether a running node knows of the keyspace.
@@ -274,7 +276,7 @@ impl SlotTrial {
         self.is_made = !directory.is_empty();
         self.note_places(directory.shards());
         let body = if !self.is_made {
-            RequestBody::CreateHashKeyspace { shards: SHARDS, replicas: self.replicas }
+            CreateSlots { shards: SHARDS, replicas: self.replicas }.into()
         } else if self.changes_left > 0 && !clients.is_healed() && clients.rng().below(8) == 0 {
             self.changes_left -= 1;
             let shard = clients.rng().pick(directory.shards()).clone();
@@ -287,7 +289,7 @@ impl SlotTrial {
             let now = clients.now().0;
             let command = draw(clients.rng().below(100), clients.rng().below(u64::MAX));
             let slot = Slot::of(POT.as_bytes());
-            bodies.push(RequestBody::Slot { slot, command, at: UnixMillis(now / 1_000_000) });
+            bodies.push(SlotCommand { slot, command, at: UnixMillis(now / 1_000_000) }.into());
         }
         let mut requests: Vec<_> = bodies.into_iter().map(|body| (node, body)).collect();
         if let Some((leader, bodies)) =
@@ -327,7 +329,7 @@ impl SlotTrial {
         // Between two keys, or anywhere.
         let key = *clients.rng().pick(&KEYS);
         let at = Some(Slot::of(key.as_bytes())).filter(|at| shard.slots().contains(&at.number()));
-        RequestBody::SplitShard { group, at }
+        SplitSlots { group, at }.into()
     }
 
     fn act(&mut self, client: u64, clients: &mut Clients<'_, Node>) {
@@ -371,12 +373,13 @@ impl SlotTrial {
         clients: &mut Clients<'_, Node>,
     ) {
         let now = clients.now().0;
-        let body = RequestBody::Slot {
+        let body = SlotCommand {
             slot: Slot::of(key.as_bytes()),
             command: scripts::sometimes(self.written, key, &input)
                 .unwrap_or_else(|| command(key, &input)),
             at: UnixMillis(now / 1_000_000),
-        };
+        }
+        .into();
         let Some(id) = clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body)) else {
             clients.wake_after(Duration::from_millis(20), client);
             return;
@@ -402,14 +405,14 @@ impl SlotTrial {
 
     /// Takes note of an answer. Returns whether there was one.
     fn settle(&mut self, operation: OpId, response: &NodeResponse, now: u64) -> bool {
-        match response {
-            NodeResponse::Slot(Ok(reply)) if !has_moved(reply) => {
+        match response.reply::<SlotCommand>() {
+            Some(Ok(reply)) if !has_moved(reply) => {
                 self.tally.answered += 1;
                 let output = output(&self.history[operation].input.1, reply);
                 self.history.complete(operation, output, now);
                 return true;
             }
-            NodeResponse::Slot(Err(Error::TimedOut)) => {
+            Some(Err(Error::TimedOut)) => {
                 self.tally.unknown += 1;
                 self.history.unknown(operation);
             }

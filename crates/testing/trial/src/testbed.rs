@@ -87,8 +87,7 @@ impl Testbed {
 
     /// Runs some parts together.
     pub(crate) fn run(&self, parts: Ensemble, configure: &dyn Fn(&mut Config)) -> Outcome<Tallies> {
-        let mut in_loops = InLoops::new(parts, self.machines);
-        in_loops.loses_parcels = self.loses_parcels;
+        let in_loops = InLoops::new(parts, self.machines, self.loses_parcels);
         let Outcome { result, trace, workload } = self.simulate(in_loops, configure);
         Outcome { result, trace, workload: workload.workload.tallies() }
     }

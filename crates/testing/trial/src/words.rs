@@ -14,6 +14,7 @@ use quorate_node::service::{
 };
 use quorate_node::{Envelope, Node, Record, Relay, Timer};
 use quorate_raft as raft;
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::Describe;
 use quorate_trace::Label;
 
@@ -117,29 +118,26 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
         RequestBody::Members { .. } => format!("members {group}").into(),
         RequestBody::ChangeMembers(change) => in_group(group, &self::change(change)).into(),
         RequestBody::GiveUpMember(node) => format!("give up {node}").into(),
-        RequestBody::Slot { slot, command, .. } => format!("slot {slot}: {command:?}").into(),
-        RequestBody::Shards => "shards".into(),
-        RequestBody::Ranges(_) => "ranges".into(),
-        RequestBody::Kafka(request) => kafka(request).into(),
-        RequestBody::Eventual(request) => format!("{request:?}").into(),
-        RequestBody::Loops(_) => "event loops".into(),
-        RequestBody::Placement => "placement".into(),
-        RequestBody::Topology => "topology".into(),
+        RequestBody::Call(call) => match (call.get(), call.get()) {
+            (Some(SlotCommand { slot, command, .. }), _) => {
+                format!("slot {slot}: {command:?}").into()
+            }
+            (_, Some(request)) => kafka(request).into(),
+            _ => abridged(call),
+        },
         RequestBody::SetReplicas { keyspace, replicas } => {
             format!("{replicas} replicas of {keyspace}").into()
         }
         RequestBody::ChangePlacement(change) => format!("{change:?}").into(),
-        RequestBody::SplitShard { group, at } => match at {
-            Some(at) => format!("split {group} at {at}").into(),
-            None => format!("split {group}").into(),
-        },
         RequestBody::MoveReplica { group, from, to } => {
             format!("move {group} from {from} to {to}").into()
         }
-        RequestBody::CreateHashKeyspace { shards, .. } => {
-            format!("hash keyspace of {shards}").into()
-        }
     }
+}
+
+/// Some calls and replies hold a whole directory, so only their beginning is shown.
+fn abridged(payload: &quorate_duties::call::Payload) -> Label {
+    format!("{payload:?}").chars().take(400).collect::<String>().into()
 }
 
 fn kafka(request: &KafkaRequest) -> String {
@@ -166,7 +164,7 @@ fn kafka(request: &KafkaRequest) -> String {
         }
         KafkaRequest::Partition { request, .. } => format!("{request:?}"),
         KafkaRequest::Coordinator(request) => format!("{}: {:?}", request.group, request.command),
-        KafkaRequest::Leaders(_) | KafkaRequest::Cluster | KafkaRequest::Unfinished { .. } => {
+        KafkaRequest::Leaders(_) | KafkaRequest::Unfinished { .. } => {
             format!("{request:?}")
         }
     }
@@ -180,31 +178,16 @@ fn response(response: &NodeResponse) -> Label {
         | NodeResponse::Members(Err(error))
         | NodeResponse::Backup(Err(error))
         | NodeResponse::History(Err(error))
-        | NodeResponse::Slot(Err(error))
         | NodeResponse::Digest(Err(error)) => Label::of_kind("refused", &error.to_string()),
         NodeResponse::Members(Ok(members)) => self::members(members).into(),
-        NodeResponse::Backup(Ok(_)) | NodeResponse::Exports(_) | NodeResponse::Sources(_) => {
-            "backup".into()
-        }
+        NodeResponse::Backup(Ok(_)) => "backup".into(),
         NodeResponse::History(Ok(history)) => format!("history up to {}", history.now.0).into(),
-        NodeResponse::Slot(Ok(reply)) => format!("{reply:?}").into(),
-        NodeResponse::Shards(shards) => format!("{} shards", shards.len()).into(),
+        NodeResponse::Reply(reply) => match response.reply::<SlotCommand>() {
+            Some(Ok(reply)) => format!("{reply:?}").into(),
+            Some(Err(error)) => Label::of_kind("refused", &error.to_string()),
+            None => abridged(reply),
+        },
         NodeResponse::OtherLoop(_) => "another event loop".into(),
-        NodeResponse::Kafka(response) => format!("{response:?}").into(),
-        NodeResponse::Eventual(response) => format!("{response:?}").into(),
-        NodeResponse::Ranges(_) => "ranges".into(),
-        NodeResponse::Clock(_)
-        | NodeResponse::Care(_)
-        | NodeResponse::Census(_)
-        | NodeResponse::Parcel(_)
-        | NodeResponse::Orphans(_)
-        | NodeResponse::Votes(_)
-        | NodeResponse::Replicas(_)
-        | NodeResponse::Draining(_)
-        | NodeResponse::Root(_)
-        | NodeResponse::DueDirectory(_) => "event loops".into(),
-        NodeResponse::Topology(topology) => format!("{topology:?}").into(),
-        NodeResponse::Placement(placement) => format!("{placement:?}").into(),
         NodeResponse::LongRead(_) => "a long read".into(),
         NodeResponse::LongConditions(..) | NodeResponse::LongDeletion(..) => "a long write".into(),
         NodeResponse::LongAnswer(_) => "a long answer".into(),

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::NodeId;
-use quorate_frontend::kafka::Catalog;
-use quorate_node::directory::{Kind, TOPIC_PREFIX};
-use quorate_node::error::Error;
-use quorate_node::health::Health;
-use quorate_node::service::{Alarm, Member};
+use quorate_duties::service::{Alarm, Member};
+use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_keyspace::KafkaClient;
+use quorate_multiraft::directory::{Kind, TOPIC_PREFIX};
+use quorate_multiraft::health::Health;
+use quorate_root::error::Error;
 use serde_json::{Value, json};
 
 use super::millis;
@@ -94,7 +95,7 @@ impl Look {
     pub(super) async fn at(endpoints: &Endpoints) -> Result<Self, Error> {
         let Endpoints { node, vitals, runtime, .. } = endpoints;
         let (status, members) = (node.status().await?, node.members(false).await?.members);
-        let catalog = node.catalog(false).await?;
+        let catalog = KafkaClient::new(node).catalog(false).await?;
         let received = runtime
             .peers()
             .into_iter()
@@ -372,8 +373,8 @@ fn only_in<'a, T>(
 
 #[cfg(test)]
 mod tests {
-    use quorate_node::health::{KeyspaceHealth, ShardHealth};
-    use quorate_node::members::MemberInfo;
+    use quorate_multiraft::health::{KeyspaceHealth, ShardHealth};
+    use quorate_root::members::MemberInfo;
 
     use super::*;
 

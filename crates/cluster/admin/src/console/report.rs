@@ -6,15 +6,16 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use quorate_core::NodeId;
+use quorate_duties::service::{Member, Status};
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::process_stats::ProcessStats;
 use quorate_frontend::version::Version;
 use quorate_frontend::vitals::Survey;
-use quorate_node::directory::Directory;
-use quorate_node::error::Error;
-use quorate_node::health::{KeyspaceHealth, ShardHealth};
-use quorate_node::service::{Member, Status};
+use quorate_kafka_keyspace::KafkaClient;
+use quorate_multiraft::directory::Directory;
+use quorate_multiraft::health::{KeyspaceHealth, ShardHealth};
+use quorate_root::error::Error;
 use serde_json::{Value, json};
 
 use super::{Console, events, lock, millis};
@@ -27,7 +28,7 @@ pub(super) async fn of(
 ) -> Result<Value, Error> {
     let endpoints = &console.endpoints;
     let (status, members) = (node.status().await?, node.members(false).await?.members);
-    let catalog = node.catalog(false).await?;
+    let catalog = KafkaClient::new(node).catalog(false).await?;
     let is_root = OpenTo::Root.check(node).await.is_ok();
     let Survey { is_pending, mut health, .. } = endpoints.vitals.survey.borrow().clone();
     topic_names::hide(node, &mut health.keyspaces, |it| &mut it.name).await;

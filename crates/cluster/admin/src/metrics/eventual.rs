@@ -5,7 +5,7 @@ use std::fmt;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use quorate_node::eventual::machine::Stats;
+use quorate_eventual::Stats;
 
 use super::encode::{counter, gauge};
 

@@ -6,7 +6,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use quorate_node::health::{Health, KeyspaceHealth};
+use quorate_multiraft::health::{Health, KeyspaceHealth};
 
 /// The most shards of one keyspace and one state that have a series of their own.
 const SHOWN_MAX: usize = 256;

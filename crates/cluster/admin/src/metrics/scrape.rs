@@ -8,9 +8,9 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use quorate_duties::service::{Role, Status};
 use quorate_frontend::process_stats::ProcessStats;
-use quorate_node::levels::LEVEL;
-use quorate_node::service::{Role, Status};
+use quorate_root::levels::LEVEL;
 use quorate_runtime::metrics::PeerBytes;
 
 use super::encode::{Histogram, counter, gauge};

@@ -8,8 +8,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_core::NodeId;
-use quorate_node::ranges::{Contention, RangeStatus};
-use quorate_node::service::ShardStatus;
+use quorate_etcd_keyspace::{Contention, RangeStatus};
+use quorate_redis_duties::ShardStatus;
 
 use super::encode::{counter, gauge};
 

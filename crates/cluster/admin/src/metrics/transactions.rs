@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 use prometheus_client::encoding::DescriptorEncoder;
-use quorate_node::kafka::groups::transactions::Census;
+use quorate_kafka_groups::transactions::Census;
 
 use super::ApiMetrics;
 use super::encode::{counter, gauge};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::{NodeId, RequestId};
 use quorate_frontend::spans::{SpanContext, Spans, Subject};
-use quorate_node::activity::Activity;
+use quorate_multiraft::activity::Activity;
 use quorate_node::{Envelope, Node, Record, Traced, TracedPart};
 use quorate_runtime::trace::Observer;
 

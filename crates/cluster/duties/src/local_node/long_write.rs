@@ -3,17 +3,20 @@
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Response, TxnRequest, TxnResponse};
 use quorate_kv::store::{Findings, answer_of_guarded, answer_of_narrowed};
-use quorate_node::error::Error;
-use quorate_node::long_read::LongWork;
-use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_root::error::Error;
+use quorate_root::long_read::LongWork;
 
-use super::{LONG_WRITE_TRIES, NodeClient};
+use crate::LocalNode;
+use crate::service::{NodeResponse, RequestBody};
 
-/// After so many tries, conditions that are not very long are judged in the log.
+/// How often a command with long conditions is sent to the node, if others keep writing to the keys of those conditions.
+pub const LONG_WRITE_TRIES: usize = 100;
+
+/// After so many tries, conditions that are not very long are evaluated in the log.
 const GUARDED_TRIES: usize = 3;
 
-impl NodeClient {
-    /// Does the work that the node has handed back instead of carrying a command out.
+impl LocalNode {
+    /// Does the work that the node has handed back instead of executing a command.
     pub(super) async fn finish_long_command(
         &self,
         mut answer: NodeResponse,
@@ -21,7 +24,7 @@ impl NodeClient {
         for _ in 0..LONG_WRITE_TRIES {
             let deletion = match answer {
                 NodeResponse::LongConditions(txn, work) => {
-                    let (term, answer) = self.judge_and_carry_out(txn, work).await?;
+                    let (term, answer) = self.evaluate_and_execute(txn, work).await?;
                     return Ok((term, Response::Txn(answer)));
                 }
                 NodeResponse::LongDeletion(deletion, work) => {
@@ -43,8 +46,8 @@ impl NodeClient {
         }
     }
 
-    /// Carries out a transaction whose conditions pass over many keys.
-    async fn judge_and_carry_out(
+    /// Executes a transaction whose conditions pass over many keys.
+    async fn evaluate_and_execute(
         &self,
         txn: TxnRequest,
         work: LongWork<Findings>,
@@ -67,14 +70,14 @@ impl NodeClient {
         Err(Error::TooManyRequests)
     }
 
-    /// Carries out a deletion that passes over many deleted keys.
+    /// Executes a deletion that passes over many deleted keys.
     async fn narrow_and_delete(
         &self,
         work: LongWork<TxnRequest>,
     ) -> Result<(u64, Response), Error> {
         let txn = Command::Txn(self.compute(work).await?);
         let (term, answer) = match self.send(RequestBody::Command(txn)).await? {
-            NodeResponse::LongConditions(txn, work) => self.judge_and_carry_out(txn, work).await?,
+            NodeResponse::LongConditions(txn, work) => self.evaluate_and_execute(txn, work).await?,
             answer => self.done_txn(answer).await?,
         };
         Ok((term, answer_of_narrowed(answer)))
@@ -82,8 +85,7 @@ impl NodeClient {
 
     /// Does long work on a thread that reads the store.
     async fn compute<T: Send + 'static>(&self, work: LongWork<T>) -> Result<T, Error> {
-        let permit = self.readers.await_permit().await;
-        self.readers.run(permit, move || work.compute()).await?
+        self.read_store(move || work.compute()).await
     }
 
     async fn done_txn(&self, answer: NodeResponse) -> Result<(u64, TxnResponse), Error> {

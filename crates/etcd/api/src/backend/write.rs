@@ -12,7 +12,7 @@ use quorate_kv::request::{Event, Revision};
 use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::dump::Dumped;
 use quorate_kv::store::{AuthDump, UserDump};
-use quorate_node::backup::Contents;
+use quorate_root::backup::Contents;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, CONF_STATE, CONSISTENT_INDEX,

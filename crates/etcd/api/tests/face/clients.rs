@@ -12,7 +12,7 @@ use quorate_api_etcd::proto::health::{
     HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
 use quorate_core::NodeId;
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_tungstenite::WebSocketStream;

@@ -1,7 +1,7 @@
 //! When a client disconnects, its calls and watches end.
 
 use quorate_api_etcd::proto::etcdserverpb::PutRequest;
-use quorate_node::service::{Members, NodeRequest, NodeResponse};
+use quorate_duties::service::{Members, NodeRequest, NodeResponse};
 use quorate_runtime::Handle;
 use quorate_runtime::handle::Question;
 

@@ -2,7 +2,7 @@
 
 use quorate_api_etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_kv::error::Error as StoreError;
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -6,18 +6,18 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_duties::service::{
+    Member, MemberChange, Members, NodeRequest, NodeResponse, RequestBody, Role, Status,
+};
 use quorate_kv::auth::{AuthAnswer, AuthQuery, AuthResponse};
 use quorate_kv::request::{
     Command, CompactResponse, Compare, CompareTarget, DeleteRangeRequest, DeleteRangeResponse,
     KeyRange, KeyValue, Operation, PutRequest, PutResponse, Query, RangeEnd, RangeRequest,
     RangeResponse, Relation, Response, Revision, TxnRequest, TxnResponse,
 };
-use quorate_node::error::Error;
-use quorate_node::members::MemberInfo;
-use quorate_node::service::{
-    Member, MemberChange, Members, NodeRequest, NodeResponse, RequestBody, Role, Status,
-};
-use quorate_node::stats::Stats;
+use quorate_root::error::Error;
+use quorate_root::members::MemberInfo;
+use quorate_root::stats::Stats;
 use quorate_runtime::Handle;
 use quorate_runtime::handle::Question;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -124,21 +124,12 @@ impl FakeNode {
                 unreachable!("no test of the face alone asks for {query:?}")
             }
             (
-                RequestBody::Slot { .. }
+                RequestBody::Call(_)
                 | RequestBody::Judged(..)
-                | RequestBody::Shards
-                | RequestBody::Ranges(_)
-                | RequestBody::Kafka(_)
-                | RequestBody::Eventual(_)
-                | RequestBody::Loops(_)
-                | RequestBody::Placement
-                | RequestBody::Topology
                 | RequestBody::SetReplicas { .. }
                 | RequestBody::GiveUpMember(_)
                 | RequestBody::ChangePlacement(_)
-                | RequestBody::SplitShard { .. }
-                | RequestBody::MoveReplica { .. }
-                | RequestBody::CreateHashKeyspace { .. },
+                | RequestBody::MoveReplica { .. },
                 None,
             ) => Err(Error::Unsupported("a hash keyspace in a map")),
         };

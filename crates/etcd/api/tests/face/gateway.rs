@@ -1,9 +1,9 @@
 //! The JSON gateway, as curl sees it. What the answers are was seen at etcd 3.5.
 
 use quorate_core::{GroupId, NodeId};
+use quorate_duties::service::{Alarm, MemberChange, NodeRequest, RequestBody};
 use quorate_kv::error::Error as StoreError;
-use quorate_node::error::Error;
-use quorate_node::service::{Alarm, MemberChange, NodeRequest, RequestBody};
+use quorate_root::error::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -7,8 +7,8 @@ use quorate_api_etcd::proto::etcdserverpb::{
     cluster_client::ClusterClient, maintenance_client::MaintenanceClient, request_op::Request,
 };
 use quorate_core::GroupId;
-use quorate_node::error::Error as NodeError;
-use quorate_node::service::{NodeRequest, RequestBody};
+use quorate_duties::service::{NodeRequest, RequestBody};
+use quorate_root::error::Error as NodeError;
 use tonic::Code;
 
 use crate::Served;

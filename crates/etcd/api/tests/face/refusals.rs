@@ -6,7 +6,7 @@ use quorate_api_etcd::proto::etcdserverpb::{
 };
 use quorate_api_etcd::{MESSAGE_OVERHEAD_BYTES, REQUEST_BYTES_MAX};
 use quorate_kv::error::Error as StoreError;
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 use tonic::{Code, Status};
 
 use crate::Served;

@@ -12,9 +12,9 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use quorate_frontend::kafka::TopicError;
-use quorate_frontend::node_client::NodeClient;
+use quorate_duties::LocalNode;
 use quorate_frontend::users::Login;
+use quorate_kafka_keyspace::TopicError;
 use quorate_kafka_wire::ErrorCode;
 pub(crate) use quorate_kv::auth::acl::Operation;
 use quorate_kv::auth::acl::{CLUSTER_NAME, ClientAcls, Operations, ResourceType};
@@ -23,7 +23,7 @@ use quorate_kv::auth::{AuthCommand, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Response};
 use quorate_kv::store::AuthTable;
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 
 use crate::context::Context;
 use crate::errors::Refused;
@@ -133,9 +133,9 @@ impl Context {
     }
 
     /// The node as the connection's user asks it.
-    fn node_of_user(&self) -> NodeClient {
+    fn node_of_user(&self) -> LocalNode {
         let user = self.session.admission.login().as_ref().map(principal);
-        user.map_or_else(|| self.node().clone(), |user| self.node().on_behalf_of(user))
+        user.map_or_else(|| LocalNode::clone(self.node()), |user| self.node().on_behalf_of(user))
     }
 
     /// The users with every acknowledged change.
@@ -145,7 +145,7 @@ impl Context {
     }
 
     /// Has root make a change, and returns the revision of the users after it.
-    async fn change_users(&self, node: &NodeClient, change: KafkaChange) -> Result<u64, Refused> {
+    async fn change_users(&self, node: &LocalNode, change: KafkaChange) -> Result<u64, Refused> {
         let command = KafkaCommand { host: self.address.ip().to_string(), change: Some(change) };
         let command = Command::Auth(AuthCommand::Kafka(Box::new(command)));
         match node.command(command).await.map_err(refusal)? {

@@ -4,7 +4,7 @@ pub(crate) mod table;
 
 use std::sync::Arc;
 
-use quorate_frontend::kafka::{Catalog, Topic};
+use quorate_kafka_keyspace::{Catalog, Topic};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, CreatableTopicConfigs,
@@ -12,7 +12,7 @@ use quorate_kafka_wire::messages::{
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym, FOLLOWS_CONFIG,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalAlterableConfig,
 };
-use quorate_node::directory::{TOPIC_REPLICAS, is_topic_name};
+use quorate_multiraft::directory::{TOPIC_REPLICAS, is_topic_name};
 
 use crate::access::{Operation, Resource};
 use crate::closed;

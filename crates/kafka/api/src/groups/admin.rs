@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use quorate_frontend::kafka::Catalog;
 use quorate_kafka_groups::{Command, Description, Reply, Request, Summary};
+use quorate_kafka_keyspace::Catalog;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,

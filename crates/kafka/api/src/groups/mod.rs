@@ -8,8 +8,8 @@ mod members;
 mod offsets;
 pub(crate) mod unsupported;
 
-use quorate_frontend::kafka::{Broker, Catalog, Failure};
 use quorate_kafka_groups::{Command, Refusal, Reply, Request, shard_of};
+use quorate_kafka_keyspace::{Broker, Catalog, Failure};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
 

@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_frontend::kafka::{Catalog, Topic};
 use quorate_kafka_groups::limits::{NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use quorate_kafka_groups::transactions::Stage;
 use quorate_kafka_groups::{
     Command, Commit, DeleteOffsets, Fetch, Identity, Membership, Offset, Partition, Reply,
 };
+use quorate_kafka_keyspace::{Catalog, Topic};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use quorate_frontend::clock;
-use quorate_frontend::kafka::Catalog;
 use quorate_kafka_groups::transactions::{Participant, State, Transaction};
 use quorate_kafka_groups::{Command, Reply, Request};
+use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_log::{self as log, KnownProducer};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     DescribeProducersPartitionResponse, DescribeProducersRequest, DescribeProducersResponse,
@@ -13,7 +14,6 @@ use quorate_kafka_wire::messages::{
     DescribedTransaction, DescribedTransactionTopic, ListTransactionsRequest,
     ListTransactionsResponse, ListedTransaction, ProducerState,
 };
-use quorate_node::kafka::log::{self, KnownProducer};
 
 use crate::access::{Operation, Resource};
 use crate::context::Context;

@@ -8,11 +8,11 @@ mod tickets;
 use std::time::Duration;
 
 use quorate_frontend::clock;
-use quorate_frontend::kafka::{Catalog, Topic};
 use quorate_kafka_groups::transactions::{
     EPOCH_MAX, End, Ending, Enlist, Init, Participant, Producer, Ticket,
 };
 use quorate_kafka_groups::{Command, Reply, Request};
+use quorate_kafka_keyspace::{Catalog, Topic};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnPartitionResult,

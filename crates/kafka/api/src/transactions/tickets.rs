@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use quorate_core::GroupId;
-use quorate_frontend::kafka::Catalog;
 use quorate_kafka_groups::transactions::{Participant, Producer, Ticket};
+use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_log::{Reply, Request};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::batch::BatchHeader;
 use quorate_kafka_wire::messages::{TopicProduceData, TxnOffsetCommitRequest};
-use quorate_node::kafka::log::{Reply, Request};
 
 use super::{enlist, participant, producer, writable};
 use crate::context::Context;

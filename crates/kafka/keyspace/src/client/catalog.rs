@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::{GroupId, NodeId};
-use quorate_node::directory::{self, Directory, Keyspace, ShardEntry};
-use quorate_node::event_loops::EventLoop;
-use quorate_node::kafka::Cluster;
-use quorate_node::members::MemberInfo;
+use quorate_duties::event_loops::ClusterView;
+use quorate_duties::event_loops::EventLoop;
+use quorate_multiraft::directory::{self, Directory, Keyspace, ShardEntry};
+use quorate_root::members::MemberInfo;
 
 /// The id of a topic. A topic that is created again has another.
 pub type TopicId = [u8; 16];
@@ -26,7 +26,7 @@ pub struct Catalog {
     /// The coordinator shards; none until they are created.
     pub coordinators: Vec<Shard>,
     by_id: BTreeMap<TopicId, Arc<Topic>>,
-    pub(super) cluster: Cluster,
+    pub(super) cluster: ClusterView,
 }
 
 /// A member that serves Kafka clients.
@@ -84,8 +84,8 @@ pub struct Shard {
 }
 
 impl Catalog {
-    pub(super) fn of(cluster: Cluster, previous: &Catalog) -> Self {
-        let Cluster { directory, members, .. } = &cluster;
+    pub(super) fn of(cluster: ClusterView, previous: &Catalog) -> Self {
+        let ClusterView { directory, members, .. } = &cluster;
         let broker = |broker: &directory::Broker| {
             let node = NodeId(broker.node);
             let zone = MemberInfo::decode_or_default(&members.get(node)?.context).zone;
@@ -154,12 +154,12 @@ impl Catalog {
 
     /// Whether the cluster's feature level allows transactions, feeds and followed topics.
     pub fn has_transactions(&self) -> bool {
-        self.cluster.level >= quorate_node::levels::KAFKA_TRANSACTIONS.0
+        self.cluster.level >= quorate_root::levels::KAFKA_TRANSACTIONS.0
     }
 
     /// Whether it lets the participants of transactions store their verdicts.
     pub(super) fn stores_verdicts(&self) -> bool {
-        self.cluster.level >= quorate_node::levels::KAFKA_VERDICTS.0
+        self.cluster.level >= quorate_root::levels::KAFKA_VERDICTS.0
     }
 
     /// It rises with each change of the directory.
@@ -167,7 +167,7 @@ impl Catalog {
         self.cluster.directory.version
     }
 
-    pub(super) fn is_of(&self, cluster: &Cluster) -> bool {
+    pub(super) fn is_of(&self, cluster: &ClusterView) -> bool {
         Arc::ptr_eq(&self.cluster.directory, &cluster.directory)
             && Arc::ptr_eq(&self.cluster.members, &cluster.members)
             && self.cluster.level == cluster.level

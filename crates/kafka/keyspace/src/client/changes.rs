@@ -1,29 +1,20 @@
 //! Changes of topics, the registration of brokers, and producer ids. Each is a change of the directory.
-//!
-//! Any node makes the next directory from the newest one, and root accepts it only if that is still the newest. So a change is
-//! atomic, and one that was overtaken is made again.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_kv::error::Error as StoreError;
-use quorate_node::directory::{Directory, NewTopic, TopicRefusal};
-use quorate_node::error::Error;
-use quorate_node::kafka::Cluster;
-use quorate_node::levels::{KAFKA, REPLICA_COUNTS};
-use tokio::time::{Instant, sleep};
+use quorate_duties::event_loops::ClusterView;
+use quorate_multiraft::directory::{Directory, NewTopic, TopicRefusal};
+use quorate_root::error::Error;
+use quorate_root::levels::{KAFKA, REPLICA_COUNTS};
+use tokio::time::Instant;
 
 use super::{Topic, TopicId};
-use crate::clock;
-use crate::node_client::NodeClient;
+use crate::KafkaClient;
 
-/// How often a change is tried that others keep overtaking, and the longest pause in between.
-const TRIES: u32 = 50;
-const PAUSE_MS_MAX: u64 = 20;
 /// For how long a block of producer ids is used. A partition is lenient with ids below one that has expired there, after a day.
 const BLOCK_LIFE: Duration = Duration::from_secs(3600);
 
@@ -54,7 +45,7 @@ pub(super) struct Block {
     taken_at: Instant,
 }
 
-impl NodeClient {
+impl KafkaClient {
     /// Creates a topic, or with `validate_only` says what it would be. Its partitions get their leaders soon after.
     ///
     /// # Errors
@@ -64,8 +55,8 @@ impl NodeClient {
         topic: &NewTopic,
         validate_only: bool,
     ) -> Result<Arc<Topic>, TopicError> {
-        let id = draw_topic_id();
-        self.change_topics(validate_only, |Cluster { directory, members, .. }| {
+        let id = draw_topic_id(self);
+        self.change_topics(validate_only, |ClusterView { directory, members, .. }| {
             let next = directory.create_topic(topic, id, members)?;
             let created = next.topic(&topic.name).and_then(|it| Topic::of(it, &next));
             Ok((next, created.ok_or(TopicRefusal::NotFound)?))
@@ -81,7 +72,7 @@ impl NodeClient {
         let topic = self.cached_catalog().topic_with_id(id).cloned();
         let leaders = self.leaders(topic.as_ref().map_or(&[][..], |it| &it.partitions)).await;
         let epoch = leaders.values().map(|it| it.epoch.unsigned_abs()).max().unwrap_or_default();
-        self.change_topics(false, |Cluster { directory, .. }| {
+        self.change_topics(false, |ClusterView { directory, .. }| {
             Ok((directory.delete_topic(id)?.with_epochs_above(epoch.into()), ()))
         })
         .await
@@ -97,7 +88,7 @@ impl NodeClient {
         partitions: u32,
         validate_only: bool,
     ) -> Result<(), TopicError> {
-        self.change_topics(validate_only, |Cluster { directory, members, .. }| {
+        self.change_topics(validate_only, |ClusterView { directory, members, .. }| {
             Ok((directory.grow_topic(id, partitions, members)?, ()))
         })
         .await
@@ -140,7 +131,8 @@ impl NodeClient {
         let id = match usable.and_then(|it| it.ids.next()) {
             Some(id) => Some(id),
             None => {
-                let take = |it: &Cluster| Ok(it.directory.take_producer_ids(clock::now().0));
+                let take =
+                    |it: &ClusterView| Ok(it.directory.take_producer_ids(self.cluster_time().0));
                 let ids = self.change_topics(false, take).await?;
                 block.insert(Block { ids, taken_at: Instant::now() }).ids.next()
             }
@@ -154,7 +146,7 @@ impl NodeClient {
     /// # Errors
     /// See [`TopicError`].
     pub async fn create_coordinators(&self, event_loops: u32) -> Result<(), TopicError> {
-        self.change(|Cluster { directory, members, level }| {
+        self.change(|ClusterView { directory, members, level }| {
             if *level < KAFKA.0 {
                 return Err(TopicError::NotReady);
             }
@@ -195,7 +187,7 @@ impl NodeClient {
     async fn change_topics<T>(
         &self,
         validate_only: bool,
-        change: impl Fn(&Cluster) -> Result<(Directory, T), TopicRefusal>,
+        change: impl Fn(&ClusterView) -> Result<(Directory, T), TopicRefusal>,
     ) -> Result<T, TopicError> {
         self.change(|cluster| {
             with_coordinators(cluster)?;
@@ -208,41 +200,21 @@ impl NodeClient {
     /// Commits the directory that `change` gives, if any. The cached catalog has it when this returns.
     pub(super) async fn change<T>(
         &self,
-        change: impl Fn(&Cluster) -> Result<(Option<Directory>, T), TopicError>,
+        change: impl Fn(&ClusterView) -> Result<(Option<Directory>, T), TopicError>,
     ) -> Result<T, TopicError> {
-        // Before the lock, so that requests do not wait for each other's timeouts while root has no leader.
-        self.catalog(true).await?;
-        let _changing = self.kafka.changing.lock().await;
-        for tried in 0..TRIES {
-            let (next, result) = change(&self.catalog(tried > 0).await?.cluster)?;
-            let Some(next) = next else { return Ok(result) };
-            match self.propose_directory(next).await {
-                Err(Error::Store(StoreError::DirectoryChanged)) => {
-                    sleep(Duration::from_millis(draw() % PAUSE_MS_MAX)).await;
-                }
-                outcome => {
-                    outcome?;
-                    self.catalog(false).await?;
-                    return Ok(result);
-                }
-            }
-        }
-        Err(Error::TooManyRequests.into())
+        let result = self.change_directory(change).await?;
+        self.catalog(false).await?;
+        Ok(result)
     }
 }
 
 /// The coordinators come first: they show the feature level, and fix the event loops and the placement.
-pub(super) fn with_coordinators(cluster: &Cluster) -> Result<&Directory, TopicError> {
+pub(super) fn with_coordinators(cluster: &ClusterView) -> Result<&Directory, TopicError> {
     Some(&*cluster.directory).filter(|it| !it.coordinators().is_empty()).ok_or(TopicError::NotReady)
 }
 
-pub(super) fn draw_topic_id() -> TopicId {
+pub(super) fn draw_topic_id(node: &KafkaClient) -> TopicId {
     // The first bits keep it from Kafka's reserved ids, and its text from beginning with a dash, which tools take for a flag.
-    let high = draw() >> 2 | 1 << 62;
-    (u128::from(high) << 64 | u128::from(draw())).to_be_bytes()
-}
-
-/// The system's hash seeds are random.
-fn draw() -> u64 {
-    RandomState::new().hash_one(0)
+    let high = node.random() >> 2 | 1 << 62;
+    (u128::from(high) << 64 | u128::from(node.random())).to_be_bytes()
 }

@@ -2,22 +2,22 @@
 
 use std::time::Duration;
 
+use quorate_duties::event_loops::ClusterView;
 use quorate_kv::request::Revision;
-use quorate_node::DEFAULT_GROUP;
-use quorate_node::directory::{Directory, Feed, FeedRefusal, NewTopic, TOPIC_PREFIX};
-use quorate_node::error::Error;
-use quorate_node::kafka::Cluster;
-use quorate_node::levels::KAFKA_TRANSACTIONS;
+use quorate_multiraft::ROOT;
+use quorate_multiraft::directory::{Directory, Feed, FeedRefusal, NewTopic, TOPIC_PREFIX};
+use quorate_root::error::Error;
+use quorate_root::levels::KAFKA_TRANSACTIONS;
 use tokio::time::{Instant, sleep};
 
 use super::TopicError;
 use super::changes::{draw_topic_id, with_coordinators};
-use crate::node_client::NodeClient;
+use crate::KafkaClient;
 
 /// How often a client that waits for a compaction checks.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
-impl NodeClient {
+impl KafkaClient {
     /// Adds a feed, and returns its id. With `new` the same change creates the topic, unless it exists.
     ///
     /// # Errors
@@ -28,8 +28,8 @@ impl NodeClient {
         feed: &Feed,
         new: Option<&NewTopic>,
     ) -> Result<Result<u64, FeedRefusal>, TopicError> {
-        let id = draw_topic_id();
-        self.change(|cluster: &Cluster| {
+        let id = draw_topic_id(self);
+        self.change(|cluster: &ClusterView| {
             let directory = with_coordinators(cluster)?;
             if cluster.level < KAFKA_TRANSACTIONS.0 {
                 return Err(Error::Unsupported("a feed before all members run this version").into());
@@ -49,12 +49,12 @@ impl NodeClient {
     /// Commits the directory that `change` makes from the newest one, and returns whether it has made one.
     ///
     /// # Errors
-    /// See [`NodeClient`].
+    /// See [`LocalNode`](quorate_duties::LocalNode).
     pub async fn change_feeds(
         &self,
         change: impl Fn(&Directory) -> Option<Directory>,
     ) -> Result<bool, Error> {
-        let changed = self.change(|cluster: &Cluster| {
+        let changed = self.change(|cluster: &ClusterView| {
             let next = change(&cluster.directory);
             let is_change = next.is_some();
             Ok((next, is_change))
@@ -69,7 +69,7 @@ impl NodeClient {
     /// for at most `patience`. Returns whether it is made.
     ///
     /// # Errors
-    /// See [`NodeClient`].
+    /// See [`LocalNode`](quorate_duties::LocalNode).
     pub async fn follow_compaction(
         &self,
         revision: Revision,
@@ -96,11 +96,11 @@ impl NodeClient {
     /// To be called after a physical compaction is made. Root has not waited for the garbage of one that a feed had put off.
     ///
     /// # Errors
-    /// See [`NodeClient`].
+    /// See [`LocalNode`](quorate_duties::LocalNode).
     pub async fn finish_physical_compaction(&self) -> Result<(), Error> {
         if self.catalog(false).await?.directory().feeds_version() > 0 {
             let replicas = self.replicas().await?;
-            if let Some(root) = replicas.iter().find(|it| it.info.group == DEFAULT_GROUP) {
+            if let Some(root) = replicas.iter().find(|it| it.info.group == ROOT) {
                 root.await_collection().await;
             }
         }

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use quorate_node::directory::COORDINATORS;
-use quorate_node::kafka::groups::transactions::{Ending, Hold, Participant, Ticket, Verdict};
-use quorate_node::kafka::groups::{Command, Reply, Request};
-use quorate_node::kafka::transactions::{Delivery, Unfinished};
-use quorate_node::kafka::{KafkaRequest, KafkaResponse};
+use crate::groups::transactions::{Ending, Hold, Participant, Ticket, Verdict};
+use crate::groups::{Command, Reply, Request};
+use crate::transactions::{Delivery, Unfinished};
+use crate::{KafkaRequest, KafkaResponse};
+use quorate_multiraft::directory::COORDINATORS;
 
 use super::{Catalog, EventLoop, Failure};
-use crate::clock;
-use crate::node_client::NodeClient;
+use crate::KafkaClient;
 
-impl NodeClient {
+impl KafkaClient {
     /// Delivers a verdict to all participants of its transaction, and then asks the coordinator to complete it.
     ///
     /// The result gives the coordinator's reply. It need not be awaited: later requests from this node follow it.
@@ -47,7 +46,7 @@ impl NodeClient {
     /// What the leaders on this node want done; none if the node has stopped.
     pub async fn unfinished_transactions(&self, with_doubts: bool) -> Option<Unfinished> {
         let mut all = Unfinished::default();
-        for number in 0..=self.event_loops().running().len() as u32 {
+        for number in 0..self.loop_count() {
             let request = KafkaRequest::Unfinished { with_doubts };
             let some = match self.post_kafka(EventLoop(number), request).await {
                 Ok(KafkaResponse::Unfinished(some)) => some,
@@ -89,7 +88,7 @@ impl NodeClient {
         let (ticket, mut asked, mut answers) = (ending.verdict.ticket, Vec::new(), Vec::new());
         for participant in &ending.participants {
             if let Delivery::Ask(event_loop, request) =
-                Delivery::of_recall(ticket, participant, catalog.directory(), clock::steady())
+                Delivery::of_recall(ticket, participant, catalog.directory(), self.steady_time())
             {
                 asked.push(self.post_kafka(event_loop, *request));
             }
@@ -109,7 +108,7 @@ impl NodeClient {
     /// Asks all participants together. One that fails does not keep the others waiting.
     async fn deliver(&self, verdict: Verdict, participants: &[Participant]) -> Result<(), Failure> {
         let plan = |catalog: &Catalog| -> Vec<_> {
-            let (directory, at) = (catalog.directory(), clock::steady());
+            let (directory, at) = (catalog.directory(), self.steady_time());
             participants.iter().map(|it| Delivery::of(verdict, it, directory, at)).collect()
         };
         let mut deliveries = plan(&self.cached_catalog());

@@ -4,14 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_frontend::eventual::machine::{
-    Command as OnKey, Error, Reply as KeyReply, Response, Type,
-};
-use quorate_frontend::eventual::{self, EventualClient};
 use quorate_redis::collection::Part;
 use quorate_redis::command::Kind;
 use quorate_redis::reply::ANSWER_BYTES_MAX;
 use quorate_redis::{Refusal, Reply, pattern};
+use quorate_redis_eventual::machine::{Command as OnKey, Error, Reply as KeyReply, Response, Type};
+use quorate_redis_eventual::{self as eventual, EventualClient};
 
 use super::plan::{Plan, Shape};
 use crate::access::Access;

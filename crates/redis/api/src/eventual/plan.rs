@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_frontend::eventual::machine::Command as OnKey;
 use quorate_redis::Command;
 use quorate_redis::collection::{Collection, HashAction, Named, Part};
 use quorate_redis::command::{Expiry, Kind, Set, SetCondition};
 use quorate_redis::reserved::Prefixes;
+use quorate_redis_eventual::machine::Command as OnKey;
 
 use crate::answer::Form;
 use crate::commands::spec::{Category, Flag, Spec};

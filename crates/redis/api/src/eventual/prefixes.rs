@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_frontend::eventual::{
-    Change, ChangeError, Directory, EventualClient, EventualPrefix, PrefixState,
-};
 use quorate_redis::all_keys::AllKeys;
 use quorate_redis::{Reply, SlotRange};
+use quorate_redis_eventual::{
+    Change, ChangeError, Directory, EventualClient, EventualPrefix, PrefixState,
+};
 use quorate_redis_transaction::ScriptSite;
 use tokio::time::sleep;
 

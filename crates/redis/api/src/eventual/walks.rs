@@ -6,11 +6,11 @@ use std::iter::successors;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_frontend::eventual::machine::{Command as OnKey, Reply as KeyReply, Request};
 use quorate_rdb::Element;
 use quorate_redis::command::Kind;
 use quorate_redis::database::Database;
 use quorate_redis::{Slot, SlotRange, pattern};
+use quorate_redis_eventual::machine::{Command as OnKey, Reply as KeyReply, Request};
 
 use super::execute::{EventualKeys, Failure, kind_of};
 use crate::answer::Form;

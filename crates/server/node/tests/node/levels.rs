@@ -13,6 +13,7 @@ use quorate_node::members::MemberInfo;
 use quorate_node::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, Durable, Timer};
 use quorate_raft::{self as raft, Handshake, Membership, Message, Outcome, Record, Term};
+use quorate_redis_duties::CreateSlots;
 
 use super::{Deeds, Driven, GROUPS, put_of};
 
@@ -147,7 +148,7 @@ fn a_member_with_replicas_of_shards_is_not_removed() {
     }
     assert!(raises(&mut node, 4));
     acknowledge(&mut node, NodeId(2), 1);
-    let create = RequestBody::CreateHashKeyspace { shards: 2, replicas: 0 };
+    let create = CreateSlots { shards: 2, replicas: 0 }.into();
     node.ask(5, NodeRequest::new(GROUPS[0], create));
     acknowledge(&mut node, NodeId(2), 1);
     node.ask(6, NodeRequest::new(GROUPS[0], remove()));

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::{GroupId, Host, Input, Mutants, NodeId, RequestId, Visible, World};
-use quorate_node::event_loops::LoopRequest;
+use quorate_duties::event_loops::Drain;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, Durable, Envelope, Node, Record, Timer};
 use quorate_raft as raft;
@@ -276,8 +276,7 @@ fn a_node_that_begins_to_stop_during_a_transfer_tells_no_second_node_to_campaign
         cluster.run(2 * SECOND);
         let leader = cluster.leaders()[&GroupId(1)];
         let to = NodeId((leader.0 - 1 + distance) % NODES + 1);
-        let bodies =
-            [RequestBody::TransferLeadership { to }, RequestBody::Loops(LoopRequest::Drain)];
+        let bodies = [RequestBody::TransferLeadership { to }, Drain.into()];
         for (id, body) in (1..).map(RequestId).zip(bodies) {
             cluster.step(leader, Input::Ask { id, request: NodeRequest::new(GroupId(1), body) });
         }

@@ -7,6 +7,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_keyspace::KafkaClient;
 use tokio::time::sleep;
 
 use super::text;
@@ -27,7 +28,7 @@ pub(super) async fn held<T>(
     }
     let holder = RandomState::new().hash_one(0);
     let hold = |time| async move {
-        let count = node.hold_commits(holder, time).await;
+        let count = KafkaClient::new(node).hold_commits(holder, time).await;
         count.map_err(|_| "a shard of Kafka's coordinators does not answer".to_owned())
     };
     let renew = async {
@@ -50,6 +51,6 @@ pub(super) async fn held<T>(
 }
 
 async fn has_transactions(node: &NodeClient) -> Result<bool, String> {
-    let catalog = node.catalog(true).await.map_err(text)?;
+    let catalog = KafkaClient::new(node).catalog(true).await.map_err(text)?;
     Ok(catalog.has_transactions() && !catalog.coordinators.is_empty())
 }

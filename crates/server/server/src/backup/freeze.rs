@@ -11,6 +11,7 @@ use quorate_node::exports::StateInfo;
 use quorate_redis::cross_shard::{AfterRun, Granted, Run, Step, TransactionId};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::{Refusal, Reply, SlotRange};
+use quorate_redis_duties::SlotsClient;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -37,7 +38,7 @@ struct Participant {
 impl Freeze {
     /// Checks that each shard can be locked by itself. A long script or a dead shard would keep the others locked in vain.
     pub(super) async fn prepare(node: &NodeClient) -> Result<Self, String> {
-        let shards = node.shards().await.map_err(|error| error.to_string())?;
+        let shards = SlotsClient(node).shards().await.map_err(|error| error.to_string())?;
         let probes = shards.iter().map(|shard| Freeze::of(node, [shard.slots]).probe());
         probes.collect::<JoinSet<_>>().join_all().await.into_iter().collect::<Result<(), _>>()?;
         Ok(Freeze::of(node, shards.iter().map(|shard| shard.slots)))
@@ -113,7 +114,7 @@ impl Participant {
     async fn ask(&self, step: Step) -> Result<Reply, String> {
         let shard = self.slots.first;
         loop {
-            match self.node.command_slot(shard, step.clone().to(shard, self.id)).await {
+            match SlotsClient(&self.node).command(shard, step.clone().to(shard, self.id)).await {
                 Ok(Reply::Refused(Refusal::Locked)) => {}
                 outcome => return outcome.map_err(|error| self.failed(&error.to_string())),
             }

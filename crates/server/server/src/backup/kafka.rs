@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorate_frontend::vitals::Vitals;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_node::directory::{Directory, Kind};
 use quorate_node::exports::{Selection, StateInfo};
 use quorate_node::health::NodeReport;
@@ -33,7 +34,8 @@ struct Terms(BTreeMap<u32, u64>);
 impl Offsets {
     /// Opens the session for [`Offsets::take`], if there are coordinators. It fails if a shard has no majority.
     pub(super) async fn prepare(views: &Views, vitals: &Vitals) -> Result<Option<Session>, String> {
-        if views.node.catalog(true).await.map_err(text)?.coordinators.is_empty() {
+        if KafkaClient::new(&views.node).catalog(true).await.map_err(text)?.coordinators.is_empty()
+        {
             return Ok(None);
         }
         let root = views.node.backup().await.map_err(text)?;
@@ -51,7 +53,8 @@ impl Offsets {
         vitals: &Vitals,
         session: Option<Session>,
     ) -> Result<Self, String> {
-        if views.node.catalog(true).await.map_err(text)?.coordinators.is_empty() {
+        if KafkaClient::new(&views.node).catalog(true).await.map_err(text)?.coordinators.is_empty()
+        {
             return Ok(Offsets::default());
         }
         let session = session.ok_or("Kafka's coordinators have just been created")?;

@@ -3,20 +3,17 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use quorate_etcd_keyspace::client::RangesClient;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::store::PageRequest;
-use quorate_node::DEFAULT_GROUP;
 use quorate_node::backup::Backup;
-use quorate_node::event_loops::LoopRequest;
-use quorate_node::exports::{BackupRequest, Selection};
+use quorate_node::exports::{GetSources, Salvage, Selection};
 use quorate_node::ranges::salvage::Source;
 use quorate_node::ranges::{KeyMap, RangesRequest};
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use tokio::task::{JoinSet, spawn_blocking};
 
 use super::session::{Session, View};
 use super::{Manifest, Taken, directory_of, states_of, text};
-use crate::event_loops::request;
 
 /// Why a backup is salvaged.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,10 +37,7 @@ pub(super) async fn take(
         views.extend(more);
     }
     let sources = sources(node, before).await?;
-    let root = match ask(node, BackupRequest::Salvage(sources)).await? {
-        NodeResponse::Backup(backup) => backup.map_err(text)?,
-        other => unreachable!("a loop was asked for a backup, and answered {other:?}"),
-    };
+    let root = node.call(Salvage(sources)).await.flatten().map_err(text)?;
     let views = newest_readable(&session, views).await;
     let mut manifest = Manifest::salvaged(&root, &states_of(&views));
     let missing = manifest.missing().next();
@@ -63,14 +57,9 @@ pub(super) async fn take(
 
 /// This node's sound replicas of etcd's shards, and the other shards that some member answers for.
 async fn sources(node: &NodeClient, before: &Backup) -> Result<Vec<Source>, String> {
-    let NodeResponse::Sources(mut sources) = ask(node, BackupRequest::Sources).await? else {
-        unreachable!("a loop was asked for its sources");
-    };
-    for other in node.event_loops().running() {
-        let answer = other.node.ask(request(LoopRequest::Backup(BackupRequest::Sources))).await;
-        if let Ok(NodeResponse::Sources(more)) = answer {
-            sources.extend(more);
-        }
+    let mut sources = Vec::new();
+    for event_loop in node.loops() {
+        sources.extend(node.call_loop(event_loop, GetSources).await.unwrap_or_default());
     }
     let check = move || {
         sources.retain(|source| source.check().is_ok());
@@ -89,12 +78,9 @@ async fn sources(node: &NodeClient, before: &Backup) -> Result<Vec<Source>, Stri
             keys_only: false,
         };
         let read = RangesRequest::Page(read);
-        let (node, source) = (node.clone(), Source::remote(group, before, node.fetch()));
-        probes.spawn(async move {
-            let answer =
-                node.pass_on(NodeRequest::new(DEFAULT_GROUP, RequestBody::Ranges(read))).await;
-            matches!(answer, Ok(NodeResponse::Ranges(Ok(_)))).then_some(source)
-        });
+        let (node, source) =
+            (node.clone(), Source::remote(group, before, RangesClient(node).fetch()));
+        probes.spawn(async move { matches!(node.call(read).await, Ok(Ok(_))).then_some(source) });
     }
     sources.extend(probes.join_all().await.into_iter().flatten());
     Ok(sources)
@@ -120,8 +106,4 @@ async fn is_readable(session: &Session, view: &View) -> bool {
             end => return end.is_ok(),
         }
     }
-}
-
-async fn ask(node: &NodeClient, asked: BackupRequest) -> Result<NodeResponse, String> {
-    node.pass_on(request(LoopRequest::Backup(asked))).await.map_err(text)
 }

@@ -13,16 +13,14 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Revision;
 use quorate_node::error::Error;
-use quorate_node::event_loops::LoopRequest;
-use quorate_node::exports::{BackupRequest, Exported, Selection, StateInfo};
-use quorate_node::service::{Member, NodeResponse};
+use quorate_node::exports::{Export, ExportEventual, Exported, KeepHistory, Selection, StateInfo};
+use quorate_node::service::Member;
 use quorate_runtime::{Routes, tasks};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::change_tickets::ChangeTickets;
 use crate::config::HttpUrl;
-use crate::event_loops::request;
 use crate::peer_rpc;
 
 /// For how long a member keeps the views of a backup without a request.
@@ -131,9 +129,8 @@ impl Views {
                 answer.states = self.keep(request.number, self.export(selection).await?).await?;
             }
             Some(Operation::ExportEventual(())) => {
-                let export = self::request(LoopRequest::Backup(BackupRequest::ExportEventual));
                 answer.states =
-                    self.keep(request.number, exported(self.node.pass_on(export).await?)).await?;
+                    self.keep(request.number, self.node.call(ExportEventual).await?).await?;
             }
             Some(Operation::Read(chunk)) => match self.read(request.number, chunk).await {
                 Ok(chunk) => answer.chunk = chunk,
@@ -200,19 +197,11 @@ impl Views {
         change(&mut backups);
         let kept = backups.values().map(|held| held.kept_revision).min();
         // A node that has stopped compacts nothing.
-        self.node
-            .pass_on(request(LoopRequest::Backup(BackupRequest::KeepHistory(kept))))
-            .await
-            .ok();
+        self.node.call(KeepHistory(kept)).await.ok();
     }
 
     async fn export(&self, selection: Selection) -> Result<Vec<Exported>, Error> {
-        let export = || request(LoopRequest::Backup(BackupRequest::Export(selection)));
-        let mut views = exported(self.node.pass_on(export()).await?);
-        for other in self.node.event_loops().running() {
-            views.extend(exported(other.node.ask(export()).await.map_err(|_| Error::Stopped)?));
-        }
-        Ok(views)
+        Ok(self.node.call_loops(Export(selection)).await?.concat())
     }
 
     async fn read(&self, backup: u64, chunk: ChunkId) -> Result<Option<Bytes>, String> {
@@ -222,13 +211,6 @@ impl Views {
         let view = view.ok_or("the member has restarted, or was cut off for too long")?;
         let read = tokio::task::spawn_blocking(move || view.chunk(chunk.number)).await;
         read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
-    }
-}
-
-pub(crate) fn exported(answer: NodeResponse) -> Vec<Exported> {
-    match answer {
-        NodeResponse::Exports(views) => views,
-        other => unreachable!("a loop was asked for views, and answered {other:?}"),
     }
 }
 

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use quorate_core::{CollectMap, GroupId, NodeId};
+use quorate_duties::replicas::LocalReplica;
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::replicas::LocalReplica;
 use quorate_frontend::vitals::Vitals;
 use quorate_node::care::{Position, Task};
 use quorate_node::error::Error;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use quorate_core::GroupId;
+use quorate_duties::replicas::LocalReplica;
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::replicas::LocalReplica;
 use quorate_node::care::{Answer, Task};
 use quorate_raft::Index;
 use quorate_runtime::tasks;

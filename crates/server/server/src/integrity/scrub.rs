@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use quorate_duties::replicas::LocalReplica;
 use quorate_engine::{EngineError, Scrub};
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::replicas::LocalReplica;
 use quorate_frontend::vitals::Vitals;
 use quorate_node::care::{Answer, Task};
 use quorate_node::error::Error;

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::{Host, Input, NodeId, RequestId, Visible, World};
+use quorate_duties::Call;
 use quorate_node::backup::Backup;
-use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
-use quorate_node::exports::{BackupRequest, Exported, Selection};
+use quorate_node::event_loops::{EventLoop, Follow, GetRoot, RootState};
+use quorate_node::exports::{Export, ExportEventual, Exported, GetSources, Salvage, Selection};
 use quorate_node::members::MemberInfo;
 use quorate_node::ranges::salvage::Source;
-use quorate_node::service::NodeResponse;
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{self as node, DEFAULT_GROUP, Node, Record, Timer};
 use quorate_raft as raft;
 use quorate_runtime::DriverError;
@@ -20,9 +21,8 @@ use quorate_storage::data_dir::{self, DataDir};
 use quorate_storage::vfs::DiskVfs;
 
 use super::{RebuildError, swap};
-use crate::backup::views::exported;
 use crate::engines::{EngineResources, EnginesError};
-use crate::event_loops::{loop_dir, request};
+use crate::event_loops::loop_dir;
 use crate::node::ServerError;
 use crate::recovery::{self, draw_log_id};
 use crate::{founders, wal_dir};
@@ -95,9 +95,7 @@ impl Replayed {
         let resources = EngineResources::new(&Arc::default(), 0);
         let mut first = Loop::open(data_dir, config.clone(), &resources, entries)?;
         first.catch_up()?;
-        let NodeResponse::Root(root) = first.ask(LoopRequest::Root) else {
-            unreachable!("the first loop has root");
-        };
+        let root = first.ask(GetRoot);
         let mut loops = vec![first];
         for number in 1..root.event_loops().unwrap_or(1) {
             let path = loop_dir(path, number);
@@ -107,7 +105,7 @@ impl Replayed {
                 let event_loop = EventLoop(number);
                 let config = node::Config { groups: Vec::new(), event_loop, ..config.clone() };
                 let mut other = Loop::open(data_dir, config, &resources, entries)?;
-                other.ask(LoopRequest::Follow(root.clone()));
+                other.ask(Follow(root.clone()));
                 other.catch_up()?;
                 loops.push(other);
             }
@@ -118,17 +116,12 @@ impl Replayed {
 
     /// Views of the replicas of etcd's shards.
     pub(super) fn sources(&mut self) -> Vec<Source> {
-        let sources = |it: &mut Loop| match it.ask(LoopRequest::Backup(BackupRequest::Sources)) {
-            NodeResponse::Sources(sources) => sources,
-            other => unreachable!("a loop was asked for its sources, and answered {other:?}"),
-        };
-        self.loops.iter_mut().flat_map(sources).collect()
+        self.loops.iter_mut().flat_map(|it| it.ask(GetSources)).collect()
     }
 
     /// Views of the replicas of all other shards.
     pub(super) fn export(&mut self) -> Vec<Exported> {
-        let export = LoopRequest::Backup(BackupRequest::Export(Selection::All));
-        self.loops.iter_mut().flat_map(|it| exported(it.ask(export.clone()))).collect()
+        self.loops.iter_mut().flat_map(|it| it.ask(Export(Selection::All))).collect()
     }
 
     pub(super) fn id(&self) -> quorate_core::NodeId {
@@ -137,15 +130,12 @@ impl Replayed {
 
     /// A view of the eventual keys, if there are some.
     pub(super) fn export_eventual(&mut self) -> Vec<Exported> {
-        exported(self.loops[0].ask(LoopRequest::Backup(BackupRequest::ExportEventual)))
+        self.loops[0].ask(ExportEventual)
     }
 
     /// A view of root, with etcd's keys from these sources.
     pub(super) fn salvage(&mut self, sources: Vec<Source>) -> Result<Backup, RebuildError> {
-        match self.loops[0].ask(LoopRequest::Backup(BackupRequest::Salvage(sources))) {
-            NodeResponse::Backup(root) => root.map_err(|it| RebuildError::Unusable(it.to_string())),
-            other => unreachable!("a loop was asked for a backup, and answered {other:?}"),
-        }
+        self.loops[0].ask(Salvage(sources)).map_err(|it| RebuildError::Unusable(it.to_string()))
     }
 
     /// The term and the index of the last entry that root has applied.
@@ -231,9 +221,12 @@ impl Loop {
         }
     }
 
-    fn ask(&mut self, asked: LoopRequest) -> NodeResponse {
-        let answer = self.step(Input::Ask { id: RequestId(1), request: request(asked) });
-        answer.expect("these requests are answered in their own step")
+    fn ask<C: Call>(&mut self, call: C) -> C::Reply {
+        let request = NodeRequest::new(DEFAULT_GROUP, call.into());
+        let answer = self.step(Input::Ask { id: RequestId(1), request });
+        answer
+            .and_then(|it| it.into_reply::<C>().ok())
+            .expect("these calls are answered in their own step")
     }
 
     fn step(&mut self, input: Input<Node>) -> Option<NodeResponse> {

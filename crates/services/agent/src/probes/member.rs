@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId, Response};
-use quorate_node::error::Error;
 use quorate_registry::probing::{self, MEMBER_TTL_SECONDS};
+use quorate_root::error::Error;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 

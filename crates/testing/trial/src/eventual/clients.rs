@@ -85,7 +85,7 @@ pub(super) fn submit(
     request: EventualRequest,
     clients: &mut Clients<'_, Node>,
 ) -> Option<RequestId> {
-    clients.ask(node, NodeRequest::new(DEFAULT_GROUP, RequestBody::Eventual(Box::new(request))))
+    clients.ask(node, NodeRequest::new(DEFAULT_GROUP, request.into()))
 }
 
 pub(super) fn ask(
@@ -100,8 +100,8 @@ pub(super) fn ask(
 }
 
 pub(super) fn response_in(response: NodeResponse) -> Option<Response> {
-    let NodeResponse::Eventual(response) = response else { return None };
-    if let EventualResponse::Keys(response) = *response { Some(response) } else { None }
+    let response = response.reply::<EventualRequest>().cloned()?;
+    if let EventualResponse::Keys(response) = response { Some(response) } else { None }
 }
 
 /// Root's leader, as far as the running nodes know.

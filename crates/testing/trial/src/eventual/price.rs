@@ -11,10 +11,12 @@ use bytes::Bytes;
 use quorate_core::{NodeId, RequestId};
 use quorate_node::eventual::machine as eventual;
 use quorate_node::levels::LEVEL;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis::command::{Expiry, Set, SetCondition};
 use quorate_redis::{Command, Reply, Slot};
+use quorate_redis_duties::CreateSlots;
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Time, Workload};
 
 use super::NODES;
@@ -136,7 +138,7 @@ impl Measurement {
         if !members::directory(&clients.cluster()).shards().is_empty() {
             self.is_ready = declare(&Vec::from_iter(prefixes), clients);
         } else if let Some(leader) = leader(&clients.cluster()) {
-            let body = RequestBody::CreateHashKeyspace { shards: SHARDS, replicas: REPLICAS };
+            let body = CreateSlots { shards: SHARDS, replicas: REPLICAS }.into();
             clients.ask(leader, NodeRequest::new(DEFAULT_GROUP, body));
         }
         if clients.now().since_start() < CUT_AT {
@@ -200,10 +202,10 @@ impl Workload<Node> for Measurement {
     ) {
         let Some(open) = self.open.remove(&id) else { return };
         let latency = clients.now() - open.sent_at;
-        let is_nil = match response {
-            NodeResponse::Slot(Ok(Reply::Refused(_)) | Err(_)) => return,
-            NodeResponse::Slot(Ok(reply)) => matches!(reply, Reply::Missing),
-            other => match response_in(other) {
+        let is_nil = match response.reply::<SlotCommand>() {
+            Some(Ok(Reply::Refused(_)) | Err(_)) => return,
+            Some(Ok(reply)) => matches!(reply, Reply::Missing),
+            None => match response_in(response) {
                 Some(Ok(reply)) => reply == eventual::Reply::Value(None),
                 _ => return,
             },

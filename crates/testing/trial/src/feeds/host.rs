@@ -10,13 +10,15 @@ use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId, UnixMillis};
+use quorate_duties::event_loops::GetCluster;
+use quorate_duties::event_loops::Propose;
 use quorate_feed_relay::{DirectoryChange, Host, Interruption};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, Response};
 use quorate_kv::watch::{History, Known};
 use quorate_node::directory::{Directory, Feed};
 use quorate_node::error::Error;
-use quorate_node::event_loops::{EventLoop, LoopRequest};
+use quorate_node::event_loops::EventLoop;
 use quorate_node::kafka::log::{self, Routed};
 use quorate_node::kafka::{KafkaRequest, KafkaResponse};
 use quorate_node::ranges::remote::{self, Fetch};
@@ -24,6 +26,7 @@ use quorate_node::ranges::{RangesReply, RangesRequest};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody, Status};
 use quorate_node::{DEFAULT_GROUP, Failure, Node};
 use quorate_redis::Slot;
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Clients, Machines};
 use tokio::sync::oneshot;
 
@@ -191,7 +194,9 @@ impl Machine {
         let read = match self.ask(body).await? {
             NodeResponse::Done { outcome, .. } => return outcome,
             NodeResponse::LongRead(read) => read,
-            NodeResponse::Ranges(Ok(RangesReply::LongRange(read))) => read.read_by(self.fetch()),
+            ref it if let Some(Ok(RangesReply::LongRange(read))) = it.reply::<RangesRequest>() => {
+                read.clone().read_by(self.fetch())
+            }
             other => panic!("a command or a query is answered with {other:?}"),
         };
         self.with_fetches(move || read.gather()).await.map(Response::Range)
@@ -215,11 +220,8 @@ impl Machine {
             *lock(&self.fetched) = Fetched { answers: answers.clone(), ..Fetched::default() };
             let result = work();
             let Some(request) = lock(&self.fetched).missing.take() else { return result };
-            let answer = self.ask(RequestBody::Ranges(request)).await;
-            answers.push(answer.and_then(|response| match response {
-                NodeResponse::Ranges(outcome) => outcome,
-                other => panic!("a read of shards is answered with {other:?}"),
-            }));
+            let answer = self.ask(request.into()).await;
+            answers.push(answer.and_then(|it| it.into_reply::<RangesRequest>()?));
         }
     }
 
@@ -263,21 +265,14 @@ impl Host for Machine {
         if is_linearizable {
             self.catch_up().await?;
         }
-        let response = self.ask(RequestBody::Kafka(Box::new(KafkaRequest::Cluster))).await?;
-        let NodeResponse::Kafka(response) = response else {
-            panic!("{response:?} is no directory")
-        };
-        let KafkaResponse::Cluster(cluster) = *response else {
-            panic!("{response:?} is no directory")
-        };
-        Ok(cluster.directory)
+        Ok(self.ask(GetCluster.into()).await?.into_reply::<GetCluster>()?.directory)
     }
 
     async fn change_directory(&self, change: DirectoryChange<'_>) -> Result<bool, Error> {
         loop {
             let directory = self.directory(true).await?;
             let Some(next) = change(&directory) else { return Ok(false) };
-            match self.execute(RequestBody::Loops(LoopRequest::Propose(next))).await {
+            match self.execute(Propose(next).into()).await {
                 Err(Error::Store(StoreError::DirectoryChanged)) => {}
                 outcome => return outcome.map(|_| true),
             }
@@ -312,10 +307,9 @@ impl Host for Machine {
         slot: Slot,
         command: quorate_redis::Command,
     ) -> Result<quorate_redis::Reply, Error> {
-        match self.ask(RequestBody::Slot { slot, command, at: self.now() }).await? {
-            NodeResponse::Slot(outcome) => outcome,
-            other => panic!("a Redis command is answered with {other:?}"),
-        }
+        self.ask(SlotCommand { slot, command, at: self.now() }.into())
+            .await?
+            .into_reply::<SlotCommand>()?
     }
 
     async fn command_partition(
@@ -327,9 +321,11 @@ impl Host for Machine {
             request: log::Request::Routed(group, command),
             at: self.now(),
         };
-        let response = self.ask_loop(event_loop, RequestBody::Kafka(Box::new(request))).await;
-        let Ok(NodeResponse::Kafka(response)) = response else { return Err(Failure::Unknown) };
-        let KafkaResponse::Partition(reply) = *response else {
+        let response = self.ask_loop(event_loop, request.into()).await;
+        let Ok(response) = response.and_then(NodeResponse::into_reply::<KafkaRequest>) else {
+            return Err(Failure::Unknown);
+        };
+        let KafkaResponse::Partition(reply) = response else {
             panic!("{group} answers {response:?}")
         };
         reply
@@ -348,10 +344,9 @@ impl Host for Machine {
 }
 
 fn is_to_a_shard(body: &RequestBody) -> bool {
-    match body {
-        RequestBody::Kafka(request) => matches!(**request, KafkaRequest::Partition { .. }),
-        _ => matches!(body, RequestBody::Slot { .. } | RequestBody::Ranges(_)),
-    }
+    matches!(body.call(), Some(KafkaRequest::Partition { .. }))
+        || body.call::<SlotCommand>().is_some()
+        || body.call::<RangesRequest>().is_some()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -17,6 +17,8 @@ use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_raft::{Membership, Raft};
 use quorate_redis::command::{Expiry, Set, SetCondition};
 use quorate_redis::{Reply, Slot};
+use quorate_redis_duties::SlotCommand;
+use quorate_redis_duties::SplitSlots;
 use quorate_sim::{Clients, Cluster, Machines, Plan, Rng, Workload};
 
 use super::ending::Stage;
@@ -219,11 +221,7 @@ impl Feeds {
                 .iter()
                 .find(|it| it.slots().contains(&at.number()) && shards.len() < SHARDS_MAX)
             {
-                ask(
-                    machine,
-                    RequestBody::SplitShard { group: shard.group(), at: Some(at) },
-                    clients,
-                );
+                ask(machine, SplitSlots { group: shard.group(), at: Some(at) }.into(), clients);
             }
         }
         let request = match clients.rng().below(20) {
@@ -241,7 +239,7 @@ impl Feeds {
             }
             _ => return,
         };
-        ask(machine, RequestBody::Ranges(request), clients);
+        ask(machine, request.into(), clients);
     }
 
     /// Runs each task where production does. While faults strike, tasks also linger, run elsewhere, and are dropped.
@@ -375,7 +373,9 @@ impl Workload<Node> for Feeds {
             return self.tasks.run(clients);
         };
         let (is_redis, count) = match response {
-            NodeResponse::Slot(Ok(Reply::Integer(count))) => (true, count),
+            _ if let Some(Ok(Reply::Integer(count))) = response.reply::<SlotCommand>() => {
+                (true, *count)
+            }
             NodeResponse::Done { outcome: Ok(Response::Put(put)), .. } => {
                 (false, put.prev_kv.map_or(0, |it| it.version) + 1)
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_node::DEFAULT_GROUP;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_redis::blocking::{Block, Poll, WaiterId};
 use quorate_redis::collection::{Collection, End, ListAction};
 use quorate_redis::command::Kind;
@@ -12,6 +12,7 @@ use quorate_redis::cross_shard::{self, TransactionId};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::slot::Position;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
+use quorate_redis_duties::SlotCommand;
 
 use super::script::{Stage, Step};
 use super::{choose_leader, create_shard, now};
@@ -31,8 +32,9 @@ pub(super) const WHOLE_SHARD_WRITE: &[Step] = &[
     ("a write of the whole shard is executed", |it| {
         run_rivals(it);
         let command = Command::Clear { from: Position::START, upto: Slot::LAST, limit: 1 };
-        it.ask(it.notes.victim, RequestBody::Slot { slot: Slot::FIRST, command, at: now(it) });
-        matches!(it.notes.answer, Some(NodeResponse::Slot(Ok(Reply::Counted { .. }))))
+        it.ask(it.notes.victim, SlotCommand { slot: Slot::FIRST, command, at: now(it) }.into());
+        let reply = it.notes.answer.as_ref().and_then(NodeResponse::reply::<SlotCommand>);
+        matches!(reply, Some(Ok(Reply::Counted { .. })))
     }),
 ];
 
@@ -66,6 +68,6 @@ fn run_rivals(stage: &mut Stage<'_, '_>) {
         }
         _ => Block::Leave(id).into(),
     };
-    let body = RequestBody::Slot { slot, command, at: now(stage) };
+    let body = SlotCommand { slot, command, at: now(stage) }.into();
     stage.clients.ask(stage.notes.victim, NodeRequest::new(DEFAULT_GROUP, body));
 }

@@ -354,10 +354,12 @@ impl Workload<Node> for Group {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let (NodeResponse::Kafka(response), Some(open)) = (response, self.open.remove(&id)) else {
+        let (Some(response), Some(open)) =
+            (response.reply::<KafkaRequest>().cloned(), self.open.remove(&id))
+        else {
             return;
         };
-        let KafkaResponse::Coordinator(result) = *response else {
+        let KafkaResponse::Coordinator(result) = response else {
             panic!("a coordinator answers {response:?}")
         };
         if let Err(violation) = self.on_reply(&open, result) {

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_duties::event_loops::Propose;
 use quorate_node::directory::{
     COORDINATOR_KEYSPACE, COORDINATORS, Directory, Kind, ShardEntry, TOPIC_REPLICAS,
 };
-use quorate_node::event_loops::LoopRequest;
 use quorate_node::kafka::{KafkaRequest, KafkaResponse, Leader};
 use quorate_node::levels::KAFKA;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
@@ -55,7 +55,7 @@ pub(super) fn ask(
     request: KafkaRequest,
     clients: &mut Clients<'_, Node>,
 ) -> Option<RequestId> {
-    clients.ask(node, NodeRequest::new(DEFAULT_GROUP, RequestBody::Kafka(Box::new(request))))
+    clients.ask(node, NodeRequest::new(DEFAULT_GROUP, request.into()))
 }
 
 /// The event loop of a machine that takes the requests for a shard.
@@ -135,7 +135,7 @@ impl Operator {
         } else {
             draw_topic_change(&directory, &root, clients)?
         };
-        Some(RequestBody::Loops(LoopRequest::Propose(next)))
+        Some(Propose(next).into())
     }
 
     fn with_coordinators(&self, mut directory: Directory, root: &Membership) -> Option<Directory> {
@@ -249,8 +249,8 @@ impl Workload<Node> for Operator {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let NodeResponse::Kafka(response) = response else { return };
-        let KafkaResponse::Leaders(leaders) = *response else { return };
+        let Some(response) = response.reply::<KafkaRequest>().cloned() else { return };
+        let KafkaResponse::Leaders(leaders) = response else { return };
         let cluster = clients.cluster();
         let is_known =
             |group| leaders.get(&group).is_some_and(|it| self.is_leader(group, *it, &cluster));

@@ -233,10 +233,10 @@ impl Workload<Node> for Topics {
         _: &mut Clients<'_, Node>,
     ) {
         let (group, asked) = self.open.remove(&id).expect("a request is answered once");
-        let NodeResponse::Kafka(response) = response else {
+        let Some(response) = response.reply::<KafkaRequest>().cloned() else {
             panic!("{group} answers {response:?}")
         };
-        let KafkaResponse::Partition(answer) = *response else {
+        let KafkaResponse::Partition(answer) = response else {
             panic!("{group} answers {response:?}")
         };
         let watched = self.partitions.get_mut(&group).expect("it was asked");

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
 use quorate_node::Node;
+use quorate_node::kafka::KafkaRequest;
 use quorate_node::kafka::groups::transactions::State;
 use quorate_node::kafka::groups::{Command, Reply, Request};
 use quorate_node::levels::KAFKA_TRANSACTIONS;
@@ -212,9 +213,11 @@ impl Workload<Node> for Transactions {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let NodeResponse::Kafka(response) = response else { panic!("Kafka answers {response:?}") };
+        let Some(response) = response.reply::<KafkaRequest>().cloned() else {
+            panic!("Kafka answers {response:?}")
+        };
         self.world
-            .answer(self.open.remove(&id).expect("a request is answered once"), Some(*response));
+            .answer(self.open.remove(&id).expect("a request is answered once"), Some(response));
         self.run(clients);
     }
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
+use quorate_duties::event_loops::Propose;
 use quorate_kv::request::Command;
 use quorate_multiraft::health::NodeReport;
 use quorate_multiraft::recovery;
-use quorate_node::event_loops::LoopRequest;
 use quorate_node::levels::LEVEL;
 use quorate_node::ranges::RangesRequest;
 use quorate_node::service::{NodeResponse, RequestBody};
@@ -50,7 +50,7 @@ struct Scenario {
 impl Scenario {
     fn act(&mut self, clients: &mut Clients<'_, Node>) -> Option<RequestBody> {
         if self.ticks == 30 {
-            return Some(RequestBody::Ranges(RangesRequest::Begin { shards: 1, replicas: 1 }));
+            return Some(RangesRequest::Begin { shards: 1, replicas: 1 }.into());
         }
         let directory = members::directory(&clients.cluster());
         let shard = directory.ranges().first()?;
@@ -60,10 +60,7 @@ impl Scenario {
             55 => Some(RequestBody::Command(Command::Put(put("key".into(), "value".into())))),
             60 => {
                 self.engines[&owner].slow_down(50);
-                Some(RequestBody::Ranges(RangesRequest::Split {
-                    group: None,
-                    at: Some("b".into()),
-                }))
+                Some(RangesRequest::Split { group: None, at: Some("b".into()) }.into())
             }
             70 if self.restarts => {
                 clients.inflict(Fault::Crash { node: owner, down: TICK, mid_write: false });
@@ -88,7 +85,7 @@ impl Scenario {
                         .collect(),
                 };
                 let next = recovery::plan(&directory, request).ok()?.directory?;
-                Some(RequestBody::Loops(LoopRequest::Propose(next)))
+                Some(Propose(next).into())
             }
             _ => None,
         }

@@ -194,7 +194,7 @@ impl Contest {
             SHARDS_AT => {
                 let replicas = if self.case == Case::SlowConditions { 1 } else { 3 };
                 let begin = RangesRequest::Begin { shards: 4, replicas };
-                ask(clients, NodeId(1), RequestBody::Ranges(begin));
+                ask(clients, NodeId(1), begin.into());
                 0..0
             }
             // One is enough to raise the revision, and with it the floor.

@@ -194,11 +194,9 @@ impl Workload<Node> for Meter {
                 );
             }),
             (2, 0) => {}
-            (2, shards) => drop(ask(
-                clients,
-                NodeId(1),
-                RequestBody::Ranges(RangesRequest::Begin { shards, replicas: 3 }),
-            )),
+            (2, shards) => {
+                ask(clients, NodeId(1), RangesRequest::Begin { shards, replicas: 3 }.into());
+            }
             (_, shards) => {
                 assert_eq!(members::directory(&clients.cluster()).ranges().len(), shards as usize);
                 if self.setup.has_bad_link {

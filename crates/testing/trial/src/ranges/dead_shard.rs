@@ -104,7 +104,7 @@ impl Scenario {
         match self.ticks {
             30 => {
                 let begin = RangesRequest::Begin { shards: 4, replicas: 1 };
-                ask(clients, node, RequestBody::Ranges(begin));
+                ask(clients, node, begin.into());
             }
             80 => {
                 self.last = last_of_second(&clients.cluster());

@@ -106,8 +106,7 @@ impl Script {
             0 => after(3).map(|()| {
                 RequestBody::Command(Command::Put(requests::put("k".into(), "v".into())))
             })?,
-            1 => after(1)
-                .map(|()| RequestBody::Ranges(RangesRequest::Begin { shards: 1, replicas }))?,
+            1 => after(1).map(|()| RangesRequest::Begin { shards: 1, replicas }.into())?,
             2 => {
                 after(3)?;
                 let Roles { shard, from, to, .. } = *self.cast.insert(cast(clients)?);

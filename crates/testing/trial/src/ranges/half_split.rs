@@ -104,10 +104,10 @@ impl Workload<Node> for Scenario {
         }
         clients.wake_after(TICK, 0);
         let request = match self.ticks {
-            30 => RequestBody::Ranges(RangesRequest::Begin { shards: 1, replicas: 1 }),
+            30 => RangesRequest::Begin { shards: 1, replicas: 1 }.into(),
             60 => RequestBody::Command(Command::Put(put("key".into(), "value".into()))),
             // The ledger has forgotten the put, so root's log is idle.
-            120 => RequestBody::Ranges(RangesRequest::Split { group: None, at: Some("b".into()) }),
+            120 => RangesRequest::Split { group: None, at: Some("b".into()) }.into(),
             _ => return,
         };
         ask(clients, NodeId(1), request);

@@ -55,7 +55,7 @@ impl Workload<Node> for Scenario {
             ..RangeRequest::of(KeyRange::only(&write.key))
         };
         let body = match token {
-            BEGIN => RequestBody::Ranges(RangesRequest::Begin { shards: 1, replicas: 3 }),
+            BEGIN => RangesRequest::Begin { shards: 1, replicas: 3 }.into(),
             PUT => RequestBody::Command(Command::Put(write)),
             COMPACT => RequestBody::Command(Command::Compact(CompactRequest {
                 revision: Revision(5),
@@ -78,8 +78,9 @@ impl Workload<Node> for Scenario {
         response: NodeResponse,
         _: &mut Clients<'_, Node>,
     ) {
-        if let NodeResponse::Done { outcome: Err(error), .. } | NodeResponse::Ranges(Err(error)) =
-            response
+        let reply = response.reply::<RangesRequest>().cloned();
+        if let (NodeResponse::Done { outcome: Err(error), .. }, _) | (_, Some(Err(error))) =
+            (response, reply)
         {
             self.errors.push(error);
         }

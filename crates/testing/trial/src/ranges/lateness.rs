@@ -85,11 +85,7 @@ impl Workload<Node> for Scenario {
         }
         let (node, ticks) = (clients.any_machine(), self.ticks);
         if ticks == 30 && self.setting.has_shards {
-            ask(
-                clients,
-                node,
-                RequestBody::Ranges(RangesRequest::Begin { shards: 2, replicas: 3 }),
-            );
+            ask(clients, node, RangesRequest::Begin { shards: 2, replicas: 3 }.into());
         }
         if let Some(node) =
             leader(&clients.cluster()).filter(|_| ticks == 95 && self.setting.crashes)

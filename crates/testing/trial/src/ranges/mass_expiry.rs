@@ -52,14 +52,14 @@ impl Workload<Node> for Scenario {
         for node in clients.machines() {
             ask(clients, node, RequestBody::Tick);
             if self.ticks > 110 {
-                ask(clients, node, RequestBody::Ranges(RangesRequest::LastCommits));
+                ask(clients, node, RangesRequest::LastCommits.into());
             }
         }
         let Some(node) = clients.cluster().live().next().map(|(node, _)| node) else { return };
         match self.ticks {
             30 => {
                 let begin = RangesRequest::Begin { shards: 1, replicas: 1 };
-                ask(clients, node, RequestBody::Ranges(begin));
+                ask(clients, node, begin.into());
             }
             60 => {
                 let directory = members::directory(&clients.cluster());
@@ -79,11 +79,9 @@ impl Workload<Node> for Scenario {
     }
 
     fn reply(&mut self, _: NodeId, _: RequestId, it: NodeResponse, _: &mut Clients<'_, Node>) {
-        self.was_refused |= matches!(
-            it,
-            NodeResponse::Ranges(Err(Error::TooManyRequests))
-                | NodeResponse::Done { outcome: Err(Error::TooManyRequests), .. }
-        );
+        self.was_refused |=
+            matches!(it.reply::<RangesRequest>(), Some(Err(Error::TooManyRequests)))
+                || matches!(it, NodeResponse::Done { outcome: Err(Error::TooManyRequests), .. });
     }
 
     fn crashed(&mut self, _: NodeId, _: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {}

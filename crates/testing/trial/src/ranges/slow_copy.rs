@@ -83,7 +83,7 @@ impl Workload<Node> for Writer {
                 return;
             }
         };
-        ask(clients, NodeId(1), RequestBody::Ranges(request));
+        ask(clients, NodeId(1), request.into());
     }
 
     fn reply(

@@ -21,10 +21,11 @@ use quorate_redis::collection::{Collection, End, ListAction};
 use quorate_redis::command::{Expiry, UnixMillis};
 use quorate_redis::eviction::{Eviction, Policy, Settings};
 use quorate_redis::{Command, Refusal, Reply, Slot, Store};
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Clients, Cluster, Outcome, Plan, Workload};
 
-use super::census::CensusCarrier;
 use super::{CHECK_STEPS_MAX, SlotTrial, ask, has_moved, run};
+use crate::duties::Duties;
 use crate::ensemble::{Ensemble, Part, Tallies};
 
 /// The tokens of the wake-ups of these clients, and of their operator. The trial's own are lower.
@@ -66,7 +67,11 @@ pub fn judge_cache(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
         plan,
         None,
         |_| (),
-        |trial| Ensemble::of(cache(trial)).with(CensusCarrier::default()),
+        |trial| {
+            Ensemble::of(cache(trial)).with(Duties::new(Mutants::NONE, |node, _| {
+                quorate_redis_duties::key_counts::start(node)
+            }))
+        },
     )
 }
 
@@ -329,12 +334,12 @@ impl Workload<Node> for Cache {
             return self.trial.reply(node, id, response, clients);
         };
         let (number, input) = self.history[operation].input.clone();
-        match response {
-            NodeResponse::Slot(Ok(Reply::Refused(Refusal::OutOfMemory))) => {
+        match response.into_reply::<SlotCommand>().ok() {
+            Some(Ok(Reply::Refused(Refusal::OutOfMemory))) => {
                 self.count("writes without room", 1);
                 self.history.refused(operation);
             }
-            NodeResponse::Slot(Ok(reply)) if !has_moved(&reply) => {
+            Some(Ok(reply)) if !has_moved(&reply) => {
                 let value = value_in(&reply).filter(|_| input == Input::Read);
                 self.count("hits", value.is_some().into());
                 self.history.complete(operation, value, clients.now().0);
@@ -342,7 +347,7 @@ impl Workload<Node> for Cache {
                     self.unread.remove(&number);
                 }
             }
-            NodeResponse::Slot(Err(Error::TimedOut)) => self.history.unknown(operation),
+            Some(Err(Error::TimedOut)) => self.history.unknown(operation),
             _ => self.history.refused(operation),
         }
         SlotTrial::think(client, clients);

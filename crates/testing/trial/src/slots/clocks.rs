@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_duties::event_loops::SetClocks;
 use quorate_node::clock::Reading;
-use quorate_node::event_loops::LoopRequest;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{Config, DEFAULT_GROUP, Node};
 use quorate_redis::command::{Expiry, Set, SetCondition, UnixMillis};
 use quorate_redis::{Command, Reply};
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Clients, Cluster, Fault, Machines, Outcome, Plan, Workload};
 
 use super::{ask, machines, run_beside};
@@ -103,7 +104,7 @@ impl WrongClocks {
         };
         let steady = UnixMillis(clients.now().0 / 1_000_000);
         let system = UnixMillis((EPOCH_MS + steady.0).saturating_add_signed(ahead_ms));
-        let body = RequestBody::Loops(LoopRequest::Clock(Reading { steady, system }));
+        let body = SetClocks(Reading { steady, system }).into();
         clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body));
     }
 
@@ -201,8 +202,8 @@ impl Workload<Node> for WrongClocks {
         clients: &mut Clients<'_, Node>,
     ) {
         let Some(action) = self.open.remove(&(node, id)) else { return };
-        if let NodeResponse::Slot(Ok(reply)) = response {
-            self.check(action, &reply);
+        if let Some(Ok(reply)) = response.reply::<SlotCommand>() {
+            self.check(action, reply);
         }
         think(clients);
     }

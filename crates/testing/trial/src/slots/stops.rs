@@ -7,15 +7,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_duties::event_loops::Drain;
+use quorate_duties::event_loops::GetVotes;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, LeaseId, PutRequest};
 use quorate_node::error::Error;
-use quorate_node::event_loops::LoopRequest;
+use quorate_node::kafka::KafkaRequest;
 use quorate_node::kafka::KafkaResponse;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, DEFAULT_GROUP, Failure, Node};
 use quorate_raft::Raft;
 use quorate_redis::Slot;
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Clients, Cluster, Fault, Machines, Outcome, Plan, Ppm, Workload};
 
 use super::{KEYS, ask, has_keyspace, machines, run_beside};
@@ -114,7 +117,7 @@ impl PlannedStops {
             }
             Some(_) => {
                 self.write(clients);
-                (self.loops(), LoopRequest::Drain)
+                (self.loops(), RequestBody::from(Drain))
             }
             None if self.awaited.is_empty() && now < self.last_stop_at => {
                 self.machine = Some(clients.any_machine());
@@ -128,11 +131,11 @@ impl PlannedStops {
                 }
                 let versions = clients.cluster().live().map(|(_, node)| node.directory().version);
                 let directory_version = versions.max().unwrap_or(0).max(1);
-                (self.awaited.iter().copied().collect(), LoopRequest::Votes { directory_version })
+                (self.awaited.iter().copied().collect(), GetVotes { directory_version }.into())
             }
         };
         for node in loops {
-            clients.ask(node, NodeRequest::new(DEFAULT_GROUP, RequestBody::Loops(request.clone())));
+            clients.ask(node, NodeRequest::new(DEFAULT_GROUP, request.clone()));
         }
     }
 
@@ -206,12 +209,12 @@ impl Part for PlannedStops {
             return;
         }
         match response {
-            NodeResponse::Slot(Err(error)) => {
+            _ if let Some(Err(error)) = response.reply::<SlotCommand>() => {
                 self.complain(format!("a Redis client of {node} is told: {error}"))
             }
-            NodeResponse::Kafka(response) => {
+            _ if let Some(response) = response.reply::<KafkaRequest>() => {
                 // An event loop may have yet to hear of new coordinators. Clients repeat such a request, as they do with Kafka.
-                if let KafkaResponse::Coordinator(Err(failure)) = &**response
+                if let KafkaResponse::Coordinator(Err(failure)) = response
                     && *failure != Failure::NoShard
                 {
                     self.complain(format!("a group's member at {node} is told: {failure:?}"));
@@ -246,13 +249,9 @@ impl Workload<Node> for PlannedStops {
         clients: &mut Clients<'_, Node>,
     ) {
         self.puts.remove(&id);
-        match &response {
-            NodeResponse::Draining(remaining) if remaining.is_empty() => {
-                self.on_drained(node, clients)
-            }
-            NodeResponse::Votes(votes)
-                if votes.missing.is_empty() && self.stopping_since.is_none() =>
-            {
+        match (response.reply::<Drain>(), response.reply::<GetVotes>()) {
+            (Some(remaining), _) if remaining.is_empty() => self.on_drained(node, clients),
+            (_, Some(votes)) if votes.missing.is_empty() && self.stopping_since.is_none() => {
                 self.awaited.remove(&node);
             }
             _ => {}

@@ -20,6 +20,7 @@ use quorate_redis::field_expiry::FieldExpiry;
 use quorate_redis::lock::Lock;
 use quorate_redis::rate_limit::{Algorithm, RateLimit};
 use quorate_redis::{Command, Reply};
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Clients, Cluster, Outcome, Plan, Workload};
 
 use super::{SlotTrial, ask, has_keyspace, has_moved, run_beside};
@@ -178,15 +179,15 @@ impl Workload<Node> for Timed {
     ) {
         let Some(place) = self.open.remove(&(node, id)) else { return };
         let operation = &mut self.history[place];
-        match response {
-            NodeResponse::Slot(Ok(reply)) if !has_moved(&reply) => {
+        match response.into_reply::<SlotCommand>().ok() {
+            Some(Ok(reply)) if !has_moved(&reply) => {
                 if let (Action::Acquire { .. }, Reply::Integer(token)) = (operation.action, &reply)
                 {
                     self.tokens.insert(operation.client, *token as u64);
                 }
                 operation.answer(reply, clients.now().0);
             }
-            NodeResponse::Slot(Err(Error::TimedOut)) => {}
+            Some(Err(Error::TimedOut)) => {}
             _ => operation.is_refused = true,
         }
         SlotTrial::think(operation.client, clients);

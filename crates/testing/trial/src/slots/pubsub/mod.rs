@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, RequestId};
+use quorate_duties::event_loops::Drain;
 use quorate_kv::request::Level;
 use quorate_node::Node;
 use quorate_node::error::Error;
@@ -22,6 +23,7 @@ use quorate_redis::message::{Event, Gap, Message, Publication, Registration, Top
 use quorate_redis::notification::{Classes, Setting};
 use quorate_redis::publish_order::{PublishOrder, Stamp};
 use quorate_redis::{Command, Reply, Slot, StoreLevel};
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Clients, Cluster, Machines, Workload};
 
 use super::{KEYS, ask, has_keyspace, has_moved};
@@ -304,7 +306,7 @@ impl Part for PubSub {
     }
 
     fn observe(&mut self, node: NodeId, response: &NodeResponse, _: bool) {
-        if matches!(response, NodeResponse::Draining(_)) {
+        if response.reply::<Drain>().is_some() {
             self.listeners.entry(node).and_modify(|listener| listener.is_stopping = true);
         }
     }
@@ -337,9 +339,7 @@ impl Workload<Node> for PubSub {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let NodeResponse::Slot(outcome) = response else {
-            panic!("a Redis command was answered with {response:?}")
-        };
+        let outcome = response.into_reply::<SlotCommand>().flatten();
         let mut checked = Ok(());
         if let Some((number, before)) = self.open.remove(&id) {
             self.history[number].fate = fate_of(&outcome);

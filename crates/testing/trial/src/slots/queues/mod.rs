@@ -14,13 +14,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_node::error::Error;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis::blocking::{Block, Poll, Status, WaiterId, question};
 use quorate_redis::collection::{Collection, End, ListAction};
 use quorate_redis::command::{Kind, UnixMillis};
 use quorate_redis::stream::{Action, GroupAction, GroupPosition, Id, NewId, Start, Stream};
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
+use quorate_redis_duties::SlotCommand;
 use quorate_sim::{Clients, Cluster, Outcome, Plan, Workload};
 
 use super::{has_keyspace, has_moved, list, push, run_beside};
@@ -144,7 +145,7 @@ impl Queues {
         let (node, at) = (clients.any_node(), UnixMillis(clients.now().0 / 1_000_000));
         let (slot, command) =
             (Slot::of(STREAM.as_bytes()), self.command(actor, &self.actors[actor]));
-        let request = NodeRequest::new(DEFAULT_GROUP, RequestBody::Slot { slot, command, at });
+        let request = NodeRequest::new(DEFAULT_GROUP, SlotCommand { slot, command, at }.into());
         match clients.ask(node, request) {
             Some(request) => {
                 self.open.insert((node, request), actor);
@@ -324,12 +325,10 @@ impl Workload<Node> for Queues {
         clients: &mut Clients<'_, Node>,
     ) {
         let Some(actor) = self.open.remove(&(node, id)) else { return };
-        let fate = match &response {
-            NodeResponse::Slot(Ok(Reply::Moved(_) | Reply::Refused(Refusal::Locked))) => {
-                Fate::Refused
-            }
-            NodeResponse::Slot(Ok(reply)) if !has_moved(reply) => Fate::Done(reply),
-            NodeResponse::Slot(Err(Error::TimedOut)) => Fate::Unknown,
+        let fate = match response.reply::<SlotCommand>() {
+            Some(Ok(Reply::Moved(_) | Reply::Refused(Refusal::Locked))) => Fate::Refused,
+            Some(Ok(reply)) if !has_moved(reply) => Fate::Done(reply),
+            Some(Err(Error::TimedOut)) => Fate::Unknown,
             _ => Fate::Refused,
         };
         self.settle(actor, fate, clients);

@@ -9,6 +9,8 @@ use quorate_node::levels::LEVEL;
 use quorate_node::service::{NodeRequest, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis::Slot;
+use quorate_redis_duties::CreateSlots;
+use quorate_redis_duties::SplitSlots;
 use quorate_sim::{Bounds, Clients, Failure, Fault, Plan, Report};
 
 use super::client::{Mishap, Phase};
@@ -135,11 +137,12 @@ pub(super) fn play(event: Event, workload: &mut Transactions, clients: &mut Clie
             return clients.inflict(Fault::Partition { side: vec![node], lasts: ISOLATED_FOR });
         }
         Event::Tick => RequestBody::Tick,
-        Event::Create => RequestBody::CreateHashKeyspace { shards: 3, replicas: 3 },
-        Event::Split => RequestBody::SplitShard {
+        Event::Create => CreateSlots { shards: 3, replicas: 3 }.into(),
+        Event::Split => SplitSlots {
             group: members::directory(&clients.cluster()).shards()[1].group(),
             at: Some(slot),
-        },
+        }
+        .into(),
     };
     clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body));
 }

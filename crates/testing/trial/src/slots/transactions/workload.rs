@@ -8,11 +8,12 @@ use std::time::Duration;
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_multiraft::tasks::{CallId, Polled, Tasks};
 use quorate_node::error::Error;
-use quorate_node::event_loops::LoopRequest;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis::cross_shard::Orphan;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
+use quorate_redis_duties::SlotCommand;
+use quorate_redis_duties::orphans::GetOrphans;
 use quorate_redis_transaction::{Failure, recover};
 use quorate_sim::{Clients, Cluster, Fault, Workload};
 
@@ -182,10 +183,7 @@ impl Transactions {
             return;
         }
         for node in clients.cluster().nodes() {
-            clients.ask(
-                node,
-                NodeRequest::new(DEFAULT_GROUP, RequestBody::Loops(LoopRequest::Orphans)),
-            );
+            clients.ask(node, NodeRequest::new(DEFAULT_GROUP, GetOrphans.into()));
         }
         let oldest = self.hosts.values().flat_map(|host| host.clients.values().copied()).min();
         if self.profile.has_hot_key
@@ -310,10 +308,11 @@ impl Workload<Node> for Transactions {
         clients: &mut Clients<'_, Node>,
     ) {
         let host = self.hosts.entry(node).or_default();
-        match (host.asked.remove(&id), response) {
-            (Some(call), NodeResponse::Slot(answer)) => host.tasks.answer(call, answer),
-            (Some(call), _) => host.tasks.answer(call, Err(Error::NoLeader)),
-            (None, NodeResponse::Orphans(orphans)) => {
+        match (host.asked.remove(&id), response.reply::<GetOrphans>().cloned()) {
+            (Some(call), _) => {
+                host.tasks.answer(call, response.into_reply::<SlotCommand>().flatten())
+            }
+            (None, Some(orphans)) => {
                 for orphan in orphans.into_iter().filter(|it| host.recovering.insert(it.clone())) {
                     self.recoveries += 1;
                     host.tasks.start(|mailbox| {

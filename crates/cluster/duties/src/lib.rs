@@ -1,0 +1,30 @@
+//! Typed calls to a node, and the frame for duties.
+//!
+//! A *duty* is a protocol that a node runs in the background, such as the cut of a backup. It is an `async` function over a
+//! [`LocalNode`], which has calls, peers, time and randomness. All of those come from one trait, [`Process`]. The server
+//! implements the trait on tokio, and the simulator implements it in virtual time, so both run the same function.
+//!
+//! | module | what it has |
+//! |---|---|
+//! | [`call`] | how a crate declares a request with its reply, and how the node dispatches it |
+//! | [`service`] | the messages between a process and its event loops |
+//! | [`event_loops`] | the calls that every event loop takes, and the duty that tells the loops about root |
+//! | [`peers`] | typed calls to the processes of other members |
+//! | [`replicas`] | this node's replicas, for duties that look after their disk |
+//!
+//! What must never live here: a call of one keyspace, or reading a clock, a socket, a file or randomness.
+//!
+//! Open first: `process.rs`, `call.rs`, `local_node.rs`.
+
+pub mod call;
+pub mod event_loops;
+mod local_node;
+pub mod peers;
+mod process;
+pub mod replicas;
+pub mod service;
+
+pub use call::Call;
+pub use futures_util::future::BoxFuture;
+pub use local_node::{KeyShards, LONG_WRITE_TRIES, LocalNode, Ranged};
+pub use process::{Process, boxed, until};

@@ -1,0 +1,123 @@
+//! Reads and changes root's directory.
+//!
+//! Any node makes the next directory from the newest one, and root accepts it only if that is still the newest. So a change is
+//! atomic, and a change that was overtaken is made again.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use quorate_core::{GroupId, NodeId};
+use quorate_kv::error::Error as StoreError;
+use quorate_multiraft::RootState;
+use quorate_multiraft::directory::{Directory, Placement, PlacementChange};
+use quorate_root::error::Error;
+use quorate_root::topology::Topology;
+
+use crate::LocalNode;
+use crate::event_loops::{ClusterView, GetCluster, GetRoot, Propose};
+use crate::service::RequestBody;
+
+/// How often a change is tried that others keep overtaking, and the longest pause in between.
+const TRIES: u32 = 50;
+const PAUSE_MS_MAX: u64 = 20;
+/// How long a linearizable read waits for a replica of root that is slow to apply its log, and how often it checks.
+const APPLIED_WITHIN: Duration = Duration::from_secs(5);
+const APPLIED_CHECK_EVERY: Duration = Duration::from_millis(5);
+
+impl LocalNode {
+    /// The directory, members and level: with every change that was acknowledged before, or as far as this node knows.
+    pub fn cluster(&self, is_linearizable: bool) -> BoxFuture<'_, Result<ClusterView, Error>> {
+        Box::pin(async move {
+            if is_linearizable {
+                self.catch_up().await?;
+            }
+            self.call(GetCluster).await
+        })
+    }
+
+    /// The state of root as another event loop is told it.
+    pub async fn root_state(&self) -> Result<RootState, Error> {
+        self.call(GetRoot).await
+    }
+
+    /// How shards are placed, as far as the node knows; none without shards, or until all members know the balancer.
+    pub async fn placement(&self) -> Result<Option<Placement>, Error> {
+        Ok(self.cluster(false).await?.directory.placement().cloned())
+    }
+
+    /// The members' zones and loads and the keyspaces, as far as the node knows.
+    pub async fn topology(&self) -> Result<Topology, Error> {
+        self.cluster(false).await.map(|it| Topology::of(&it.members, &it.directory))
+    }
+
+    /// Has a replica of a shard move from one node to another.
+    pub async fn move_replica(
+        &self,
+        group: GroupId,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<(), Error> {
+        self.request_change(RequestBody::MoveReplica { group, from, to }).await
+    }
+
+    /// Sets the replica count of one keyspace.
+    pub async fn set_replicas(&self, keyspace: String, replicas: u32) -> Result<(), Error> {
+        self.request_change(RequestBody::SetReplicas { keyspace, replicas }).await
+    }
+
+    /// Changes how shards are placed.
+    pub async fn change_placement(&self, change: PlacementChange) -> Result<(), Error> {
+        self.request_change(RequestBody::ChangePlacement(change)).await
+    }
+
+    /// Sends a request from which the event loop makes the next directory, and repeats the request if it was overtaken.
+    pub fn request_change(&self, body: RequestBody) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            for _ in 0..TRIES {
+                match self.ask(body.clone()).await {
+                    Err(Error::Store(StoreError::DirectoryChanged)) => self.back_off().await,
+                    outcome => return outcome,
+                }
+            }
+            Err(Error::Store(StoreError::DirectoryChanged))
+        })
+    }
+
+    /// Commits the directory that `change` makes from the newest one, if it makes one. `change` may be called several times.
+    pub async fn change_directory<T, E: From<Error>>(
+        &self,
+        change: impl Fn(&ClusterView) -> Result<(Option<Directory>, T), E>,
+    ) -> Result<T, E> {
+        // Before the lock, so that requests do not wait for each other's timeouts while root has no leader.
+        self.cluster(true).await?;
+        let _changing = self.shared.changing.lock().await;
+        for tried in 0..TRIES {
+            let (next, result) = change(&self.cluster(tried > 0).await?)?;
+            let Some(next) = next else { return Ok(result) };
+            match self.call(Propose(next)).await {
+                Err(Error::Store(StoreError::DirectoryChanged)) => self.back_off().await,
+                outcome => return Ok(outcome.map(|()| result)?),
+            }
+        }
+        Err(Error::TooManyRequests.into())
+    }
+
+    fn back_off(&self) -> BoxFuture<'static, ()> {
+        self.sleep(Duration::from_millis(self.random() % PAUSE_MS_MAX))
+    }
+
+    /// Waits until root has applied all that was committed before. A read of the members waits only for the commit index.
+    async fn catch_up(&self) -> Result<(), Error> {
+        self.members(true).await?;
+        let (mut status, deadline) = (self.status().await?, self.uptime() + APPLIED_WITHIN);
+        let commit = status.commit_index;
+        while status.applied_index < commit {
+            if self.uptime() >= deadline {
+                return Err(Error::NoLeader);
+            }
+            self.sleep(APPLIED_CHECK_EVERY).await;
+            status = self.status().await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,163 @@
+//! Commands and queries of root's store. An answer that takes long to put together is computed here, beside the event loop.
+
+use std::fmt::Debug;
+
+use futures_util::future::BoxFuture;
+use quorate_kv::request::{Command, Query, RangeRequest, RangeResponse, Response, Revision};
+use quorate_kv::watch::{History, Known, SilentShard};
+use quorate_root::backup::Backup;
+use quorate_root::error::Error;
+use quorate_root::long_read::{LongDigest, LongRead};
+
+use crate::call::Payload;
+use crate::service::{NodeResponse, RequestBody};
+use crate::{LocalNode, boxed};
+
+/// Completes root's answers once the store's keys are in shards.
+pub trait KeyShards: Debug + Sync {
+    /// Adds the changes in the shards.
+    fn history(&self, node: &LocalNode, root: History) -> History;
+    /// Adds the keys in the shards.
+    fn backup(&self, node: &LocalNode, root: Backup) -> Backup;
+    /// Makes the digest cover the keys in the shards.
+    fn digest(&self, node: &LocalNode, root: LongDigest) -> LongDigest;
+    /// The shards that do not give their changes.
+    fn silent<'a>(&self, node: &'a LocalNode) -> BoxFuture<'a, Option<Vec<SilentShard>>>;
+    /// The read that the shards have handed back in this reply to a query.
+    fn long_read(&self, node: &LocalNode, reply: Payload) -> Option<LongRead>;
+}
+
+/// The answer to a read of a range.
+pub enum Ranged {
+    /// The node has answered.
+    Answer {
+        /// The replica's term.
+        term: u64,
+        /// The answer.
+        range: RangeResponse,
+    },
+    /// The read takes long. The caller executes it, in pieces.
+    Long(LongRead),
+}
+
+impl LocalNode {
+    /// Lets this node and all its clones read keys that are in shards.
+    pub fn set_key_shards(&self, shards: &'static dyn KeyShards) {
+        self.shared.key_shards.get_or_init(|| shards);
+    }
+
+    /// Executes a command, and returns the replica's term with the answer.
+    ///
+    /// # Errors
+    /// Also [`Error::NoSpace`] if the command grows data and the disk is full. The event loop does not see the log's disk.
+    pub async fn command(&self, command: Command) -> Result<(u64, Response), Error> {
+        if quorate_root::takes_room(&command) && self.is_disk_full() {
+            // The rest of the log's disk is for requests in flight, and for commands that make room.
+            return Err(Error::NoSpace);
+        }
+        let long = match self.send(RequestBody::Command(command)).await? {
+            NodeResponse::Done { term, outcome } => return Ok((term, outcome?)),
+            answer => boxed(|| self.finish_long_command(answer)),
+        };
+        long.await
+    }
+
+    /// Sends a short command now. The replica's term and the outcome may be awaited later.
+    pub fn post(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = Result<(u64, Result<Response, Error>), Error>> + use<> {
+        let answer = self.send(RequestBody::Command(command));
+        async { Ok(answer.await?.into_done()) }
+    }
+
+    /// Answers a query: linearizably, or as this replica stands. Returns the replica's term with the answer.
+    pub async fn query(&self, query: Query, serializable: bool) -> Result<(u64, Response), Error> {
+        let answer = self.send(RequestBody::Query { query, serializable }).await?;
+        self.done(answer).await.inspect_err(|error| self.on_failed_read(serializable, error))
+    }
+
+    /// Answers a read of a range, unless that takes long.
+    pub async fn read(&self, request: RangeRequest) -> Result<Ranged, Error> {
+        let serializable = request.serializable;
+        let query = Query::Range(request);
+        let rest = match self.send(RequestBody::Query { query, serializable }).await? {
+            NodeResponse::Done { term, outcome: Ok(Response::Range(range)) } => {
+                return Ok(Ranged::Answer { term, range });
+            }
+            NodeResponse::LongRead(read) => return Ok(Ranged::Long(read)),
+            NodeResponse::Reply(reply) => return self.read_of_shards(reply).map(Ranged::Long),
+            answer => boxed(|| self.done(answer)),
+        };
+        match rest.await.inspect_err(|error| self.on_failed_read(serializable, error))? {
+            (term, Response::Range(range)) => Ok(Ranged::Answer { term, range }),
+            (_, other) => unreachable!("the store answered a read with {other:?}"),
+        }
+    }
+
+    /// The store as the node has it now.
+    pub async fn backup(&self) -> Result<Backup, Error> {
+        Ok(self.with_shards(self.ask(RequestBody::Backup).await?, KeyShards::backup))
+    }
+
+    /// A hash of the store as the node has it now, up to a revision. The caller computes it.
+    pub async fn digest(&self, upto: Option<Revision>) -> Result<LongDigest, Error> {
+        Ok(self.with_shards(self.ask(RequestBody::Digest { upto }).await?, KeyShards::digest))
+    }
+
+    /// The changes in the node's store: immediately, or once there is more than `beyond`.
+    pub async fn history(&self, beyond: Option<Known>) -> Result<History, Error> {
+        Ok(self.with_shards(self.ask(RequestBody::History { beyond }).await?, KeyShards::history))
+    }
+
+    /// The shards that do not give their changes; none if the node cannot tell.
+    pub async fn silent_shards(&self) -> Option<Vec<SilentShard>> {
+        self.shared.key_shards.get()?.silent(self).await
+    }
+
+    fn with_shards<T>(&self, root: T, add: fn(&'static dyn KeyShards, &Self, T) -> T) -> T {
+        match self.shared.key_shards.get() {
+            Some(shards) => add(*shards, self, root),
+            None => root,
+        }
+    }
+
+    fn read_of_shards(&self, reply: Payload) -> Result<LongRead, Error> {
+        let read = self.shared.key_shards.get().and_then(|it| it.long_read(self, reply));
+        read.ok_or(Error::Unsupported("a long read of keys in shards"))
+    }
+
+    fn on_failed_read(&self, serializable: bool, error: &Error) {
+        if !serializable && matches!(error, Error::NoLeader | Error::TimedOut) {
+            self.count_failed_read(error);
+        }
+    }
+
+    /// The answer to a command or a query, which is put together first if that takes long.
+    pub(super) async fn done(&self, answer: NodeResponse) -> Result<(u64, Response), Error> {
+        let read = match answer {
+            NodeResponse::LongAnswer(answer) => {
+                return Ok((answer.term, self.read_store(move || answer.compute()).await?));
+            }
+            NodeResponse::LongRead(read) => read,
+            NodeResponse::Reply(reply) => self.read_of_shards(reply)?,
+            answer => {
+                let (term, outcome) = answer.into_done();
+                return Ok((term, outcome?));
+            }
+        };
+        Ok((read.term(), Response::Range(self.read_store(move || read.gather()).await?)))
+    }
+
+    pub(super) async fn read_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let permit = self.await_reader().await;
+        let read = move || {
+            let _permit = permit;
+            work()
+        };
+        self.run_blocking(read).await?
+    }
+}

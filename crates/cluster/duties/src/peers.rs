@@ -1,0 +1,189 @@
+//! Typed calls between processes, on the peer port.
+//!
+//! A question and its answer are protocol buffers. Field 1 of both names the cluster, and field 2 of the answer has the error.
+//! All calls share the other field numbers, and a number is never used again. An earlier version ignores the fields that it
+//! does not know, so a reply must tell whether its call was understood.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use quorate_kv::error::Error as StoreError;
+use quorate_root::error::Error;
+use quorate_root::members::{DATA_NODE_TOO_EARLY, TOO_MANY_DATA_NODES};
+
+use crate::LocalNode;
+use crate::service::Member;
+
+/// How long an answer may take. A change of the members takes a few seconds at most.
+pub const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
+/// The fields of a question to another process.
+pub trait PeerCall: Message + Default + 'static {
+    /// The field that marks this call, and that is always encoded. Of several marks in a question, the highest counts.
+    const FIELD: u32;
+
+    /// The fields of the answer.
+    type Reply: Message + Default;
+}
+
+/// Why a [`PeerCall`] has no reply.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PeerError {
+    /// The question was not sent.
+    #[error("{0}")]
+    Unreachable(String),
+    /// No valid answer came. The call *may have* happened.
+    #[error("{0}")]
+    Unanswered(String),
+    /// The process belongs to this other cluster.
+    #[error("it is of another cluster, {0:x}")]
+    OtherCluster(u64),
+    /// The process has answered with an error.
+    #[error(transparent)]
+    Refused(Error),
+}
+
+type Answering = BoxFuture<'static, Result<Vec<u8>, Error>>;
+type Handler = Box<dyn Fn(Bytes) -> Option<Answering> + Send + Sync>;
+
+/// The handlers of the calls that a process answers.
+#[derive(Default)]
+pub struct PeerServices(BTreeMap<u32, Handler>);
+
+#[derive(Message)]
+struct QuestionHead {
+    #[prost(uint64, tag = "1")]
+    cluster: u64,
+}
+
+#[derive(Message)]
+struct AnswerHead {
+    #[prost(uint64, tag = "1")]
+    cluster: u64,
+    /// 0 if there was none.
+    #[prost(uint32, tag = "2")]
+    error: u32,
+}
+
+impl PeerError {
+    /// The error for bytes that are no answer to the call.
+    pub fn invalid_answer() -> Self {
+        Self::Unanswered("what it says makes no sense; is that a peer port of Quorate?".into())
+    }
+}
+
+impl PeerServices {
+    /// Answers a call with `handler` from now on.
+    pub fn add<C: PeerCall, F>(&mut self, handler: impl Fn(C) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = Result<C::Reply, Error>> + Send + 'static,
+    {
+        let handler = move |question| {
+            Some(handler(C::decode(question).ok()?).map(|it| Ok(it?.encode_to_vec())).boxed())
+        };
+        assert!(self.0.insert(C::FIELD, Box::new(handler)).is_none(), "a field marks one call");
+    }
+
+    /// Begins to answer a question. Returns none if the question is invalid or unknown, or does not name `cluster`.
+    pub fn answer(&self, cluster: u64, question: Bytes) -> Option<BoxFuture<'static, Bytes>> {
+        QuestionHead::decode(&*question).ok().filter(|head| head.cluster == cluster)?;
+        let (mut rest, mut mark) = (&*question, None);
+        while !rest.is_empty() {
+            let (field, wire_type) = decode_key(&mut rest).ok()?;
+            skip_field(wire_type, field, &mut rest, DecodeContext::default()).ok()?;
+            mark = mark.max(self.0.contains_key(&field).then_some(field));
+        }
+        let answering = self.0[&mark?](question)?;
+        Some(Box::pin(async move {
+            let outcome = answering.await;
+            let error = outcome.as_ref().err().map_or(0, number_of);
+            let mut answer = outcome.unwrap_or_default();
+            answer.extend(AnswerHead { cluster, error }.encode_to_vec());
+            answer.into()
+        }))
+    }
+}
+
+impl LocalNode {
+    /// Calls a member at each of its addresses in turn, until one gives a reply. So the call must be safe to repeat.
+    ///
+    /// # Errors
+    /// The error at the last address.
+    pub async fn call_member<C: PeerCall>(
+        &self,
+        member: &Member,
+        call: &C,
+    ) -> Result<C::Reply, PeerError> {
+        let mut last = PeerError::Unreachable("the member has no peer URL".into());
+        for address in self.peer_addresses(member) {
+            match self.call_address(&address, call).await {
+                Ok((reply, _)) => return Ok(reply),
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+
+    /// Calls the process at an address once. Returns its reply with the time of the round trip.
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    pub async fn call_address<C: PeerCall>(
+        &self,
+        address: &str,
+        call: &C,
+    ) -> Result<(C::Reply, Duration), PeerError> {
+        let (cluster, mut question) = (self.cluster_id(), call.encode_to_vec());
+        question.extend(QuestionHead { cluster }.encode_to_vec());
+        let (answer, took) = self.ask_peer(address, question).await?;
+        check_head(cluster, &answer)?;
+        Ok((C::Reply::decode(answer).map_err(|_| PeerError::invalid_answer())?, took))
+    }
+}
+
+fn check_head(cluster: u64, answer: &[u8]) -> Result<(), PeerError> {
+    match AnswerHead::decode(answer).map_err(|_| PeerError::invalid_answer())? {
+        head if head.cluster != cluster => Err(PeerError::OtherCluster(head.cluster)),
+        AnswerHead { error: 0, .. } => Ok(()),
+        AnswerHead { error, .. } => Err(PeerError::Refused(error_of(error))),
+    }
+}
+
+/// The errors that travel, each with its number, which is never used again.
+pub const ERRORS: &[(u32, Error)] = &[
+    (1, Error::NotLeader),
+    (2, Error::NoLeader),
+    (3, Error::TooManyRequests),
+    (4, Error::MemberNotFound),
+    (5, Error::MemberExists),
+    (6, Error::PeerUrlExists),
+    (7, Error::MemberBadUrls),
+    (8, Error::MemberNotEnoughStarted),
+    (9, Error::MemberNotLearner),
+    (10, Error::LearnerNotReady),
+    (11, Error::TooManyLearners),
+    (12, Error::ChangeUnderWay),
+    (13, Error::TimedOut),
+    (14, Error::Store(StoreError::FutureRevision)),
+    (15, Error::Store(StoreError::Compacted)),
+    (16, Error::Store(StoreError::PermissionDenied)),
+    (17, Error::MemberHasReplicas),
+    (18, DATA_NODE_TOO_EARLY),
+    (19, TOO_MANY_DATA_NODES),
+];
+
+/// The number of an error. Any other error travels as a timeout, because its request may have happened.
+pub fn number_of(error: &Error) -> u32 {
+    ERRORS.iter().find(|(_, known)| known == error).map_or(13, |(number, _)| *number)
+}
+
+/// The error with a number.
+pub fn error_of(number: u32) -> Error {
+    let known = ERRORS.iter().find(|(known, _)| *known == number);
+    known.map_or(Error::TimedOut, |(_, error)| error.clone())
+}

@@ -1,0 +1,241 @@
+//! The real process of a node: [`Process`] on tokio, with sockets, threads and the system's clocks.
+
+use std::ops::Deref;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_core::{GroupId, Mutants, NodeId, UnixMillis};
+use quorate_duties::peers::{ANSWER_WITHIN, PeerError};
+use quorate_duties::service::{Member, NodeRequest, NodeResponse, RequestBody};
+use quorate_duties::{BoxFuture, LocalNode, Process};
+pub use quorate_duties::{LONG_WRITE_TRIES, Ranged};
+use quorate_kv::auth::Principal;
+use quorate_multiraft::EventLoop;
+use quorate_root::error::Error;
+use quorate_runtime::{Handle, Metrics, Routes, enquire_timed, tasks};
+use ring::rand::{self, SystemRandom};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+
+use crate::event_loops::EventLoops;
+use crate::spans::Spans;
+use crate::store_readers::StoreReaders;
+use crate::{blocking, clock};
+
+/// A [`LocalNode`] in a real process, with the threads and spans that only the APIs need. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct NodeClient {
+    node: LocalNode,
+    process: Arc<TokioProcess>,
+}
+
+/// A node's place among its peers.
+#[derive(Clone, Debug)]
+pub struct Peering {
+    /// This node's id.
+    pub me: NodeId,
+    /// The cluster's id.
+    pub cluster_id: u64,
+    /// Dials peer ports.
+    pub routes: Routes,
+    /// Turns a member's peer URLs into addresses for `routes`.
+    pub addresses: fn(&Member) -> Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+struct TokioProcess {
+    first_loop: Handle<NodeRequest, NodeResponse>,
+    loops: EventLoops,
+    shard: GroupId,
+    readers: StoreReaders,
+    runtime: Arc<Metrics>,
+    spans: Option<Arc<Spans>>,
+    peering: Option<Peering>,
+    mutants: Mutants,
+}
+
+impl NodeClient {
+    /// A client without a user, for a node with one event loop and no peers. `runtime` says whether the node's disk is full.
+    pub fn new(
+        first_loop: Handle<NodeRequest, NodeResponse>,
+        shard: GroupId,
+        readers: StoreReaders,
+        runtime: Arc<Metrics>,
+    ) -> Self {
+        let (loops, spans, peering, mutants) = (EventLoops::default(), None, None, Mutants::NONE);
+        let process = Arc::new(TokioProcess {
+            first_loop,
+            loops,
+            shard,
+            readers,
+            runtime,
+            spans,
+            peering,
+            mutants,
+        });
+        NodeClient { node: LocalNode::new(process.clone()), process }
+    }
+
+    /// The same client, for a node that may have more event loops.
+    pub fn with_event_loops(self, loops: EventLoops) -> Self {
+        self.with(|process| process.loops = loops)
+    }
+
+    /// The same client, for a node that may record spans.
+    pub fn with_spans(self, spans: Option<Arc<Spans>>) -> Self {
+        self.with(|process| process.spans = spans)
+    }
+
+    /// The same client, for a member of a cluster.
+    pub fn with_peers(self, peering: Peering) -> Self {
+        self.with(|process| process.peering = Some(peering))
+    }
+
+    /// The same client, whose duties have deliberate bugs.
+    pub fn with_mutants(self, mutants: Mutants) -> Self {
+        self.with(|process| process.mutants = mutants)
+    }
+
+    /// The same client, for the requests of a user.
+    pub fn on_behalf_of(&self, user: Principal) -> Self {
+        NodeClient { node: self.node.on_behalf_of(user), process: self.process.clone() }
+    }
+
+    /// The node as a duty has it.
+    pub fn local(&self) -> LocalNode {
+        self.node.clone()
+    }
+
+    /// The node's spans; none if tracing is off.
+    pub fn spans(&self) -> Option<&Arc<Spans>> {
+        self.process.spans.as_ref()
+    }
+
+    /// The threads of the node's event loops.
+    pub fn event_loops(&self) -> &EventLoops {
+        &self.process.loops
+    }
+
+    /// The limits for reading long answers.
+    pub fn readers(&self) -> &StoreReaders {
+        &self.process.readers
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut TokioProcess)) -> Self {
+        change(Arc::make_mut(&mut self.process));
+        NodeClient { node: self.node.in_process(self.process.clone()), ..self }
+    }
+}
+
+impl Deref for NodeClient {
+    type Target = LocalNode;
+
+    fn deref(&self) -> &LocalNode {
+        &self.node
+    }
+}
+
+impl Process for TokioProcess {
+    fn me(&self) -> NodeId {
+        self.peering.as_ref().map_or(NodeId(0), |it| it.me)
+    }
+
+    fn cluster_id(&self) -> u64 {
+        self.peering.as_ref().map_or(0, |it| it.cluster_id)
+    }
+
+    fn mutants(&self) -> Mutants {
+        self.mutants
+    }
+
+    fn post_to(
+        &self,
+        event_loop: EventLoop,
+        user: Option<Principal>,
+        body: RequestBody,
+    ) -> Option<oneshot::Receiver<NodeResponse>> {
+        let handle = match event_loop {
+            EventLoop::FIRST => &self.first_loop,
+            other => &self.loops.get(other)?.node,
+        };
+        Some(handle.send(NodeRequest { shard: self.shard, user, body }))
+    }
+
+    fn ask_blocking(&self, body: RequestBody) -> Option<NodeResponse> {
+        blocking::wait_for(self.post_to(EventLoop::FIRST, None, body)?).ok()
+    }
+
+    fn loop_count(&self) -> u32 {
+        self.loops.running().len() as u32 + 1
+    }
+
+    fn loops_started(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.loops.started())
+    }
+
+    fn peer_addresses(&self, member: &Member) -> Vec<String> {
+        self.peering.as_ref().map(|it| (it.addresses)(member)).unwrap_or_default()
+    }
+
+    fn ask_peer<'a>(
+        &'a self,
+        address: &'a str,
+        question: Vec<u8>,
+    ) -> BoxFuture<'a, Result<(Bytes, Duration), PeerError>> {
+        Box::pin(async move {
+            let Some(Peering { routes, .. }) = &self.peering else {
+                return Err(PeerError::Unreachable("this node has no peers".into()));
+            };
+            let answer = enquire_timed(address, routes, &question, ANSWER_WITHIN).await;
+            answer.map_err(|error| match error.did_not_happen() {
+                true => PeerError::Unreachable(error.to_string()),
+                false => PeerError::Unanswered(error.to_string()),
+            })
+        })
+    }
+
+    fn uptime(&self) -> Duration {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        START.elapsed()
+    }
+
+    fn steady_time(&self) -> UnixMillis {
+        clock::steady()
+    }
+
+    fn cluster_time(&self) -> UnixMillis {
+        clock::now()
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn random(&self) -> u64 {
+        let bytes = rand::generate(&SystemRandom::new()).expect("the system gives random bytes");
+        u64::from_le_bytes(bytes.expose())
+    }
+
+    fn spawn_on(&self, event_loop: EventLoop, name: &'static str, task: BoxFuture<'static, ()>) {
+        let _thread = self.loops.get(event_loop).map(|running| running.thread.enter());
+        tasks::spawn(name, task);
+    }
+
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        tokio::task::spawn_blocking(work);
+    }
+
+    fn await_reader(&self) -> BoxFuture<'_, Option<OwnedSemaphorePermit>> {
+        Box::pin(self.readers.await_permit())
+    }
+
+    fn is_disk_full(&self) -> bool {
+        self.runtime.is_disk_full()
+    }
+
+    fn count_failed_read(&self, error: &Error) {
+        self.runtime.reads_failed.fetch_add(1, Relaxed);
+        self.runtime.reads_timed_out.fetch_add(u64::from(*error == Error::TimedOut), Relaxed);
+    }
+}

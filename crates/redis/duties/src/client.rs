@@ -1,0 +1,102 @@
+//! Calls to the shards of the Redis keyspace, in the event loop of their slots.
+
+use std::time::Duration;
+
+use quorate_core::{GroupId, UnixMillis};
+use quorate_duties::event_loops::EventLoop;
+use quorate_duties::service::NodeResponse;
+use quorate_duties::{LocalNode, calls};
+use quorate_redis::{Command, Reply, Slot};
+use quorate_redis_keyspace::ShardStatus;
+use quorate_redis_transaction::Transport;
+use quorate_root::error::Error;
+
+/// How long a command waits for its event loop to start.
+const LOOP_STARTS_WITHIN: Duration = Duration::from_secs(5);
+
+calls! {
+    /// Executes a command in the shard that owns a slot. The reply is [`Reply::Moved`] if a key belongs to another shard.
+    SlotCommand {
+        /// The slot.
+        slot: Slot,
+        /// The command.
+        command: Command,
+        /// This node's steady time.
+        at: UnixMillis,
+    } -> Result<Reply, Error>;
+    /// Lists all shards in the order of their slots. A loop knows only the state of its own shards.
+    ListSlotShards -> Vec<ShardStatus>;
+    /// Splits a shard. The directory has the plan when the reply comes, and the split follows soon.
+    SplitSlots {
+        /// The shard.
+        group: GroupId,
+        /// The first slot of the new shard; by default the slot in the middle.
+        at: Option<Slot>,
+    } -> ();
+    /// Creates the Redis keyspace. The directory has it when the reply comes, and its shards begin soon after.
+    CreateSlots {
+        /// How many shards the keyspace begins with.
+        shards: u32,
+        /// How many replicas each shard has, if there are so many voters; 0 for the usual number.
+        replicas: u32,
+    } -> ();
+}
+
+/// A node as a client of the Redis keyspace.
+#[derive(Clone, Copy, Debug)]
+pub struct SlotsClient<'a>(pub &'a LocalNode);
+
+impl SlotsClient<'_> {
+    /// Sends a [`SlotCommand`].
+    ///
+    /// # Errors
+    /// Only after [`Error::TimedOut`] and [`Error::Stopped`] the command may have happened.
+    pub async fn command(self, slot: Slot, command: Command) -> Result<Reply, Error> {
+        let node = self.0;
+        if command.takes_room() && node.is_disk_full() {
+            return Err(Error::NoSpace);
+        }
+        let mut body = SlotCommand { slot, command, at: node.steady_time() }.into();
+        loop {
+            match node.send_to(self.loop_of(slot), body).await? {
+                NodeResponse::OtherLoop(returned) => body = *returned,
+                response => return response.into_reply::<SlotCommand>()?,
+            }
+            // The first loop knows of the others before they run.
+            node.timeout(LOOP_STARTS_WITHIN, node.loops_started()).await.ok_or(Error::NoLeader)?;
+        }
+    }
+
+    /// The shards in the order of their slots, as the node knows them.
+    pub async fn shards(self) -> Result<Vec<ShardStatus>, Error> {
+        let mut all = self.0.call(ListSlotShards).await?;
+        for other in self.0.loops().skip(1) {
+            let shards = self.0.call_loop(other, ListSlotShards).await?;
+            let is_own = |shard: &ShardStatus| self.loop_of(shard.slots.first) == other;
+            all.retain(|shard| !is_own(shard));
+            all.extend(shards.into_iter().filter(is_own));
+        }
+        all.sort_by_key(|shard| shard.slots.first);
+        Ok(all)
+    }
+
+    /// Sends [`CreateSlots`].
+    pub async fn create(self, shards: u32, replicas: u32) -> Result<(), Error> {
+        self.0.request_change(CreateSlots { shards, replicas }.into()).await
+    }
+
+    /// Sends [`SplitSlots`].
+    pub async fn split(self, group: GroupId, at: Option<Slot>) -> Result<(), Error> {
+        self.0.request_change(SplitSlots { group, at }.into()).await
+    }
+
+    fn loop_of(self, slot: Slot) -> EventLoop {
+        EventLoop::of(slot.number(), self.0.loop_count())
+    }
+}
+
+impl Transport for SlotsClient<'_> {
+    async fn ask(&self, slot: Slot, command: Command) -> Result<Reply, String> {
+        self.command(slot, command).await.map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,12 @@
+//! The calls and duties of the Redis keyspace. The server and the simulator run them unchanged.
+//!
+//! What must never live here: RESP, a rule about keys, or reading a clock, a socket, a file or randomness.
+//!
+//! Open first: `client.rs`, `orphans.rs`, `key_counts.rs`.
+
+mod client;
+pub mod key_counts;
+pub mod orphans;
+
+pub use client::{CreateSlots, ListSlotShards, SlotCommand, SlotsClient, SplitSlots};
+pub use quorate_redis_keyspace::ShardStatus;

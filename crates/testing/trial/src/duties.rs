@@ -1,0 +1,285 @@
+//! Runs the server's duties on simulated machines.
+//!
+//! A machine's tasks begin when all its event loops are up, wait while it is paused, and are dropped when it crashes. Their calls
+//! to peers suffer the faults of the simulated network.
+
+mod process;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::task::{Context, Wake, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_duties::LocalNode;
+use quorate_duties::peers::{PeerError, PeerServices};
+use quorate_duties::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::Node;
+use quorate_node::error::Error;
+use quorate_node::ranges::client::RangeReader;
+use quorate_sim::{Clients, Cluster, Workload};
+use tokio::sync::oneshot;
+
+use crate::ensemble::Part;
+use process::{CLUSTER_ID, SimulatedProcess};
+
+/// The tokens of the duties' wake-ups begin here. A part that contains duties has the lower ones.
+pub(crate) const FIRST_TOKEN: u64 = 1 << 24;
+
+/// Starts the duties of a process, and adds the calls that it answers.
+type Boot = Box<dyn Fn(&LocalNode, &mut PeerServices)>;
+type PeerAnswer = Result<Bytes, PeerError>;
+
+/// The processes of all machines. A part that contains them passes on its callbacks; unknown tokens and replies are ignored.
+pub(crate) struct Duties {
+    /// One in how many of such requests fails at once while faults strike. Half of those happen anyway.
+    pub(crate) requests_per_failure: fn(&RequestBody) -> Option<u64>,
+    /// If set, each sleep takes a time from this range instead.
+    pub(crate) sleeps: Option<Range<Duration>>,
+    mutants: Mutants,
+    boot: Boot,
+    running: BTreeMap<NodeId, Running>,
+    requests: BTreeMap<RequestId, oneshot::Sender<NodeResponse>>,
+    events: BTreeMap<u64, Event>,
+    /// Numbers both wake-ups and tasks.
+    last_token: u64,
+}
+
+struct Running {
+    process: Arc<SimulatedProcess>,
+    node: LocalNode,
+    services: PeerServices,
+    tasks: BTreeMap<u64, (BoxFuture<'static, ()>, Waker)>,
+    is_resume_due: bool,
+}
+
+/// What a task asks of the simulator.
+enum Effect {
+    Spawn(BoxFuture<'static, ()>),
+    Poll(u64),
+    Ask(NodeId, Box<NodeRequest>, oneshot::Sender<NodeResponse>),
+    Sleep(Duration, oneshot::Sender<()>),
+    /// The event happens when a message has reached this machine.
+    Send(NodeId, Event),
+}
+
+enum Event {
+    Timer(oneshot::Sender<()>),
+    Resume(NodeId),
+    Question { from: NodeId, to: NodeId, question: Bytes, caller: oneshot::Sender<PeerAnswer> },
+    Answer(PeerAnswer, oneshot::Sender<PeerAnswer>),
+}
+
+struct TaskWaker(Weak<SimulatedProcess>, u64);
+
+impl Duties {
+    pub(crate) fn new(
+        mutants: Mutants,
+        boot: impl Fn(&LocalNode, &mut PeerServices) + 'static,
+    ) -> Self {
+        let (running, requests, events) = Default::default();
+        Duties {
+            requests_per_failure: |_| None,
+            sleeps: None,
+            mutants,
+            boot: Box::new(boot),
+            running,
+            requests,
+            events,
+            last_token: FIRST_TOKEN,
+        }
+    }
+
+    /// Whether a duty waits for the reply to a request.
+    pub(crate) fn has_sent(&self, id: RequestId) -> bool {
+        self.requests.contains_key(&id)
+    }
+
+    /// The node of a machine that is up. Tasks that are spawned on it begin at the next [`Duties::run`].
+    pub(crate) fn node(&self, machine: NodeId) -> Option<&LocalNode> {
+        self.running.get(&machine).map(|running| &running.node)
+    }
+
+    /// Polls the tasks until all of them wait.
+    pub(crate) fn run(&mut self, clients: &mut Clients<'_, Node>) {
+        self.running.values().for_each(|it| it.process.set_time(clients.now()));
+        let is_due =
+            |(_, it): &(&NodeId, &mut Running)| !it.is_resume_due && it.process.has_effects();
+        while let Some((&machine, running)) = self.running.iter_mut().find(is_due) {
+            if let Some(rest) = clients.paused_for(machine) {
+                running.is_resume_due = true;
+                self.schedule(rest, Event::Resume(machine), clients);
+                continue;
+            }
+            for effect in running.process.take_effects() {
+                self.execute(machine, effect, clients);
+            }
+        }
+    }
+
+    fn execute(&mut self, machine: NodeId, effect: Effect, clients: &mut Clients<'_, Node>) {
+        let Some(Running { process, tasks, .. }) = self.running.get_mut(&machine) else { return };
+        match effect {
+            Effect::Spawn(task) => {
+                self.last_token += 1;
+                let waker =
+                    Waker::from(Arc::new(TaskWaker(Arc::downgrade(process), self.last_token)));
+                waker.wake_by_ref();
+                // A runtime around the simulation must not decide when a task yields.
+                let task = Box::pin(tokio::task::coop::unconstrained(task));
+                tasks.insert(self.last_token, (task, waker));
+            }
+            Effect::Poll(number) => {
+                if let Some((task, waker)) = tasks.get_mut(&number)
+                    && task.as_mut().poll(&mut Context::from_waker(waker)).is_ready()
+                {
+                    tasks.remove(&number);
+                }
+            }
+            Effect::Ask(node, request, mut caller) => {
+                let rate =
+                    (self.requests_per_failure)(&request.body).filter(|_| !clients.is_healed());
+                if rate.is_some_and(|rate| clients.rng().below(rate) == 0) {
+                    caller.send(NodeResponse::Done { term: 0, outcome: Err(Error::TimedOut) }).ok();
+                    if clients.rng().below(2) == 0 {
+                        return;
+                    }
+                    caller = oneshot::channel().0;
+                }
+                self.requests.extend(clients.ask(node, *request).map(|id| (id, caller)));
+            }
+            Effect::Sleep(after, timer) => {
+                let drawn = self.sleeps.as_ref().map(|it| clients.rng().duration_by_magnitude(it));
+                self.schedule(drawn.unwrap_or(after), Event::Timer(timer), clients);
+            }
+            Effect::Send(to, event) => {
+                if let Some(delay) = clients.carry(machine, to) {
+                    self.schedule(delay, event, clients);
+                }
+            }
+        }
+    }
+
+    fn schedule(&mut self, after: Duration, event: Event, clients: &mut Clients<'_, Node>) {
+        self.last_token += 1;
+        self.events.insert(self.last_token, event);
+        clients.wake_after(after, self.last_token);
+    }
+
+    fn on_event(&mut self, event: Event) {
+        match event {
+            Event::Timer(timer) => timer.send(()).unwrap_or_default(),
+            Event::Resume(machine) => {
+                self.running.entry(machine).and_modify(|it| it.is_resume_due = false);
+            }
+            Event::Answer(answer, caller) => drop(caller.send(answer)),
+            Event::Question { from, to, question, caller } => {
+                let Some(Running { process, node, services, .. }) = self.running.get(&to) else {
+                    return drop(caller.send(Err(PeerError::Unreachable("it is down".into()))));
+                };
+                let (process, answering) = (process.clone(), services.answer(CLUSTER_ID, question));
+                node.spawn("peer request", async move {
+                    let answer = match answering {
+                        Some(answering) => Ok(answering.await),
+                        None => Err(PeerError::invalid_answer()),
+                    };
+                    process.push(Effect::Send(from, Event::Answer(answer, caller)));
+                });
+            }
+        }
+    }
+}
+
+impl Workload<Node> for Duties {
+    fn start(&mut self, clients: &mut Clients<'_, Node>) {
+        clients.machines().into_iter().for_each(|machine| self.booted(machine, clients));
+    }
+
+    fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
+        let machines = clients.layout();
+        let machine = machines.machine_of(node);
+        let is_up = |number| clients.cluster().state(machines.node(machine, number)).is_some();
+        if self.node(machine).is_none() && (0..machines.loops).all(is_up) {
+            let process = SimulatedProcess::start(machine, self.mutants, clients);
+            let (node, mut services) = (LocalNode::new(process.clone()), PeerServices::default());
+            node.set_key_shards(&RangeReader);
+            (self.boot)(&node, &mut services);
+            let tasks = BTreeMap::new();
+            self.running
+                .insert(machine, Running { process, node, services, tasks, is_resume_due: false });
+            self.run(clients);
+        }
+    }
+
+    fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
+        if let Some(event) = self.events.remove(&token) {
+            self.running.values().for_each(|it| it.process.set_time(clients.now()));
+            self.on_event(event);
+            self.run(clients);
+        }
+    }
+
+    fn reply(
+        &mut self,
+        _: NodeId,
+        id: RequestId,
+        response: NodeResponse,
+        clients: &mut Clients<'_, Node>,
+    ) {
+        if let Some(caller) = self.requests.remove(&id) {
+            caller.send(response).ok();
+            self.run(clients);
+        }
+    }
+
+    fn crashed(
+        &mut self,
+        node: NodeId,
+        orphans: &BTreeSet<RequestId>,
+        clients: &mut Clients<'_, Node>,
+    ) {
+        self.running.remove(&clients.layout().machine_of(node));
+        self.requests.retain(|id, _| !orphans.contains(id));
+        self.run(clients);
+    }
+
+    fn is_done(&self) -> bool {
+        true
+    }
+
+    fn verdict(&mut self, _: &Cluster<'_, Node>) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+impl Part for Duties {
+    fn tally(&self) -> Vec<(&'static str, u64)> {
+        Vec::new()
+    }
+
+    fn handles_locks(&self) -> bool {
+        true
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.process.end();
+    }
+}
+
+impl Wake for TaskWaker {
+    fn wake(self: Arc<Self>) {
+        if let Some(process) = self.0.upgrade() {
+            process.push(Effect::Poll(self.1));
+        }
+    }
+}
+
+/// Locks state that tasks share with their part.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}
