@@ -10,6 +10,7 @@
 //! | [`service`] | the messages between a process and its event loops |
 //! | [`event_loops`] | the calls that every event loop takes, and the duty that tells the loops about root |
 //! | [`peers`] | typed calls to the processes of other members |
+//! | [`tickets`] | the proof that such a call comes from a member |
 //! | [`replicas`] | this node's replicas, for duties that look after their disk |
 //!
 //! What must never live here: a call of one keyspace, or reading a clock, a socket, a file or randomness.
@@ -23,6 +24,7 @@ pub mod peers;
 mod process;
 pub mod replicas;
 pub mod service;
+pub mod tickets;
 
 pub use call::Call;
 pub use futures_util::future::BoxFuture;

@@ -322,7 +322,8 @@ async fn run(
     node::event_loops::start(&client);
     node::ranges::client::connect_loops(&client);
     tasks::spawn("clock", clocks::run(client.local(), vitals.clone()));
-    let (local, peer_services) = (client.local(), PeerServices::default());
+    let (local, mut peer_services) = (client.local(), PeerServices::default());
+    quorate_duties::tickets::serve(&client, &mut peer_services);
     let awaits_broker = crate::brokers::start(&config, &client, node_identity.node());
     readiness::start(client.local(), vitals.clone(), !ports.redis.is_empty(), awaits_broker);
     tasks::spawn(

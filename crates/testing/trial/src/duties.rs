@@ -206,6 +206,7 @@ impl Workload<Node> for Duties {
             let process = SimulatedProcess::start(machine, self.mutants, clients);
             let (node, mut services) = (LocalNode::new(process.clone()), PeerServices::default());
             node.set_key_shards(&RangeReader);
+            quorate_duties::tickets::serve(&node, &mut services);
             (self.boot)(&node, &mut services);
             let tasks = BTreeMap::new();
             self.running

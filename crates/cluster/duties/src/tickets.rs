@@ -1,0 +1,87 @@
+//! Shows that a call on the peer port comes from a member.
+//!
+//! The peer port accepts calls from any process. So a member sends a ticket with its call: its id and a random number. The
+//! receiver calls that member at its peer URL, and asks whether the number is one of its open tickets.
+
+use std::collections::BTreeSet;
+use std::future::ready;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::LocalNode;
+use crate::peers::{PeerCall, PeerError, PeerServices};
+
+/// A ticket that is open until it is dropped.
+#[derive(Debug)]
+pub struct PeerTicket {
+    /// The ticket's secret number, which is never 0.
+    pub number: u64,
+    open: Arc<OpenTickets>,
+}
+
+#[derive(Debug, Default)]
+struct OpenTickets(Mutex<BTreeSet<u64>>);
+
+#[derive(prost::Message)]
+struct ConfirmTicket {
+    #[prost(fixed64, required, tag = "6")]
+    number: u64,
+}
+
+#[derive(prost::Message)]
+struct Confirmation {
+    #[prost(bool, optional, tag = "6")]
+    is_open: Option<bool>,
+}
+
+impl PeerCall for ConfirmTicket {
+    const FIELD: u32 = 6;
+    type Reply = Confirmation;
+}
+
+impl LocalNode {
+    /// Opens a ticket.
+    pub fn open_ticket(&self) -> PeerTicket {
+        let ticket = PeerTicket { number: self.random().max(1), open: self.state() };
+        ticket.open.numbers().insert(ticket.number);
+        ticket
+    }
+
+    /// Whether this node has an open ticket with a number.
+    pub fn has_ticket(&self, number: u64) -> bool {
+        self.state::<OpenTickets>().numbers().contains(&number)
+    }
+
+    /// Asks the process at an address whether it has an open ticket with a number. Earlier versions cannot say.
+    pub async fn confirm_ticket(
+        &self,
+        address: &str,
+        number: u64,
+    ) -> Result<Option<bool>, PeerError> {
+        match self.call_address(address, &ConfirmTicket { number }).await {
+            Ok((reply, _)) => Ok(reply.is_open),
+            // An earlier version takes the call for another one, and may refuse that.
+            Err(PeerError::Refused(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl OpenTickets {
+    fn numbers(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for PeerTicket {
+    fn drop(&mut self) {
+        self.open.numbers().remove(&self.number);
+    }
+}
+
+/// Answers the peers that ask about this node's tickets.
+pub fn serve(node: &LocalNode, services: &mut PeerServices) {
+    let node = node.clone();
+    services.add(move |ConfirmTicket { number }| {
+        ready(Ok(Confirmation { is_open: Some(node.has_ticket(number)) }))
+    });
+}
