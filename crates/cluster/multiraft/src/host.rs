@@ -18,6 +18,7 @@ mod peers;
 pub mod readiness;
 mod releases;
 mod sleepers;
+mod time;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -149,6 +150,7 @@ pub struct Host {
     releases: Releases,
     backlogs: Backlogs,
     sleepers: Sleepers,
+    time: time::Timekeeping,
     /// The planned stop, once it has begun.
     drain: Option<Drain>,
     /// The shards that had no replica here when root had first caught up. Readiness does not wait for them.
@@ -184,6 +186,7 @@ impl Host {
     ) -> Self {
         out.arm(Timer::Tick, config.tick_interval..config.tick_interval);
         Host {
+            time: time::Timekeeping::new(config.raft.me),
             config,
             root: RootState::default(),
             directory: Arc::default(),

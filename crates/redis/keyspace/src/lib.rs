@@ -34,9 +34,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
+use quorate_core::{GroupId, RequestId, UnixMillis};
 use quorate_engine::AnyEngine;
-use quorate_multiraft::clock::Clock;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::model::Storage;
 use quorate_multiraft::{
@@ -151,11 +150,8 @@ pub struct Slots {
     pub shards: Shards<SlotState>,
     config: Arc<Config>,
     options: Options,
-    clock: Clock,
     /// Whether the clock may stamp entries yet.
     has_time: bool,
-    /// The time that the data of other keyspaces has reached here.
-    others_data_time: UnixMillis,
     /// The latest cluster time. Small corrections do not move it back.
     now: UnixMillis,
     pace: Pace,
@@ -173,15 +169,13 @@ pub struct Slots {
 impl Slots {
     /// Begins without replicas: see [`Shards::new`].
     pub fn new(config: Config, options: Options, volumes: Volumes<AnyEngine>) -> Self {
-        let (me, mutants) = (config.raft.me, config.mutants());
+        let mutants = config.mutants();
         let shards = Shards::new(config, mutants, volumes);
         Slots {
             config: shards.config().clone(),
             shards,
             options,
-            clock: Clock::new(me),
             has_time: !options.has_clock_readings,
-            others_data_time: UnixMillis(0),
             now: UnixMillis(0),
             pace: Pace::default(),
             working: BTreeSet::new(),
@@ -240,12 +234,9 @@ impl Slots {
     }
 
     /// Takes a peer's notice.
-    pub fn on_notice(&mut self, from: NodeId, notice: Notice, cx: &mut Context<'_>) {
-        match notice {
-            Notice::ClockProbe { sent } => self.on_clock_probe(from, sent, cx),
-            Notice::ClockReply(reply) => self.on_clock_reply(from, reply, cx),
-            Notice::Listener { group, listener } => self.await_listener(group, listener),
-            _ => {}
+    pub fn on_notice(&mut self, notice: Notice) {
+        if let Notice::Listener { group, listener } = notice {
+            self.await_listener(group, listener);
         }
     }
 

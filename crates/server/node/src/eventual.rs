@@ -42,7 +42,7 @@ impl Models {
         match request {
             EventualRequest::Keys(mut request) => {
                 if let Request::Key { now, .. } = &mut request {
-                    self.slots.note_time(*now);
+                    cx.host.note_time(*now);
                     *now = self.eventual_time(*now, cx.host);
                 }
                 self.eventual.ask(id, request, cx)
@@ -96,7 +96,7 @@ impl Models {
 
     /// Cluster time. A node that has started alone has only its own.
     fn eventual_time(&self, steady: UnixMillis, host: &Host) -> UnixMillis {
-        self.slots.cluster_time(host).unwrap_or(steady)
+        host.cluster_time().unwrap_or(steady)
     }
 
     fn change_prefixes(

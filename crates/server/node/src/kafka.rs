@@ -47,8 +47,8 @@ impl Models {
         }
         match request {
             KafkaRequest::Partition { request, at } => {
-                self.slots.note_time(at);
-                let Some(now) = self.slots.cluster_time(cx.host) else {
+                cx.host.note_time(at);
+                let Some(now) = cx.host.cluster_time() else {
                     return Some(KafkaResponse::Partition(Err(Failure::Unavailable)));
                 };
                 self.partitions.ask(id, request, now, cx);
@@ -78,7 +78,7 @@ impl Models {
 
     /// Retention goes by cluster time, so it waits until this node's clock was compared with others.
     pub(crate) fn tick_kafka(&mut self, cx: &mut Context<'_>) {
-        if let Some(now) = self.slots.cluster_time(cx.host) {
+        if let Some(now) = cx.host.cluster_time() {
             self.partitions.tick(now, cx);
         }
     }

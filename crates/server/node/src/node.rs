@@ -224,6 +224,12 @@ impl Models {
         others.or(self.partitions.shards.why_unread()).or(self.coordinators.shards.why_unread())
     }
 
+    pub(crate) fn adjust_clock(&mut self, cx: &mut Context<'_>) {
+        let was_agreed = cx.host.clock().was_agreed();
+        cx.host.adjust_clock(&mut self.slots.shard_times());
+        self.slots.on_clock_adjusted(was_agreed, cx);
+    }
+
     fn on_timer(&mut self, timer: Timer, cx: &mut Context<'_>) {
         cx.on_timer(&mut self.owners(), timer);
         match timer {
@@ -250,6 +256,7 @@ impl Models {
 
     /// Lets the shards follow root, and all requests go on as far as they can.
     pub(crate) fn run(&mut self, cx: &mut Context<'_>) {
+        self.slots.advance_time(cx.host);
         loop {
             if let Some(state) = self.roots.0.get_mut(&ROOT).and_then(Root::take_state) {
                 cx.follow(&mut self.owners(), state);
@@ -308,6 +315,7 @@ impl Protocol for Node {
         let Durable { mut logs, mut engines, factory, partitions, partition_factory } = durable;
         let (of_root, hosting) = (Arc::new(config.of_root()), Arc::new(config.of_host()));
         let mut host = Host::start(hosting.clone(), with_volumes, &logs, out);
+        host.expect_clock_readings(config.has_clock_readings);
         let mut cx = Context::new(&mut host, out);
         let recover = |group: &GroupId| {
             let engine = engines.remove(group).expect("a shard was given no engine");
@@ -348,14 +356,20 @@ impl Protocol for Node {
         match input {
             Input::Deliver { from, message } => {
                 let arrived_at = UnixMillis(message.arrived_at_ms);
-                models.slots.note_time(arrived_at);
+                cx.host.note_time(arrived_at);
+                models.slots.advance_time(cx.host);
                 for notice in cx.on_envelope(&mut models.owners(), from, message) {
                     match notice {
                         Notice::Eventual { message } => {
                             models.note_eventual_time(arrived_at, cx.host);
                             models.eventual.on_message(from, message, &mut cx);
                         }
-                        notice => models.slots.on_notice(from, notice, &mut cx),
+                        Notice::ClockProbe { sent } => cx.host.on_clock_probe(from, sent),
+                        Notice::ClockReply(reply) => {
+                            cx.host.on_clock_reply(from, reply);
+                            models.adjust_clock(&mut cx);
+                        }
+                        notice => models.slots.on_notice(notice),
                     }
                 }
             }

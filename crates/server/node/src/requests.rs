@@ -133,7 +133,8 @@ impl Models {
     fn call_slots(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
         let slots = &mut self.slots;
         call.on(|SlotCommand { slot, command, at }| {
-            slots.note_time(at);
+            cx.host.note_time(at);
+            slots.advance_time(cx.host);
             slots.ask(id, slot, command, cx).err().map(|it| Err(it.into()))
         });
         call.on(|ListSlotShards| Some(slots.status(cx.host)));
@@ -185,8 +186,12 @@ impl Models {
             Some(ClusterView { directory, members: root.members.clone(), level: root.level })
         });
         call.on(|SetClocks(reading)| {
-            self.slots.note_data_times(self.partitions.append_times());
-            let status = self.slots.on_clock_reading(reading, cx);
+            cx.host.note_data_times(self.partitions.append_times());
+            cx.host.on_clock_reading(reading);
+            self.adjust_clock(cx);
+            cx.host.probe_clocks(reading.steady);
+            self.slots.propose_rewinds(cx);
+            let status = cx.host.clock().status(self.slots.shard_times().max().unwrap_or_default());
             self.note_eventual_time(reading.steady, cx.host);
             Some(status)
         });
