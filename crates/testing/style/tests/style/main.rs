@@ -1,6 +1,7 @@
 //! The whole workspace keeps to the checks, and each check finds what it is for.
 
 mod dependencies;
+mod layout;
 mod profiles;
 
 use std::fs;

@@ -1,0 +1,84 @@
+//! The folders of `crates` are layers, and each keyspace stays in its folder.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use crate::{files, root};
+
+/// So many source files may name a keyspace outside its folder: those that list the keyspaces, and those with stored names.
+const NAMING_FILES_MAX: usize = 15;
+
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+/// The paths and texts of the files below `crates` that have an ending.
+fn texts(ending: &str) -> Vec<(String, String)> {
+    let mut paths = Vec::new();
+    files(&root().join("crates"), &[ending], &mut paths);
+    let read = |path: &String| fs::read_to_string(root().join(path)).expect("it can be read");
+    paths.iter().map(|path| (path["crates/".len()..].to_owned(), read(path))).collect()
+}
+
+/// The other folders that each folder imports. Dev-dependencies do not count.
+fn imports() -> Imports {
+    let manifests = texts("Cargo.toml");
+    let folder = |path: &str| path.split('/').next().unwrap_or_default().to_owned();
+    let folder_of = |line: &str| {
+        let name = format!("[package]\nname = \"{}\"", line.split(['.', ' ']).next()?);
+        manifests.iter().find(|(_, text)| text.contains(&name)).map(|(path, _)| folder(path))
+    };
+    let mut imports = Imports::new();
+    for (path, text) in &manifests {
+        let table = text.lines().skip_while(|line| *line != "[dependencies]").skip(1);
+        let used = table.take_while(|line| !line.starts_with('[')).filter_map(folder_of);
+        imports.entry(folder(path)).or_default().extend(used.filter(|it| *it != folder(path)));
+    }
+    imports
+}
+
+/// The folders that are part of a cycle, or import one.
+fn cyclic(mut imports: Imports) -> Imports {
+    loop {
+        let rest = imports.clone();
+        imports.retain(|_, used| used.iter().any(|it| rest.contains_key(it)));
+        if imports == rest {
+            return rest;
+        }
+    }
+}
+
+#[track_caller]
+fn assert_rarely_named(name: &str, homes: &[&str]) {
+    let is_outside = |path: &str| {
+        path.contains("/src/")
+            && !homes.iter().chain(&["testing/", "lab/"]).any(|it| path.starts_with(it))
+    };
+    let names = |text: &str| text.to_lowercase().replace("eventually", "").contains(name);
+    let found = texts(".rs").into_iter().filter(|(path, text)| is_outside(path) && names(text));
+    let found = Vec::from_iter(found.map(|(path, _)| path));
+    println!("{} files name {name}: {found:#?}", found.len());
+    assert!((1..=NAMING_FILES_MAX).contains(&found.len()));
+}
+
+#[test]
+fn no_two_folders_import_each_other() {
+    let mut imports = imports();
+    assert_eq!(cyclic(imports.clone()), Imports::new());
+    imports.entry("base".into()).or_default().insert("kafka".into());
+    assert!(cyclic(imports).contains_key("cluster"), "a cycle through a third folder is found");
+}
+
+#[test]
+fn the_cluster_imports_from_no_api() {
+    assert_eq!(Vec::from_iter(&imports()["cluster"]), ["base", "core"]);
+}
+
+#[test]
+fn kafka_stays_in_its_folder() {
+    assert_rarely_named("kafka", &["kafka/"]);
+}
+
+/// Eventual keys are a part of the Redis API. Their protocol is in `base`, because the lab runs it too.
+#[test]
+fn eventual_keys_stay_in_their_folders() {
+    assert_rarely_named("eventual", &["redis/", "base/eventual/"]);
+}
