@@ -8,17 +8,13 @@
 //! A change names the version that it was made from. It counts only if that is still the newest one, so two nodes that change
 //! the directory at the same time never undo each other's changes. Root logs only the parts that differ (`records.rs`).
 
-mod brokers;
-mod eventual;
-mod feeds;
+mod catalog;
 mod keyspaces;
 mod placement;
 mod ranges;
 mod records;
 mod recoveries;
-mod replica_counts;
 mod restored;
-mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -26,27 +22,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_catalog::ClusterRecord;
+pub use quorate_catalog::{Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
 use quorate_core::{CollectMap, GroupId, NodeId};
 use quorate_placement::balancer::Step;
 use quorate_raft::{Member, Membership, Standing};
 
 use crate::wire::WireError;
 use crate::{EVENT_LOOPS_MAX, EventLoop};
-pub use brokers::Broker;
-pub use eventual::{EventualKeys, EventualPrefix, EventualRefusal, PrefixState};
-pub use feeds::{FEED_SETTING, Feed, FeedRefusal};
-pub use keyspaces::{Keyspace, KeyspaceRef, Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
+pub use keyspaces::{Keyspace, KeyspaceRef};
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{Halves, RANGE_GROUPS, RANGES_MAX};
 use recoveries::Floor;
 pub use recoveries::Recovery;
 pub use restored::RestoredShard;
-use topics::Registry;
-pub use topics::{
-    COORDINATOR_KEYSPACE, COORDINATORS, NewTopic, PARTITIONS_MAX, PRODUCER_ID_BLOCK,
-    SETTINGS_BYTES_MAX, TOPIC_PARTITIONS_MAX, TOPIC_PREFIX, TOPIC_REPLICAS, TopicRefusal,
-    is_topic_name,
-};
 
 /// The number of hash slots.
 pub const SLOTS: u16 = 16_384;
@@ -96,12 +85,9 @@ pub struct Directory {
     /// Where the last recovery of a shard has begun. Since level 9.
     #[prost(message, optional, tag = "11")]
     recovered: Option<Floor>,
-    /// Kafka's brokers and producer ids. Since level 9.
-    #[prost(message, optional, boxed, tag = "16")]
-    registry: Option<Box<Registry>>,
-    /// The prefixes of Redis keys that are eventual, and their ring. Since level 12.
-    #[prost(message, optional, boxed, tag = "38")]
-    eventual: Option<Box<EventualKeys>>,
+    /// These fields belong to the data models.
+    #[prost(oneof = "ClusterRecord", tags = "16, 38")]
+    catalog: Option<ClusterRecord>,
 }
 
 /// One shard.
@@ -146,7 +132,7 @@ pub struct ShardEntry {
     /// How its group begins, while it is being recovered. Since level 9.
     #[prost(message, optional, tag = "14")]
     recovery: Option<Recovery>,
-    /// What a partition of a topic adds to its terms. Since level 9.
+    /// What a partition with leader epochs adds to its terms. Since level 9.
     #[prost(uint64, tag = "16")]
     epoch_base: u64,
     /// The last ranges that it comes from by splits, oldest first. Since level 9.
@@ -220,6 +206,11 @@ impl Directory {
     /// In one piece, as root keeps it before level 8.
     pub fn to_bytes(&self) -> Bytes {
         self.encode_to_vec().into()
+    }
+
+    /// This directory as the next version.
+    pub fn successor(&self) -> Directory {
+        Directory { version: self.version + 1, ..self.clone() }
     }
 
     /// Whether there is a slot keyspace.

@@ -6,7 +6,6 @@
 //!
 //! The process collects the reports. They and the result travel between nodes, so fields are never renumbered.
 
-mod eventual;
 #[cfg(test)]
 mod tests;
 
@@ -23,7 +22,6 @@ use crate::host::Owners;
 use crate::model::StateMachine;
 use crate::recovery::Remains;
 use crate::{Context, Replica, member};
-pub use eventual::{EVENTUAL_KEYSPACE, Holding, RingGaps, RingMemory};
 
 /// The state of one replica.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -36,7 +34,7 @@ pub struct ReplicaReport {
     pub term: u64,
     /// Whether its vote counts, and its state can be read and written.
     #[prost(bool, tag = "3")]
-    is_sound: bool,
+    pub is_sound: bool,
     /// Whether it leads, and can answer from its state.
     #[prost(bool, tag = "4")]
     pub is_serving: bool,
@@ -52,9 +50,9 @@ pub struct ReplicaReport {
     /// What it has, unless it serves or is a sound follower.
     #[prost(message, optional, tag = "8")]
     pub remains: Option<Remains>,
-    /// Of eventual keys: whether the node has lost a disk, and is not known to have had all its keys since.
+    /// For the leaderless machine: whether the node has lost a disk, and is not known to have had all its keys since.
     #[prost(bool, tag = "9")]
-    has_lost_keys: bool,
+    pub has_lost_keys: bool,
 }
 
 /// The replicas of one event loop, and what the loop knows of the cluster.
@@ -98,16 +96,16 @@ pub struct KeyspaceHealth {
     /// The number of its shards.
     #[prost(uint32, tag = "2")]
     pub shards: u32,
-    /// The shards without a leader that serves, and the partitions whose leader is no Kafka broker.
+    /// The shards without a leader that serves, and the partitions whose leader does not serve their API.
     #[prost(message, repeated, tag = "3")]
     pub unavailable: Vec<ShardHealth>,
     /// The other shards with fewer working replicas than they should have.
     #[prost(message, repeated, tag = "4")]
     pub under_replicated: Vec<ShardHealth>,
-    /// Of eventual keys: the members that are off the ring, and have handed all their keys over.
+    /// For the leaderless machine: the members that are off the ring, and have handed all their keys over.
     #[prost(fixed64, repeated, tag = "26")]
     pub emptied: Vec<u64>,
-    /// Of eventual keys: the members that answer and lack keys, while another has all of its own.
+    /// For the leaderless machine: the members that answer and lack keys, while another has all of its own.
     #[prost(fixed64, repeated, tag = "27")]
     pub refilling: Vec<u64>,
 }
@@ -127,9 +125,9 @@ pub struct ShardHealth {
     /// The nodes that should have a working replica, and do not.
     #[prost(fixed64, repeated, tag = "4")]
     pub missing: Vec<u64>,
-    /// If it is an unavailable partition: the nodes that have a replica, and serve no Kafka clients.
+    /// If it is an unavailable partition: the nodes that have a replica, and do not serve its API.
     #[prost(fixed64, repeated, tag = "5")]
-    pub without_kafka: Vec<u64>,
+    pub without_api: Vec<u64>,
 }
 
 /// Turns reports into a [`Health`]. It remembers since when shards have had no leader, so that an election is no outage.
@@ -170,6 +168,12 @@ impl<S: StateMachine> Replica<S> {
 }
 
 impl ReplicaReport {
+    /// The report of a node's [leaderless machine](crate::LEADERLESS), for a version of that machine's configuration.
+    pub fn of_leaderless(version: u64, is_sound: bool, has_lost_keys: bool) -> Self {
+        let group = crate::LEADERLESS.0;
+        ReplicaReport { group, term: version, is_sound, has_lost_keys, ..ReplicaReport::default() }
+    }
+
     /// Whether the replica serves, or is a sound follower.
     pub(crate) fn has_leader(&self) -> bool {
         self.is_serving || (self.is_sound && self.leader.is_some())
@@ -236,8 +240,8 @@ impl Assessor {
                 };
                 if is_unavailable {
                     let nodes = shard.nodes().map(|it| it.0);
-                    let without_kafka = nodes.filter(|it| !is_reachable(*it)).collect();
-                    unavailable.push(ShardHealth { without_kafka, ..replicas });
+                    let without_api = nodes.filter(|it| !is_reachable(*it)).collect();
+                    unavailable.push(ShardHealth { without_api, ..replicas });
                 } else if replicas.working < replicas.wanted {
                     under_replicated.push(replicas);
                 }
@@ -252,10 +256,6 @@ impl Assessor {
                 refilling: Vec::new(),
             });
         }
-        health.keyspaces.extend(eventual::assess(
-            directory,
-            &reports.remove(&crate::EVENTUAL).unwrap_or_default(),
-        ));
         health
     }
 }
@@ -321,12 +321,13 @@ impl Evidence<'_> {
             working: nodes.filter(|node| self.works(*node)).count() as u32,
             wanted: wanted as u32,
             missing: self.shard.nodes().filter(|it| !self.works(*it)).map(|it| it.0).collect(),
-            without_kafka: Vec::new(),
+            without_api: Vec::new(),
         }
     }
 }
 
-pub(crate) fn by_group(
+/// The reports of all nodes, by group and node.
+pub fn by_group(
     nodes: &BTreeMap<NodeId, NodeReport>,
 ) -> BTreeMap<GroupId, BTreeMap<NodeId, &ReplicaReport>> {
     let mut groups: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();

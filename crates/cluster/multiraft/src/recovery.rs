@@ -30,7 +30,7 @@ pub const LEVEL: u32 = 9;
 /// many.
 pub const TOKEN_MARGIN: u64 = 1_000_000_000_000;
 
-/// For how long a node serves Redis and Kafka clients by what a read of root has shown. That outlasts an election in root, which
+/// For how long a node serves the clients of shards by what a read of root has shown. That outlasts an election in root, which
 /// takes up to two election timeouts.
 pub fn lease(election_timeout: Duration) -> Duration {
     Duration::from_secs(3).max(election_timeout * 3)

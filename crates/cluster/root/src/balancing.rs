@@ -128,7 +128,7 @@ impl Root {
         }
         let mut observed = self.with_health(directory.clone());
         if level >= REPLICA_COUNTS
-            && !directory.coordinators().is_empty()
+            && directory.has_internal_keyspace()
             && !self.config.mutants().has("keeps_the_given_replica_counts")
         {
             observed = observed.with_own_replicas(&root);
@@ -143,7 +143,7 @@ impl Root {
     }
 
     /// Records which members are not up, if this replica leads. Any node can then keep new shards off them.
-    pub(crate) fn with_health(&self, directory: Directory) -> Directory {
+    pub fn with_health(&self, directory: Directory) -> Directory {
         if self.store().level() < KEYSPACES || !self.knows_who_is_up() {
             return directory;
         }

@@ -7,14 +7,12 @@ use quorate_kv::request::{Command, SetDirectoryRequest};
 use quorate_kv::store::Store;
 use quorate_kv::wire;
 use quorate_multiraft::ROOT;
-use quorate_multiraft::directory::{
-    Directory, PlacementChange, REPLICAS, SHARDS_MAX, SLOT_KEYSPACE, ShardEntry,
-};
+use quorate_multiraft::directory::{Directory, PlacementChange, ShardEntry};
 use quorate_multiraft::member::holders;
 use quorate_placement::balancer::Health;
 
 use crate::error::Error;
-use crate::levels::{HASH_KEYSPACE, KEYSPACES, PLACEMENT};
+use crate::levels::KEYSPACES;
 use crate::{Admitted, Root};
 
 impl Root {
@@ -23,19 +21,9 @@ impl Root {
         Directory::read(self.replica.state.store.directory().clone()).unwrap_or_default()
     }
 
-    /// Proposes a directory with the first shards of the Redis keyspace.
-    pub fn create_hash_keyspace(&self, shards: u32, replicas: u32) -> Admitted {
-        let needed = if self.config.event_loops > 1 { PLACEMENT } else { HASH_KEYSPACE };
-        let refusal = if self.replica.state.store.level() < needed {
-            "a hash keyspace before all members run with --redis, which takes some seconds to be known"
-        } else if !(1..=SHARDS_MAX).contains(&shards) {
-            "so many shards; a keyspace begins with 1 to 1,024"
-        } else if !self.directory().is_empty() {
-            "a second hash keyspace"
-        } else {
-            return self.plan(self.with_slots(shards, replicas));
-        };
-        self.refuse(Error::Unsupported(refusal))
+    /// The number of event loops that this node asks for, if it creates the first keyspace.
+    pub fn event_loops(&self) -> u32 {
+        self.config.event_loops
     }
 
     /// Proposes a move by hand.
@@ -71,29 +59,6 @@ impl Root {
             Ok(command) => Admitted::Propose(wire::encode(&command)),
             Err(error) => self.refuse(error),
         }
-    }
-
-    /// The next directory, with the Redis keyspace. `asked` is its replica count, or 0 for the default.
-    fn with_slots(&self, shards: u32, asked: u32) -> Result<Directory, &'static str> {
-        let level = self.store().level();
-        let mut directory =
-            self.with_health(self.directory()).with_event_loops(self.config.event_loops);
-        // The shards of etcd's keyspace may have been first.
-        if level >= PLACEMENT && directory.placement().is_none() {
-            directory = directory.with_placement(if asked == 0 { REPLICAS } else { asked });
-        }
-        let shared = directory.placement().map_or(asked, |placement| placement.replicas);
-        let replicas = if level >= KEYSPACES && asked > 0 { asked } else { shared };
-        let mut next =
-            directory.create_slots(shards, replicas, self.replica.raft.committed_membership());
-        if next.shards().iter().any(|shard| shard.nodes().len() == 0) {
-            return Err("a new shard while no member can have it");
-        }
-        if replicas != shared {
-            next = next.set_replicas(SLOT_KEYSPACE, replicas)?;
-            next.version = directory.version + 1;
-        }
-        Ok(next)
     }
 }
 

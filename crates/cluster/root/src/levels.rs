@@ -7,7 +7,7 @@
 //!
 //! *How a level is raised.* A node that knows and [needs](Config::level_needed) more than its cluster's level announces that
 //! ([`MemberChange::Announce`]). Once all members have, learners too, the leader proposes
-//! [`Command::RaiseLevel`](quorate_kv::request::Command::RaiseLevel). What is behind that entry may be of the new level:
+//! [`Command::RaiseLevel`]. What is behind that entry may be of the new level:
 //! [`Store::level`](quorate_kv::store::Store::level) is to be asked wherever something of a level is proposed, written or
 //! evaluated.
 //!
@@ -24,10 +24,12 @@
 use std::sync::Arc;
 
 use quorate_core::NodeId;
-use quorate_kv::request::{Level, RaiseLevelRequest};
+use quorate_kv::auth::AuthCommand;
+use quorate_kv::request::{Command, Level, RaiseLevelRequest};
 use quorate_multiraft::model::Committed;
 use quorate_raft as raft;
 
+use crate::error::Error;
 use crate::members::{MemberChange, MemberInfo};
 use crate::{Config, Root};
 
@@ -55,10 +57,10 @@ use crate::{Config, Root};
 pub const LEVEL: Level = Level(16);
 
 /// The level from which on there may be a Redis keyspace.
-pub(crate) const HASH_KEYSPACE: Level = Level(1);
+pub const HASH_KEYSPACE: Level = Level(1);
 
 /// The level from which on the directory says how shards are placed, and root's leader runs the balancer.
-pub(crate) const PLACEMENT: Level = Level(3);
+pub const PLACEMENT: Level = Level(3);
 
 /// The level from which on etcd's keyspace may have shards.
 pub const RANGES: Level = Level(5);
@@ -117,7 +119,7 @@ impl Root {
                 let needs = [
                     (!directory.is_empty(), REDIS),
                     (!directory.ranges().is_empty(), RESERVATIONS),
-                    (!directory.coordinators().is_empty(), REPLICA_COUNTS),
+                    (directory.has_internal_keyspace(), REPLICA_COUNTS),
                 ];
                 let needed = needs.into_iter().filter_map(|(has, level)| has.then_some(level));
                 needed.fold(KEYSPACES, Level::max)
@@ -181,6 +183,23 @@ impl Root {
             false => Level(0),
         }
     }
+}
+
+/// Refuses a client's command that a cluster of this level must not log.
+pub(crate) fn check_level(command: &Command, level: Level) -> Result<(), Error> {
+    let (needed, refusal) = match command {
+        Command::CompactPrefix(_) => {
+            (REGISTRY, "a compaction of the registry before all members are upgraded")
+        }
+        Command::Auth(AuthCommand::SetPassword { .. } | AuthCommand::Kafka(_)) => {
+            (KAFKA, "ACLs and SCRAM before all members run with --kafka")
+        }
+        Command::Auth(AuthCommand::Redis(_)) => {
+            (REDIS_USERS, "Redis users before the cluster has feature level 11")
+        }
+        _ => return Ok(()),
+    };
+    if level < needed { Err(Error::Unsupported(refusal)) } else { Ok(()) }
 }
 
 /// Whether what the leader found before it proposed to raise the level still held when the entry got its place in the

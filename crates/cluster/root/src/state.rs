@@ -120,10 +120,8 @@ impl State {
         let Ok(directory) = Directory::read(self.store.directory().clone()) else {
             return Revision(0);
         };
-        let feeds = directory.feeds().map(|(_, feed)| feed);
-        let feeds =
-            feeds.filter(|it| it.is_live() && !it.is_redis && reserved::meets_prefix(&it.prefix));
-        feeds.map(|feed| Revision(feed.hold)).min().unwrap_or(Revision::LAST)
+        let holds = directory.history_holds().filter(|(prefix, _)| reserved::meets_prefix(prefix));
+        holds.map(|(_, revision)| Revision(revision)).min().unwrap_or(Revision::LAST)
     }
 
     /// Where a revision comes from is decided here, and only here: it is counted, also for the writes of shards.

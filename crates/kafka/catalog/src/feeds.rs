@@ -1,15 +1,17 @@
 //! Change feeds. A topic has at most one, and takes it along when it is deleted. All of it belongs to feature level 12.
 //!
-//! A feed is added before it [starts](Directory::start_feed). In between, the Redis shards begin their outboxes, and no history
+//! A feed is added before it [starts](FeedDirectory::start_feed). In between, the Redis shards begin their outboxes, and no history
 //! of etcd's keyspace is compacted. `docs/internals/feeds.md` has the design.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_core::GroupId;
+use quorate_catalog::KeyspaceRecord;
+use quorate_catalog::feeds::Feed;
+use quorate_multiraft::directory::{Directory, Keyspace};
 use thiserror::Error;
 
-use super::{Directory, Keyspace, Kind, RANGE_GROUPS};
+use crate::{TopicDirectory, TopicKeyspace};
 
 /// The setting that closes a feed's topic to producers.
 pub const FEED_SETTING: &str = "quorate.feed";
@@ -18,49 +20,6 @@ const FEEDS_MAX: usize = 64;
 const PREFIX_BYTES_MAX: usize = 1024;
 /// The setting of a topic that follows another cluster.
 const FOLLOWS_SETTING: &str = "quorate.follows";
-
-const RESTORED: &str =
-    "the cluster was restored from a backup, so the topic may not agree with the keys";
-const SOURCE_RECOVERED: &str = "a shard of its keyspace was recovered, and may have lost changes";
-const TOPIC_RECOVERED: &str = "a partition of its topic was recovered, and may have lost records";
-
-/// One feed.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct Feed {
-    /// A later feed has a higher one.
-    #[prost(uint64, tag = "1")]
-    pub id: u64,
-    /// Whether its keys are those of the Redis API, and not etcd's.
-    #[prost(bool, tag = "2")]
-    pub is_redis: bool,
-    /// What its keys begin with.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub prefix: Bytes,
-    /// Whether it begins with the keys that exist.
-    #[prost(bool, tag = "4")]
-    pub has_contents: bool,
-    /// The bound of its backlog: bytes in each Redis shard, or revisions.
-    #[prost(uint64, tag = "5")]
-    pub backlog_max: u64,
-    /// How many partitions its topic had at first. It uses no later ones, so that a key never changes its partition.
-    #[prost(uint32, tag = "6")]
-    pub partitions: u32,
-    /// None until it has started. Then the revision after which it has the changes of etcd's keys, or 0.
-    #[prost(int64, optional, tag = "7")]
-    pub start: Option<i64>,
-    /// The revision up to which it permits a compaction.
-    #[prost(int64, tag = "8")]
-    pub hold: i64,
-    /// Why it has stopped for good, if it has.
-    #[prost(string, optional, tag = "9")]
-    pub error: Option<String>,
-    /// The user of the cluster whose permissions it needs. None if authentication was off when it was created.
-    #[prost(string, optional, tag = "10")]
-    pub creator: Option<String>,
-    /// The Redis user whose permission to read it needs, in place of that of the creator.
-    #[prost(string, optional, tag = "11")]
-    pub redis_user: Option<String>,
-}
 
 /// Why a feed was not added.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -93,64 +52,69 @@ pub enum FeedRefusal {
     TooMany,
 }
 
-impl Feed {
-    /// Whether it has not stopped.
-    pub fn is_live(&self) -> bool {
-        self.error.is_none()
-    }
-
-    /// Whether a topic with these settings keeps all that its consumers need.
-    pub(super) fn permits(&self, settings: &BTreeMap<String, String>) -> bool {
-        !self.is_redis || settings.get("cleanup.policy").is_none_or(|it| !it.contains("compact"))
-    }
-}
-
-impl Directory {
+/// Reads and changes the feeds of a directory.
+pub trait FeedDirectory {
     /// All feeds, each with the name of its topic.
-    pub fn feeds(&self) -> impl Iterator<Item = (&str, &Feed)> {
-        self.keyspaces.iter().filter_map(|it| Some((it.topic_name()?, it.feed.as_deref()?)))
-    }
+    fn feeds(&self) -> impl Iterator<Item = (&str, &Feed)>;
 
     /// Rises when a feed is added, stopped or removed, also across a restore. It is 0 until there was one.
-    pub fn feeds_version(&self) -> u64 {
-        self.registry.as_ref().map_or(0, |registry| registry.feeds_version)
-    }
-
-    /// The revision beyond which etcd's history must not be compacted, if a feed needs it.
-    pub fn history_hold(&self) -> Option<i64> {
-        self.feeds().filter(|(_, it)| it.is_live() && !it.is_redis).map(|(_, it)| it.hold).min()
-    }
+    fn feeds_version(&self) -> u64;
 
     /// The highest revision of a compaction that feeds have put off.
-    pub fn deferred_compaction(&self) -> i64 {
-        self.registry.as_ref().map_or(0, |registry| registry.deferred_compaction)
-    }
+    fn deferred_compaction(&self) -> i64;
 
     /// Whether a compaction waits for a feed.
-    pub fn is_awaited_by_compaction(&self, id: u64) -> bool {
-        let mut feeds = self.feeds().filter(|(_, it)| it.id == id && it.is_live() && !it.is_redis);
-        feeds.any(|(_, it)| it.hold < self.deferred_compaction())
-    }
-
-    /// The topic of a live Redis feed that shares keys with a prefix.
-    pub fn feed_overlap(&self, prefix: &[u8]) -> Option<&str> {
-        let overlaps = |it: &Feed| it.prefix.starts_with(prefix) || prefix.starts_with(&it.prefix);
-        self.feeds().find(|(_, it)| it.is_live() && it.is_redis && overlaps(it)).map(|it| it.0)
-    }
+    fn is_awaited_by_compaction(&self, id: u64) -> bool;
 
     /// This directory with a feed that has not started, and the feed's id. The caller makes it the next version.
     ///
     /// # Errors
     /// See [`FeedRefusal`].
-    pub fn with_feed(&self, topic: &str, feed: &Feed) -> Result<(Directory, u64), FeedRefusal> {
+    fn with_feed(&self, topic: &str, feed: &Feed) -> Result<(Directory, u64), FeedRefusal>;
+
+    /// The next directory, without a feed. Its topic stays, and is open to producers again. None if it is gone already.
+    fn delete_feed(&self, id: u64) -> Option<Directory>;
+
+    /// The next directory, in which a feed has started after a revision. None if it has, or never will.
+    fn start_feed(&self, id: u64, revision: i64) -> Option<Directory>;
+
+    /// The next directory, in which a feed needs no history before a revision. None if that is known.
+    fn release_history(&self, id: u64, revision: i64) -> Option<Directory>;
+
+    /// The next directory, in which a feed has stopped for good. None if it has, or is gone.
+    fn stop_feed(&self, id: u64, why: &str) -> Option<Directory>;
+
+    /// The next directory, which remembers a compaction. None if it has a later one.
+    fn defer_compaction(&self, revision: i64) -> Option<Directory>;
+}
+
+impl FeedDirectory for Directory {
+    fn feeds(&self) -> impl Iterator<Item = (&str, &Feed)> {
+        self.partitioned().iter().filter_map(|it| Some((it.topic_name()?, it.feed.as_deref()?)))
+    }
+
+    fn feeds_version(&self) -> u64 {
+        self.catalog().registry.as_ref().map_or(0, |registry| registry.feeds_version)
+    }
+
+    fn deferred_compaction(&self) -> i64 {
+        self.catalog().registry.as_ref().map_or(0, |registry| registry.deferred_compaction)
+    }
+
+    fn is_awaited_by_compaction(&self, id: u64) -> bool {
+        let mut feeds = self.feeds().filter(|(_, it)| it.id == id && it.is_live() && !it.is_redis);
+        feeds.any(|(_, it)| it.hold < self.deferred_compaction())
+    }
+
+    fn with_feed(&self, topic: &str, feed: &Feed) -> Result<(Directory, u64), FeedRefusal> {
         let keyspace = self.topic(topic).ok_or(FeedRefusal::NoTopic)?;
-        let eventual = self.eventual_overlap(&feed.prefix).filter(|_| feed.is_redis);
+        let eventual = self.catalog().eventual_overlap(&feed.prefix).filter(|_| feed.is_redis);
         let refusals = [
             (feed.prefix.len() > PREFIX_BYTES_MAX).then_some(FeedRefusal::PrefixTooLong),
             keyspace.feed.is_some().then_some(FeedRefusal::Exists),
             keyspace.settings.contains_key(FOLLOWS_SETTING).then_some(FeedRefusal::Follows),
             (feed.is_redis && self.is_empty()).then_some(FeedRefusal::NoRedis),
-            (!feed.permits(&keyspace.settings)).then_some(FeedRefusal::Compacted),
+            (!permits(feed, &keyspace.settings)).then_some(FeedRefusal::Compacted),
             eventual.map(|it| FeedRefusal::Eventual(it.prefix.clone())),
             (self.feeds().count() >= FEEDS_MAX).then_some(FeedRefusal::TooMany),
         ];
@@ -158,108 +122,80 @@ impl Directory {
             return Err(refusal);
         }
         let mut next = self.clone();
-        let id = next.raise_feeds_version();
-        for keyspace in next.keyspaces.iter_mut().filter(|it| it.topic_name() == Some(topic)) {
+        let id = next.catalog_mut().raise_feeds_version();
+        for keyspace in
+            next.partitioned_mut().iter_mut().filter(|it| it.topic_name() == Some(topic))
+        {
             let partitions = keyspace.shards.len() as u32;
             let feed = Feed { id, partitions, start: None, hold: 0, error: None, ..feed.clone() };
-            keyspace.feed = Some(Box::new(feed));
-            keyspace.settings.insert(FEED_SETTING.into(), topic.into());
+            keyspace.record_mut().feed = Some(Box::new(feed));
+            keyspace.record_mut().settings.insert(FEED_SETTING.into(), topic.into());
         }
         Ok((next, id))
     }
 
-    /// The next directory, without a feed. Its topic stays, and is open to producers again. None if it is gone already.
-    pub fn delete_feed(&self, id: u64) -> Option<Directory> {
+    fn delete_feed(&self, id: u64) -> Option<Directory> {
         let mut next = self.successor();
-        let keyspace = next.keyspace_of_feed(id)?;
+        let keyspace = keyspace_of_feed(&mut next, id)?;
         keyspace.feed = None;
         keyspace.settings.remove(FEED_SETTING);
-        next.raise_feeds_version();
+        next.catalog_mut().raise_feeds_version();
         Some(next)
     }
 
-    /// The next directory, in which a feed has started after a revision. None if it has, or never will.
-    pub fn start_feed(&self, id: u64, revision: i64) -> Option<Directory> {
+    fn start_feed(&self, id: u64, revision: i64) -> Option<Directory> {
         let mut next = self.successor();
-        let feed = next.live_feed(id).filter(|it| it.start.is_none())?;
+        let feed = live_feed(&mut next, id).filter(|it| it.start.is_none())?;
         (feed.start, feed.hold) = (Some(revision), revision);
         Some(next)
     }
 
-    /// The next directory, in which a feed needs no history before a revision. None if that is known.
-    pub fn release_history(&self, id: u64, revision: i64) -> Option<Directory> {
+    fn release_history(&self, id: u64, revision: i64) -> Option<Directory> {
         let mut next = self.successor();
-        next.live_feed(id).filter(|it| it.hold < revision)?.hold = revision;
+        live_feed(&mut next, id).filter(|it| it.hold < revision)?.hold = revision;
         Some(next)
     }
 
-    /// The next directory, in which a feed has stopped for good. None if it has, or is gone.
-    pub fn stop_feed(&self, id: u64, why: &str) -> Option<Directory> {
+    fn stop_feed(&self, id: u64, why: &str) -> Option<Directory> {
         let mut next = self.successor();
-        next.live_feed(id)?.error = Some(why.into());
-        next.raise_feeds_version();
+        live_feed(&mut next, id)?.error = Some(why.into());
+        next.catalog_mut().raise_feeds_version();
         Some(next)
     }
 
-    /// The next directory, which remembers a compaction. None if it has a later one.
-    pub fn defer_compaction(&self, revision: i64) -> Option<Directory> {
+    fn defer_compaction(&self, revision: i64) -> Option<Directory> {
         (self.feeds_version() > 0 && self.deferred_compaction() < revision).then(|| {
             let mut next = self.successor();
-            next.registry.get_or_insert_default().deferred_compaction = revision;
+            next.catalog_mut().registry_mut().deferred_compaction = revision;
             next
         })
     }
+}
 
-    /// Stops all feeds of a restored directory. Consumers may have seen changes that the backup lacks, and the backup's topics
-    /// are of a later moment than its etcd keys.
-    pub(super) fn stop_restored_feeds(&mut self) {
-        self.stop_feeds(|_, _| Some(RESTORED));
-    }
+fn keyspace_of_feed(directory: &mut Directory, id: u64) -> Option<&mut KeyspaceRecord> {
+    let mut keyspaces = directory.partitioned_mut().iter_mut();
+    keyspaces
+        .find(|it| it.feed.as_ref().is_some_and(|feed| feed.id == id))
+        .map(Keyspace::record_mut)
+}
 
-    /// Stops the feeds that may lose something when a group is recovered.
-    pub(super) fn stop_feeds_of(&mut self, group: GroupId, kind: Kind) {
-        let is_range = RANGE_GROUPS.contains(&group.0);
-        self.stop_feeds(|topic, feed| {
-            let is_source = if feed.is_redis { kind == Kind::SLOTS && !is_range } else { is_range };
-            let mut partitions = topic.shards.iter().take(feed.partitions as usize);
-            let is_target = partitions.any(|it| it.group() == group);
-            is_source.then_some(SOURCE_RECOVERED).or(is_target.then_some(TOPIC_RECOVERED))
-        });
-    }
+fn live_feed(directory: &mut Directory, id: u64) -> Option<&mut Feed> {
+    keyspace_of_feed(directory, id)?.feed.as_deref_mut().filter(|it| it.is_live())
+}
 
-    pub(super) fn raise_feeds_version(&mut self) -> u64 {
-        let registry = self.registry.get_or_insert_default();
-        registry.feeds_version += 1;
-        registry.feeds_version
-    }
-
-    fn stop_feeds(&mut self, why: impl Fn(&Keyspace, &Feed) -> Option<&'static str>) {
-        let due = |topic: &Keyspace| {
-            let feed = topic.feed.as_deref().filter(|it| it.is_live())?;
-            Some((feed.id, why(topic, feed)?))
-        };
-        for (id, why) in self.keyspaces.iter().filter_map(due).collect::<Vec<_>>() {
-            self.live_feed(id).into_iter().for_each(|feed| feed.error = Some(why.into()));
-            self.raise_feeds_version();
-        }
-    }
-
-    fn keyspace_of_feed(&mut self, id: u64) -> Option<&mut Keyspace> {
-        self.keyspaces.iter_mut().find(|it| it.feed.as_ref().is_some_and(|feed| feed.id == id))
-    }
-
-    fn live_feed(&mut self, id: u64) -> Option<&mut Feed> {
-        self.keyspace_of_feed(id)?.feed.as_deref_mut().filter(|it| it.is_live())
-    }
+/// Whether a topic with these settings keeps all that the consumers of its feed need.
+pub(crate) fn permits(feed: &Feed, settings: &BTreeMap<String, String>) -> bool {
+    !feed.is_redis || settings.get("cleanup.policy").is_none_or(|it| !it.contains("compact"))
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_catalog::eventual::EventualPrefix;
     use quorate_core::NodeId;
     use quorate_raft::Membership;
 
-    use super::super::{EventualPrefix, EventualRefusal, NewTopic, TopicRefusal};
     use super::*;
+    use crate::{NewTopic, TopicRefusal};
 
     fn root() -> Membership {
         Membership::of_voters((1..=3).map(NodeId))
@@ -287,11 +223,9 @@ mod tests {
 
     #[test]
     fn a_redis_feed_excludes_eventual_keys_and_compaction() {
-        let declare = |prefix: &'static str| {
-            directory().declare_eventual(&EventualPrefix::new(prefix.into(), [3, 1, 1]), &root())
-        };
-        assert_eq!(declare("user:1"), Err(EventualRefusal::Feed("r".into())));
-        let directory = declare("cart:").unwrap().unwrap();
+        let mut directory = directory();
+        let keys = directory.catalog_mut().eventual.get_or_insert_default();
+        keys.prefixes.push(EventualPrefix::new("cart:".into(), [3, 1, 1]));
         assert_eq!(
             directory.with_feed("free", &feed(true, "")),
             Err(FeedRefusal::Eventual("cart:".into()))
@@ -332,19 +266,8 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_stops_all_feeds_and_a_recovery_those_that_it_touches() {
+    fn a_restore_stops_all_feeds() {
         let (restored, _) = directory().restored(&[], &root());
         assert!(live(&restored).is_empty() && restored.feeds_version() > 1 << 40);
-        let partition = |topic| directory().topic(topic).unwrap().shards[1].group();
-        let cases = [
-            (GroupId(1024), &["e"][..]),
-            (partition("e"), &["r"]),
-            (partition("free"), &["r", "e"]),
-        ];
-        for (group, left) in cases {
-            let mut directory = directory().before_recoveries(0).unwrap();
-            directory.begin_recovery(group, Default::default(), None).unwrap();
-            assert_eq!(live(&directory), left);
-        }
     }
 }

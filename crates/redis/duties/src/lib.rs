@@ -5,6 +5,7 @@
 //! Open first: `client.rs`, `orphans.rs`, `key_counts.rs`.
 
 mod client;
+mod creation;
 pub mod key_counts;
 pub mod orphans;
 

@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use quorate_core::UnixMillis;
 use quorate_duties::LocalNode;
-use quorate_duties::service::NodeResponse;
 use quorate_kv::error::Error as StoreError;
-use quorate_multiraft::EventLoop;
+use quorate_kv::request::Level;
 use quorate_redis::reserved::Prefixes;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
 
 use crate::{
-    Change, Directory, Error, EventualRefusal, EventualRequest, EventualResponse, machine,
+    AskMachine, AwaitDirectory, Change, Directory, Error, EventualRefusal, GetMachineStats,
+    PrefixDirectory, machine,
 };
 
 /// How long a request waits for an engine that is being created, or for the feature level of a new cluster.
@@ -94,10 +93,7 @@ impl EventualClient {
     /// # Errors
     /// If the node has stopped.
     pub async fn next_directory(&self, known: Option<u64>) -> Result<Arc<Directory>, Error> {
-        match self.send(EventualRequest::Directory { known }).await? {
-            Ok(EventualResponse::Directory(directory)) => Ok(directory),
-            other => unreachable!("the node was asked for its directory, and answered {other:?}"),
-        }
+        self.node.call(AwaitDirectory(known)).await
     }
 
     /// A directory with all acknowledged changes.
@@ -116,22 +112,23 @@ impl EventualClient {
     /// # Errors
     /// See [`ChangeError`].
     pub async fn change(&self, change: Change) -> Result<(), ChangeError> {
-        let deadline = Instant::now() + READY_WITHIN;
+        let deadline = self.node.uptime() + READY_WITHIN;
         loop {
             self.node.members(true).await?;
-            let error = match self.send(EventualRequest::Change(change.clone())).await? {
-                Ok(EventualResponse::Refused(refusal)) => return Err(refusal.into()),
-                Ok(EventualResponse::BeforeUpgrade) => ChangeError::BeforeUpgrade,
-                Ok(_) => return Ok(()),
-                Err(other) => match other {
-                    error @ Error::Store(StoreError::DirectoryChanged) => error.into(),
-                    error => return Err(error.into()),
-                },
-            };
-            if Instant::now() >= deadline {
+            let cluster = self.node.cluster(false).await?;
+            let error =
+                match change.apply(&cluster.directory, &cluster.members, Level(cluster.level)) {
+                    Ok(_) => match self.node.call(change.clone()).await {
+                        Err(error @ Error::Store(StoreError::DirectoryChanged)) => error.into(),
+                        outcome => return Ok(outcome?),
+                    },
+                    Err(error @ ChangeError::BeforeUpgrade) => error,
+                    Err(error) => return Err(error),
+                };
+            if self.node.uptime() >= deadline {
                 return Err(error);
             }
-            sleep(PAUSE).await;
+            self.node.sleep(PAUSE).await;
         }
     }
 
@@ -170,10 +167,7 @@ impl EventualClient {
     /// # Errors
     /// If the node has stopped.
     pub async fn stats(&self, space: machine::Space) -> Result<Option<machine::Stats>, Error> {
-        match self.send(EventualRequest::Stats { space }).await? {
-            Ok(EventualResponse::Stats(stats)) => Ok(stats),
-            other => unreachable!("the node was asked for its figures, and answered {other:?}"),
-        }
+        self.node.call(GetMachineStats(space)).await
     }
 
     /// Whether this node's disk is full.
@@ -187,31 +181,15 @@ impl EventualClient {
     ) -> Result<machine::Response, Error> {
         let mut deadline = None;
         loop {
-            let response =
-                match self.send(EventualRequest::Keys(request(self.node.steady_time()))).await? {
-                    Ok(EventualResponse::Keys(response)) => response,
-                    other => {
-                        unreachable!("the node was asked for eventual keys, and answered {other:?}")
-                    }
-                };
+            let response = self.node.call(AskMachine(request(self.node.steady_time()))).await?;
             let is_early = matches!(response, Err(machine::Error::NoPrefix));
             if !is_early
-                || Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + READY_WITHIN)
+                || self.node.uptime()
+                    >= *deadline.get_or_insert_with(|| self.node.uptime() + READY_WITHIN)
             {
                 return Ok(response);
             }
-            sleep(PAUSE).await;
+            self.node.sleep(PAUSE).await;
         }
-    }
-
-    /// The inner error is an answer of root.
-    async fn send(
-        &self,
-        request: EventualRequest,
-    ) -> Result<Result<EventualResponse, Error>, Error> {
-        Ok(match self.node.send_to(EventLoop::FIRST, request.into()).await? {
-            NodeResponse::Done { outcome, .. } => outcome.map(|_| EventualResponse::Unchanged),
-            response => response.into_reply::<EventualRequest>(),
-        })
     }
 }

@@ -2,32 +2,37 @@
 //!
 //! The machine and its engine begin with the first declaration. Until then the node writes, sends and draws nothing for them.
 
+pub(crate) mod backup;
+pub(crate) mod calls;
+mod care;
+
 use std::task::Poll;
 
 use bytes::Bytes;
-use quorate_core::{Effect, GroupId, Input, NodeId, Out, Protocol, RequestId, Sink};
+use quorate_core::{Effect, GroupId, Input, NodeId, Out, Protocol, RequestId, Sink, UnixMillis};
+use quorate_duties::Call;
+use quorate_duties::service::NodeResponse;
 use quorate_engine::AnyEngine;
 use quorate_eventual::{
     self as eventual, Durable, Eventual, Log, Member, Message, Prefix, PrefixId, Quorums, Record,
-    Request, Response, Topology,
+    Response, Topology,
 };
-use quorate_multiraft::directory::{EventualKeys, EventualPrefix, Kind};
-use quorate_multiraft::{Context, EVENTUAL, EventLoop, Timer, Volumes};
+use quorate_multiraft::directory::Kind;
+use quorate_multiraft::{Context, Host, Timer, Volumes};
 
-use super::EventualResponse;
-use super::care::Damages;
-use crate::{Config, Node};
+use crate::{AskMachine, EVENTUAL, EventualKeys, EventualPrefix, PrefixDirectory};
+use care::Damages;
 
 /// The machine, and what the node keeps for it.
-pub(crate) struct EventualHost {
-    pub(super) machine: Option<Eventual>,
-    pub(super) config: eventual::Config,
+pub struct EventualHost {
+    machine: Option<Eventual>,
+    config: eventual::Config,
     /// False in the other event loops, and in a node that is offline.
-    pub(super) is_active: bool,
+    is_active: bool,
     /// Whether the node found an engine when it started.
-    pub(super) has_kept_engine: bool,
+    has_kept_engine: bool,
     /// Whether no prefix was active when root had caught up. Then no key is older than this run of the node.
-    pub(super) precedes_all_keys: bool,
+    precedes_all_keys: bool,
     volumes: Volumes<AnyEngine>,
     /// The records that wait for an engine.
     log: Log,
@@ -39,8 +44,8 @@ pub(crate) struct EventualHost {
     followed: u64,
     answers: Vec<Answer>,
     /// The requests that wait for another directory, each with the version that it has.
-    pub(super) watchers: Vec<(RequestId, Option<u64>)>,
-    pub(super) damages: Damages,
+    watchers: Vec<(RequestId, Option<u64>)>,
+    damages: Damages,
 }
 
 struct Answer {
@@ -56,9 +61,11 @@ struct HostSink<'a, 'b> {
 }
 
 impl EventualHost {
-    /// Starts from the engine and the records that the node has found. `synced` is the last record of its log.
-    pub(crate) fn recover(
-        config: &Config,
+    /// Starts from the engine and the records that the node has found. `synced` is the last record of its log. Unless
+    /// `is_active` is set, the machine takes no input.
+    pub fn recover(
+        config: eventual::Config,
+        is_active: bool,
         (engine, records): (Option<AnyEngine>, Vec<(u64, Bytes)>),
         volumes: Volumes<AnyEngine>,
         synced: u64,
@@ -66,12 +73,8 @@ impl EventualHost {
     ) -> Self {
         let mut host = EventualHost {
             machine: None,
-            config: eventual::Config {
-                me: config.raft.me,
-                tick_interval: config.upkeep_interval,
-                ..config.eventual.clone()
-            },
-            is_active: config.event_loop == EventLoop::FIRST && !config.is_offline,
+            config,
+            is_active,
             has_kept_engine: engine.is_some(),
             precedes_all_keys: false,
             volumes,
@@ -84,7 +87,7 @@ impl EventualHost {
             damages: Damages::default(),
         };
         for (number, record) in records {
-            cx.start_eventual();
+            cx.start_leaderless();
             match Record::decode(record) {
                 Ok(record) => host.log.fold(number, record),
                 Err(_) => {
@@ -98,62 +101,69 @@ impl EventualHost {
         host
     }
 
-    pub(crate) fn why_halted(&self) -> Option<String> {
+    /// Why the node must stop: its log has a record of a later version.
+    pub fn why_halted(&self) -> Option<String> {
         let number = self.unread_record?;
         Some(format!(
             "record {number} of the log is about eventual keys, and this version cannot read it; upgrade this node"
         ))
     }
 
-    pub(crate) fn into_volume(self) -> Option<(GroupId, AnyEngine)> {
+    /// The engine of a node that has stopped.
+    pub fn into_volume(self) -> Option<(GroupId, AnyEngine)> {
         Some((EVENTUAL, self.machine?.into_engine()))
     }
 
-    /// Returns the answer if there is no machine.
-    pub(super) fn ask(
-        &mut self,
-        id: RequestId,
-        request: Request,
-        cx: &mut Context<'_>,
-    ) -> Option<EventualResponse> {
-        let is_taken = self.step(Input::Ask { id, request }, cx);
-        (!is_taken).then_some(EventualResponse::Keys(Err(eventual::Error::NoPrefix)))
+    /// The machine. There is none until a prefix is declared.
+    pub fn machine(&self) -> Option<&Eventual> {
+        self.machine.as_ref()
+    }
+
+    /// Tells the machine the cluster time. A node that has started alone has only its `steady` time.
+    pub fn note_time(&mut self, steady: UnixMillis, host: &Host) {
+        if let Some(machine) = &mut self.machine {
+            machine.note_time(host.cluster_time().unwrap_or(steady));
+        }
     }
 
     /// A message that cannot be read is lost, as any message may be.
-    pub(crate) fn on_message(&mut self, from: NodeId, message: Bytes, cx: &mut Context<'_>) {
+    pub fn on_message(&mut self, from: NodeId, message: Bytes, cx: &mut Context<'_>) {
         if let Ok(message) = Message::decode(message) {
             self.step(Input::Deliver { from, message }, cx);
         }
     }
 
-    pub(crate) fn on_synced(&mut self, upto: u64, cx: &mut Context<'_>) {
+    /// Notes that the node's log is durable up to a record.
+    pub fn on_synced(&mut self, upto: u64, cx: &mut Context<'_>) {
         self.synced = upto;
         self.step(Input::Synced { upto }, cx);
     }
 
-    pub(crate) fn on_lost(&mut self, peer: NodeId, cx: &mut Context<'_>) {
+    /// Notes that the connection to a peer has ended.
+    pub fn on_lost(&mut self, peer: NodeId, cx: &mut Context<'_>) {
         self.step(Input::Lost { peer }, cx);
     }
 
-    pub(crate) fn work(&mut self, cx: &mut Context<'_>) {
+    /// Handles the timer of [`Kind::LEADERLESS`].
+    pub fn work(&mut self, cx: &mut Context<'_>) {
         self.step(Input::Fire(eventual::Timer::Work), cx);
     }
 
-    pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
+    /// Creates the machine or runs its maintenance, and releases the log.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         if !self.step(Input::Fire(eventual::Timer::Tick), cx) {
             return self.create(cx);
         }
         let Some(machine) = &mut self.machine else { return };
         self.damages.note(machine);
-        cx.release_eventual(machine.oldest_needed().unwrap_or(u64::MAX).min(self.synced + 1));
-        if cx.is_log_held_by_eventual() {
+        cx.release_leaderless(machine.oldest_needed().unwrap_or(u64::MAX).min(self.synced + 1));
+        if cx.is_log_held_by_leaderless() {
             machine.flush();
         }
     }
 
     /// Tells the machine of a new directory.
-    pub(super) fn follow(&mut self, cx: &mut Context<'_>) {
+    fn follow(&mut self, cx: &mut Context<'_>) {
         let Some(machine) = self.machine.as_mut().filter(|_| self.is_active) else { return };
         let directory = cx.host.directory();
         if std::mem::replace(&mut self.followed, directory.version) != directory.version
@@ -170,9 +180,9 @@ impl EventualHost {
     }
 
     /// Sends the answers of a step.
-    pub(crate) fn reply(&mut self, out: &mut Out<'_, Node>) {
+    pub fn reply(&mut self, out: &mut Out<'_, impl Protocol<Response = NodeResponse>>) {
         for Answer { id, response, is_early } in self.answers.drain(..) {
-            let response = EventualResponse::Keys(response).into();
+            let response = AskMachine::answer(response);
             if is_early { out.reply_early(id, response) } else { out.reply(id, response) }
         }
     }
@@ -189,7 +199,7 @@ impl EventualHost {
     }
 
     fn start(&mut self, engine: AnyEngine, cx: &mut Context<'_>) {
-        cx.start_eventual();
+        cx.start_leaderless();
         let durable = Durable { engine, log: std::mem::take(&mut self.log) };
         let mut sink = HostSink { cx, answers: &mut self.answers };
         self.machine = Some(Eventual::recover(&self.config, durable, &mut Out::new(&mut sink)));
@@ -213,18 +223,18 @@ impl Sink<Eventual> for HostSink<'_, '_> {
             Effect::Persist(record) => {
                 let mut bytes = Vec::with_capacity(record.size());
                 record.encode(&mut bytes);
-                self.cx.persist_eventual(bytes.into());
+                self.cx.persist_leaderless(bytes.into());
             }
             Effect::Send { to, message, gate } => {
                 let mut bytes = Vec::with_capacity(message.size());
                 message.encode(&mut bytes);
-                self.cx.send_eventual(to, bytes.into(), gate);
+                self.cx.send_leaderless(to, bytes.into(), gate);
             }
             Effect::Reply { id, response } => {
                 self.answers.push(Answer { id, response, is_early: false })
             }
             Effect::Arm { timer: eventual::Timer::Work, after } => {
-                self.cx.arm_once(Timer::Model(Kind::EVENTUAL), after.start)
+                self.cx.arm_once(Timer::Model(Kind::LEADERLESS), after.start)
             }
             // The node's tick is the machine's too, and releases the log. A needless `Work` does no harm.
             Effect::Arm { timer: eventual::Timer::Tick, .. }
@@ -246,7 +256,7 @@ impl Sink<Eventual> for HostSink<'_, '_> {
     }
 }
 
-pub(super) fn topology(keys: &EventualKeys) -> Topology {
+fn topology(keys: &EventualKeys) -> Topology {
     let members = keys.members().map(|node| Member { node, is_on_ring: true });
     let others = keys.off_ring().map(|node| Member { node, is_on_ring: false });
     let prefix = |it: &EventualPrefix| Prefix {

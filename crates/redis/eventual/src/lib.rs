@@ -1,72 +1,30 @@
-//! Eventual keys in a node: their calls, and a client that knows their prefixes.
+//! Eventual keys in a node. `quorate-eventual` has their protocol.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | [`PrefixDirectory`] | declares prefixes in root's directory, and keeps the ring current |
+//! | [`EventualHost`] | runs the machine on the node's log, envelopes and timers |
+//! | [`EventualClient`] | calls the machine, and knows the prefixes |
+//! | [`RingHealth`] | says which members lack keys, and whether a member may be removed |
+//!
+//! What must never live here: RESP, how values merge, or reading a clock, a socket, a file or randomness.
+//!
+//! Open first: `prefixes.rs`, `host.rs`, `client.rs`.
 
 mod client;
+mod host;
+mod prefixes;
+mod ring_health;
 
-use std::sync::Arc;
-
-use quorate_duties::service::NodeResponse;
-use quorate_duties::{Call, calls};
+pub use quorate_catalog::eventual::{EventualKeys, EventualPrefix, PrefixState};
 pub use quorate_eventual as machine;
-use quorate_eventual::{Request, Response, Space, Stats};
-pub use quorate_multiraft::directory::{Directory, EventualPrefix, EventualRefusal, PrefixState};
+pub use quorate_multiraft::LEADERLESS as EVENTUAL;
+pub use quorate_multiraft::directory::Directory;
 pub use quorate_root::error::Error;
 
 pub use client::{ChangeError, EventualClient};
-
-calls!(impl EventualRequest -> EventualResponse);
-
-/// A request about eventual keys.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EventualRequest {
-    /// To the machine. A time in it is the node's [steady time](crate::clock). The answer is [`EventualResponse::Keys`].
-    Keys(Request),
-    /// Propose a change of the directory that this node has. The answer is [`NodeResponse::Done`], as to any change of it, or
-    /// says why nothing was proposed.
-    Change(Change),
-    /// Give the directory, once its version is not this one. After a start, root first applies all that its log has committed.
-    Directory {
-        /// The version that the caller has.
-        known: Option<u64>,
-    },
-    /// Give the machine's [`EventualResponse::Stats`].
-    Stats {
-        /// Whether the disk or the quota is used up.
-        space: Space,
-    },
-}
-
-/// A step of a declaration. [`Directory`] has a method for each.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
-    /// Adds a pending prefix.
-    Declare(EventualPrefix),
-    /// Says whether a pending prefix was empty after all Redis shards had begun to refuse its keys.
-    Decide(EventualPrefix, bool),
-    /// Drops a withdrawn prefix, after all Redis shards were told.
-    Drop(EventualPrefix),
-    /// Says that all Redis shards of a directory with this last raised token were told.
-    Confirm(u64),
-}
-
-/// The answer to an [`EventualRequest`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EventualResponse {
-    /// The machine's answer.
-    Keys(Response),
-    /// The directory has the change already, or the change is out of date.
-    Unchanged,
-    /// Some member does not know eventual keys yet.
-    BeforeUpgrade,
-    /// The declaration is invalid.
-    Refused(EventualRefusal),
-    /// The directory.
-    Directory(Arc<Directory>),
-    /// None while the node has no machine.
-    Stats(Option<Stats>),
-}
-
-impl From<EventualResponse> for NodeResponse {
-    fn from(response: EventualResponse) -> Self {
-        EventualRequest::answer(response)
-    }
-}
+pub use host::EventualHost;
+pub use host::backup::{count_keys, holding_of, restore};
+pub use host::calls::{AskMachine, AwaitDirectory, Change, GetMachineStats};
+pub use prefixes::{EventualRefusal, PrefixDirectory, check_prefix};
+pub use ring_health::{EVENTUAL_KEYSPACE, Holding, RingGaps, RingHealth, RingMemory, assess_ring};

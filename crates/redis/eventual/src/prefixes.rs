@@ -10,75 +10,20 @@
 //! Any node may take the next step, also several nodes at a time.
 
 use bytes::Bytes;
+use quorate_catalog::eventual::{EventualKeys, EventualPrefix, PrefixState};
+use quorate_catalog::feeds::Feed;
+use quorate_catalog::topics::TOPIC_PREFIX;
 use quorate_core::NodeId;
+use quorate_multiraft::directory::Directory;
+use quorate_multiraft::member::{MemberInfo, holders};
 use quorate_raft::{Member, Membership, Standing};
 use thiserror::Error;
-
-use super::Directory;
-use crate::member::{MemberInfo, holders};
 
 /// Every Redis shard writes the prefixes with each of its batches, so they are few and short.
 const PREFIXES_MAX: usize = 64;
 const PREFIX_BYTES_MAX: usize = 128;
 /// The most replicas of a key.
 const N_MAX: u32 = 15;
-
-/// See the module.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct EventualKeys {
-    /// Counts the changes of this record. A restore does not set it back.
-    #[prost(uint64, tag = "1")]
-    pub version: u64,
-    /// In order. None begins with another.
-    #[prost(message, repeated, tag = "2")]
-    pub prefixes: Vec<EventualPrefix>,
-    /// The nodes on the ring, in order.
-    #[prost(uint64, repeated, tag = "3")]
-    members: Vec<u64>,
-    /// The other members of the cluster, in order. They serve clients, and hand their data to the ring.
-    #[prost(uint64, repeated, tag = "4")]
-    off_ring: Vec<u64>,
-    /// [`Directory::last_raised_token`] when all Redis shards were last known to refuse the active prefixes. A shard that was
-    /// recovered or restored since may have forgotten them.
-    #[prost(uint64, optional, tag = "5")]
-    confirmed_at: Option<u64>,
-    /// The zone of each of `members`, or 0 for none. Empty below feature level 13.
-    #[prost(uint32, repeated, tag = "6")]
-    zones: Vec<u32>,
-}
-
-/// One prefix.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct EventualPrefix {
-    /// What its keys begin with.
-    #[prost(bytes = "bytes", tag = "1")]
-    pub prefix: Bytes,
-    /// How many nodes keep a key.
-    #[prost(uint32, tag = "2")]
-    pub n: u32,
-    /// How many nodes a read waits for.
-    #[prost(uint32, tag = "3")]
-    pub r: u32,
-    /// How many disks a write waits for.
-    #[prost(uint32, tag = "4")]
-    pub w: u32,
-    #[prost(enumeration = "PrefixState", tag = "5")]
-    state: i32,
-    /// The version that has added it. It tells this declaration from an earlier one that was withdrawn.
-    #[prost(uint64, tag = "6")]
-    since: u64,
-}
-
-/// How far the declaration of a prefix is. See the module.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
-pub enum PrefixState {
-    /// It is not known yet whether the prefix is empty.
-    Pending = 0,
-    /// Its keys are eventual.
-    Active = 1,
-    /// It was not empty.
-    Withdrawn = 2,
-}
 
 /// Why a prefix is not declared.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -108,108 +53,62 @@ pub enum EventualRefusal {
     Feed(String),
 }
 
-impl EventualPrefix {
-    /// A prefix that is to be declared.
-    pub fn new(prefix: Bytes, [n, r, w]: [u32; 3]) -> Self {
-        EventualPrefix { prefix, n, r, w, ..EventualPrefix::default() }
-    }
-
-    /// Checks what does not depend on the cluster.
-    ///
-    /// # Errors
-    /// If its length or one of its numbers is out of range.
-    pub fn check(&self) -> Result<(), EventualRefusal> {
-        if !(1..=PREFIX_BYTES_MAX).contains(&self.prefix.len()) {
-            return Err(EventualRefusal::Length);
-        }
-        let is_valid =
-            self.n <= N_MAX && [self.r, self.w].iter().all(|it| (1..=self.n).contains(it));
-        is_valid.then_some(()).ok_or(EventualRefusal::Quorums)
-    }
-
-    /// A number that no other prefix has had.
-    pub fn id(&self) -> u32 {
-        self.since as u32
-    }
-
-    /// Whether both have the same prefix and the same numbers.
-    pub fn is_like(&self, other: &EventualPrefix) -> bool {
-        (&self.prefix, self.n, self.r, self.w) == (&other.prefix, other.n, other.r, other.w)
-    }
-}
-
-impl EventualKeys {
-    /// The nodes on the ring.
-    pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.members.iter().copied().map(NodeId)
-    }
-
-    /// The other members of the cluster.
-    pub fn off_ring(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.off_ring.iter().copied().map(NodeId)
-    }
-
-    /// The nodes on the ring that have a zone, each with its number. None below feature level 13.
-    pub fn zones(&self) -> Option<Vec<(NodeId, u32)>> {
-        let zones = self.members().zip(self.zones.iter().copied()).filter(|(_, zone)| *zone > 0);
-        (!self.zones.is_empty()).then(|| zones.collect())
-    }
-
-    /// The prefixes whose keys are eventual.
-    pub fn active(&self) -> impl Iterator<Item = &EventualPrefix> {
-        self.prefixes.iter().filter(|it| it.state() == PrefixState::Active)
-    }
-
-    /// The prefixes whose keys the Redis shards must refuse.
-    pub fn reserved(&self) -> Vec<Bytes> {
-        let reserved = self.prefixes.iter().filter(|it| it.state() != PrefixState::Withdrawn);
-        reserved.map(|it| it.prefix.clone()).collect()
-    }
-
-    pub(super) fn restored(&self, root: &Membership) -> Self {
-        let (members, off_ring) = ring_members(root, &[]);
-        EventualKeys {
-            version: self.version + 1,
-            prefixes: self.prefixes.clone(),
-            members,
-            off_ring,
-            confirmed_at: None,
-            // The new members tell their zones when they have started.
-            zones: Vec::new(),
-        }
-    }
-
-    fn set_ring(&mut self, ring: (Vec<u64>, Vec<u64>), root: &Membership, has_zones: bool) {
-        (self.members, self.off_ring) = ring;
-        if has_zones || !self.zones.is_empty() {
-            self.zones = zones_of(&self.members, root);
-        }
-    }
-}
-
-impl Directory {
+/// Reads and changes the eventual prefixes of a directory, and their ring.
+pub trait PrefixDirectory {
     /// None until a prefix was declared.
-    pub fn eventual(&self) -> Option<&EventualKeys> {
-        self.eventual.as_deref()
-    }
+    fn eventual(&self) -> Option<&EventualKeys>;
 
     /// A prefix that is eventual or being declared, and shares keys with another.
-    pub fn eventual_overlap(&self, prefix: &[u8]) -> Option<&EventualPrefix> {
-        let overlaps =
-            |it: &&EventualPrefix| it.prefix.starts_with(prefix) || prefix.starts_with(&it.prefix);
-        self.eventual()?.prefixes.iter().find(overlaps)
-    }
+    fn eventual_overlap(&self, prefix: &[u8]) -> Option<&EventualPrefix>;
 
     /// The next directory, in which a prefix is pending. None if this one has the same declaration already.
     ///
     /// # Errors
     /// See [`EventualRefusal`].
-    pub fn declare_eventual(
+    fn declare_eventual(
+        &self,
+        new: &EventualPrefix,
+        root: &Membership,
+    ) -> Result<Option<Directory>, EventualRefusal>;
+
+    /// The next directory, in which a pending prefix is active or withdrawn. None if it has changed meanwhile.
+    fn decide_eventual(&self, pending: &EventualPrefix, is_empty: bool) -> Option<Directory>;
+
+    /// The next directory, without a withdrawn prefix. None if it is gone already.
+    fn drop_eventual(&self, withdrawn: &EventualPrefix) -> Option<Directory>;
+
+    /// The next directory, if the ring lacks a member that holds data, has one that is draining or gone, or has other zones
+    /// than the members. `has_zones` says that the cluster has feature level 13. A ring that has zones keeps them.
+    fn due_ring(&self, root: &Membership, has_zones: bool) -> Option<Directory>;
+
+    /// Whether a member is to be on the ring. A new one gets there only after it has introduced itself.
+    fn belongs_on_ring(&self, node: NodeId, root: &Membership) -> bool;
+
+    /// The result of [`Self::declare_eventual`] in a cluster with feature level 13: the ring has zones before it has keys.
+    fn with_ring_zones(self, root: &Membership) -> Directory;
+
+    /// Whether the Redis shards are to be told the active prefixes again.
+    fn is_eventual_unconfirmed(&self) -> bool;
+
+    /// The next directory, after the shards of one with this [`Directory::last_raised_token`] were told. None if it is the same.
+    fn confirm_eventual(&self, token: u64) -> Option<Directory>;
+}
+
+impl PrefixDirectory for Directory {
+    fn eventual(&self) -> Option<&EventualKeys> {
+        self.catalog().eventual.as_deref()
+    }
+
+    fn eventual_overlap(&self, prefix: &[u8]) -> Option<&EventualPrefix> {
+        self.catalog().eventual_overlap(prefix)
+    }
+
+    fn declare_eventual(
         &self,
         new: &EventualPrefix,
         root: &Membership,
     ) -> Result<Option<Directory>, EventualRefusal> {
-        new.check()?;
+        check_prefix(new)?;
         match self.eventual_overlap(&new.prefix) {
             Some(old) if old.is_like(new) => return Ok(None),
             Some(old) if old.prefix == new.prefix => {
@@ -218,18 +117,18 @@ impl Directory {
             Some(old) => return Err(EventualRefusal::Overlaps(old.prefix.clone())),
             None => {}
         }
-        if let Some(topic) = self.feed_overlap(&new.prefix) {
+        if let Some(topic) = feed_overlap(self, &new.prefix) {
             return Err(EventualRefusal::Feed(topic.into()));
         }
-        let (members, off_ring) = self.due_ring_members(root);
+        let (members, off_ring) = self.data_holders(root);
         if new.r.max(new.w) as usize > members.len() {
             return Err(EventualRefusal::TooFewMembers(members.len()));
         }
         if self.eventual().is_some_and(|it| it.prefixes.len() >= PREFIXES_MAX) {
             return Err(EventualRefusal::TooMany);
         }
-        Ok(Some(self.with_eventual(|keys| {
-            keys.set_ring((members, off_ring), root, false);
+        Ok(Some(with_eventual(self, |keys| {
+            set_ring(keys, (members, off_ring), root, false);
             keys.prefixes.push(EventualPrefix {
                 state: PrefixState::Pending.into(),
                 since: keys.version,
@@ -239,36 +138,31 @@ impl Directory {
         })))
     }
 
-    /// The next directory, in which a pending prefix is active or withdrawn. None if it has changed meanwhile.
-    pub fn decide_eventual(&self, pending: &EventualPrefix, is_empty: bool) -> Option<Directory> {
-        let place = self.place_of_prefix(pending, PrefixState::Pending)?;
+    fn decide_eventual(&self, pending: &EventualPrefix, is_empty: bool) -> Option<Directory> {
+        let place = place_of_prefix(self, pending, PrefixState::Pending)?;
         let state = if is_empty { PrefixState::Active } else { PrefixState::Withdrawn };
-        Some(self.with_eventual(|keys| {
+        Some(with_eventual(self, |keys| {
             keys.prefixes[place].set_state(state);
             // One more entry follows then. Only with that does each log know that this one is committed, also after a crash.
             keys.confirmed_at = None;
         }))
     }
 
-    /// The next directory, without a withdrawn prefix. None if it is gone already.
-    pub fn drop_eventual(&self, withdrawn: &EventualPrefix) -> Option<Directory> {
-        let place = self.place_of_prefix(withdrawn, PrefixState::Withdrawn)?;
-        Some(self.with_eventual(|keys| drop(keys.prefixes.remove(place))))
+    fn drop_eventual(&self, withdrawn: &EventualPrefix) -> Option<Directory> {
+        let place = place_of_prefix(self, withdrawn, PrefixState::Withdrawn)?;
+        Some(with_eventual(self, |keys| drop(keys.prefixes.remove(place))))
     }
 
-    /// The next directory, if the ring lacks a member that holds data, has one that is draining or gone, or has other zones
-    /// than the members. `has_zones` says that the cluster has feature level 13. A ring that has zones keeps them.
-    pub fn due_ring(&self, root: &Membership, has_zones: bool) -> Option<Directory> {
+    fn due_ring(&self, root: &Membership, has_zones: bool) -> Option<Directory> {
         let keys = self.eventual()?;
-        let ring = self.due_ring_members(root);
+        let ring = self.data_holders(root);
         let is_due = (&ring.0, &ring.1) != (&keys.members, &keys.off_ring)
             || ((has_zones || !keys.zones.is_empty()) && zones_of(&ring.0, root) != keys.zones);
         (is_due && !ring.0.is_empty())
-            .then(|| self.with_eventual(|keys| keys.set_ring(ring, root, has_zones)))
+            .then(|| with_eventual(self, |keys| set_ring(keys, ring, root, has_zones)))
     }
 
-    /// Whether a member is to be on the ring. A new one gets there only after it has introduced itself.
-    pub fn belongs_on_ring(&self, node: NodeId, root: &Membership) -> bool {
+    fn belongs_on_ring(&self, node: NodeId, root: &Membership) -> bool {
         let holds_data = |it: &Member| {
             it.standing != Standing::Learner
                 || MemberInfo::decode_or_default(&it.context).is_data_node
@@ -277,77 +171,77 @@ impl Directory {
             && !self.placement().is_some_and(|it| it.is_draining(node))
     }
 
-    /// The result of [`Self::declare_eventual`] in a cluster with feature level 13: the ring has zones before it has keys.
-    pub fn with_ring_zones(mut self, root: &Membership) -> Directory {
-        if let Some(keys) = &mut self.eventual {
+    fn with_ring_zones(mut self, root: &Membership) -> Directory {
+        if let Some(keys) = &mut self.catalog_mut().eventual {
             keys.zones = zones_of(&keys.members, root);
         }
         self
     }
 
-    /// Whether the Redis shards are to be told the active prefixes again.
-    pub fn is_eventual_unconfirmed(&self) -> bool {
+    fn is_eventual_unconfirmed(&self) -> bool {
         let is_unconfirmed = |it: &EventualKeys| {
             it.confirmed_at != Some(self.last_raised_token()) && it.active().next().is_some()
         };
         self.eventual().is_some_and(is_unconfirmed)
     }
 
-    /// The next directory, after the shards of one with this [`Directory::last_raised_token`] were told. None if it is the same.
-    pub fn confirm_eventual(&self, token: u64) -> Option<Directory> {
-        let mut next = self.clone();
-        let keys = next.eventual.as_mut().filter(|it| it.confirmed_at < Some(token))?;
+    fn confirm_eventual(&self, token: u64) -> Option<Directory> {
+        let mut next = self.successor();
+        let keys =
+            next.catalog_mut().eventual.as_mut().filter(|it| it.confirmed_at < Some(token))?;
         keys.confirmed_at = Some(token);
-        next.version += 1;
         Some(next)
-    }
-
-    /// Refuses a drain after which fewer members are up on the ring than a prefix needs. The drain of a member that is down
-    /// makes nothing worse.
-    pub(super) fn check_eventual_drain(
-        &self,
-        node: NodeId,
-        root: &Membership,
-    ) -> Result<(), &'static str> {
-        let Some(keys) = self.eventual() else { return Ok(()) };
-        let (mut up, _) = self.due_ring_members(root);
-        up.retain(|it| !self.unavailable.contains(it));
-        let needs_all = |it: &EventualPrefix| {
-            it.state() != PrefixState::Withdrawn && it.r.max(it.w) as usize >= up.len()
-        };
-        if up.contains(&node.0) && keys.prefixes.iter().any(needs_all) {
-            return Err(
-                "a drain that leaves fewer running members than R or W of an eventual prefix; see quorate eventual list, \
-                 and add or start a member first",
-            );
-        }
-        Ok(())
-    }
-
-    fn due_ring_members(&self, root: &Membership) -> (Vec<u64>, Vec<u64>) {
-        ring_members(root, self.placement().map_or(&[][..], |it| &it.draining))
-    }
-
-    fn place_of_prefix(&self, prefix: &EventualPrefix, state: PrefixState) -> Option<usize> {
-        self.eventual()?.prefixes.iter().position(|it| it == prefix && it.state() == state)
-    }
-
-    fn with_eventual(&self, change: impl FnOnce(&mut EventualKeys)) -> Directory {
-        let mut next = self.clone();
-        let keys = next.eventual.get_or_insert_default();
-        keys.version += 1;
-        change(keys);
-        next.version += 1;
-        next
     }
 }
 
-/// The members that are to be on the ring, and the others.
-fn ring_members(root: &Membership, draining: &[u64]) -> (Vec<u64>, Vec<u64>) {
-    let holders = holders(root);
-    let is_on_ring =
-        |node: &u64| holders.iter().any(|it| it.node.0 == *node) && !draining.contains(node);
-    root.nodes().into_iter().map(|node| node.0).partition(is_on_ring)
+fn place_of_prefix(
+    directory: &Directory,
+    prefix: &EventualPrefix,
+    state: PrefixState,
+) -> Option<usize> {
+    directory.eventual()?.prefixes.iter().position(|it| it == prefix && it.state() == state)
+}
+
+fn with_eventual(directory: &Directory, change: impl FnOnce(&mut EventualKeys)) -> Directory {
+    let mut next = directory.successor();
+    let keys = next.catalog_mut().eventual.get_or_insert_default();
+    keys.version += 1;
+    change(keys);
+    next
+}
+
+/// Checks the parts of a declaration that do not depend on the cluster.
+///
+/// # Errors
+/// If its length or one of its numbers is out of range.
+pub fn check_prefix(prefix: &EventualPrefix) -> Result<(), EventualRefusal> {
+    if !(1..=PREFIX_BYTES_MAX).contains(&prefix.prefix.len()) {
+        return Err(EventualRefusal::Length);
+    }
+    let is_valid =
+        prefix.n <= N_MAX && [prefix.r, prefix.w].iter().all(|it| (1..=prefix.n).contains(it));
+    is_valid.then_some(()).ok_or(EventualRefusal::Quorums)
+}
+
+fn set_ring(
+    keys: &mut EventualKeys,
+    ring: (Vec<u64>, Vec<u64>),
+    root: &Membership,
+    has_zones: bool,
+) {
+    (keys.members, keys.off_ring) = ring;
+    if has_zones || !keys.zones.is_empty() {
+        keys.zones = zones_of(&keys.members, root);
+    }
+}
+
+/// The topic of a live Redis feed that shares keys with a prefix.
+fn feed_overlap<'a>(directory: &'a Directory, prefix: &[u8]) -> Option<&'a str> {
+    let overlaps = |it: &Feed| {
+        it.is_redis && (it.prefix.starts_with(prefix) || prefix.starts_with(&it.prefix))
+    };
+    let topic = directory.partitioned().iter().find(|it| it.live_feed().is_some_and(overlaps))?;
+    topic.name.strip_prefix(TOPIC_PREFIX)
 }
 
 fn zones_of(members: &[u64], root: &Membership) -> Vec<u32> {
@@ -391,6 +285,18 @@ mod tests {
             ("cart:1", [3, 1, 1], EventualRefusal::Overlaps("cart:".into())),
         ] {
             assert_eq!(declare(&directory, prefix, numbers), Err(refusal));
+        }
+    }
+
+    #[test]
+    fn a_declaration_is_refused_if_a_feed_has_some_of_its_keys() {
+        let name = ("topic/r", quorate_catalog::Kind::TOPIC);
+        let mut directory = Directory::default().create_keyspace(name, 1, 3, &root(3)).unwrap();
+        for (is_redis, refusal) in [(true, Some(EventualRefusal::Feed("r".into()))), (false, None)]
+        {
+            let feed = Feed { is_redis, prefix: "user:".into(), ..Feed::default() };
+            directory.partitioned_mut()[0].record_mut().feed = Some(Box::new(feed));
+            assert_eq!(declare(&directory, "user:1", [3, 1, 1]).err(), refusal);
         }
     }
 

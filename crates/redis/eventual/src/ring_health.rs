@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::NodeId;
+use quorate_multiraft::health::{
+    Health, KeyspaceHealth, NodeReport, ReplicaReport, ShardHealth, by_group,
+};
+use quorate_multiraft::member::holders;
 use quorate_raft::Membership;
 
-use super::{Health, KeyspaceHealth, NodeReport, ReplicaReport, ShardHealth};
-use crate::EVENTUAL;
-use crate::directory::{Directory, EventualKeys};
-use crate::member::holders;
+use crate::{Directory, EVENTUAL, EventualKeys, PrefixDirectory};
 
-/// The name of eventual keys among the keyspaces of a [`Health`](super::Health).
+/// The name of eventual keys among the keyspaces of a [`Health`].
 pub const EVENTUAL_KEYSPACE: &str = "eventual";
 
 /// What a member of the ring has of the keys whose home it is.
@@ -85,32 +86,33 @@ impl RingGaps {
     }
 }
 
-impl ReplicaReport {
-    /// The report of a node's eventual keys, by a [version](crate::directory::EventualKeys::version) of the ring. They are
-    /// settled if the node has all keys whose home it is; or, off the ring, none at all.
-    pub fn of_eventual(version: u64, is_settled: bool, has_lost_keys: bool) -> Self {
-        ReplicaReport {
-            group: EVENTUAL.0,
-            term: version,
-            is_sound: is_settled,
-            has_lost_keys,
-            ..ReplicaReport::default()
-        }
-    }
-}
-
-impl EventualKeys {
-    /// Whether a report says that its node is [settled](ReplicaReport::of_eventual), on this ring or a later one.
-    pub fn is_settled(&self, report: &ReplicaReport) -> bool {
-        report.group == EVENTUAL.0 && report.is_sound && report.term >= self.version
-    }
+/// Compares the reports of the members with the ring.
+pub trait RingHealth {
+    /// Whether a report says that its node is settled, on this ring or a later one. A settled node has all keys whose home it
+    /// is; or, off the ring, no keys at all.
+    fn is_settled(&self, report: &ReplicaReport) -> bool;
 
     /// Whether a member may be removed for the sake of these keys. With `may_lose_keys`, the operator gives up what only a silent
     /// member has.
     ///
     /// # Errors
     /// If it runs and has not handed its keys over, or is silent and may have the last copy of a key.
-    pub fn check_removal(
+    fn check_removal(
+        &self,
+        node: NodeId,
+        may_lose_keys: bool,
+        root: &Membership,
+        reports: &BTreeMap<NodeId, NodeReport>,
+        memory: &RingMemory,
+    ) -> Result<(), &'static str>;
+}
+
+impl RingHealth for EventualKeys {
+    fn is_settled(&self, report: &ReplicaReport) -> bool {
+        report.group == EVENTUAL.0 && report.is_sound && report.term >= self.version
+    }
+
+    fn check_removal(
         &self,
         node: NodeId,
         may_lose_keys: bool,
@@ -167,13 +169,14 @@ impl EventualKeys {
     }
 }
 
-/// None while no prefix is active.
-pub(super) fn assess(
+/// The health of the ring, which follows that of the shards in a [`Health`]. None while no prefix is active.
+pub fn assess_ring(
     directory: &Directory,
-    reports: &BTreeMap<NodeId, &ReplicaReport>,
+    nodes: &BTreeMap<NodeId, NodeReport>,
 ) -> Option<KeyspaceHealth> {
     let keys = directory.eventual()?;
     let needed = keys.active().map(|it| it.r.max(it.w)).max()?;
+    let reports = by_group(nodes).remove(&EVENTUAL).unwrap_or_default();
     let is_settled =
         |node: &NodeId| reports.get(node).is_some_and(|it| it.is_sound && it.term == keys.version);
     let missing: Vec<u64> = keys.members().filter(|it| !is_settled(it)).map(|it| it.0).collect();
@@ -196,4 +199,34 @@ pub(super) fn assess(
         health.under_replicated.push(ring);
     }
     Some(health)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::EventualPrefix;
+
+    #[test]
+    fn a_disk_that_is_emptied_while_the_ring_settles_counts_as_a_lost_copy() {
+        let root = Membership::of_voters((1..=3).map(NodeId));
+        let prefix = EventualPrefix::new("e".into(), [2, 1, 2]);
+        let pending = Directory::default().declare_eventual(&prefix, &root).unwrap().unwrap();
+        let active =
+            pending.decide_eventual(pending.eventual_overlap(b"e").unwrap(), true).unwrap();
+        let keys = active.eventual().unwrap();
+        let unsettled = |has_lost_keys| {
+            NodeReport::Replicas(vec![ReplicaReport::of_leaderless(
+                keys.version,
+                false,
+                has_lost_keys,
+            )])
+        };
+        for is_emptied in [false, true] {
+            let reports =
+                (1..).map(NodeId).zip([unsettled(false), unsettled(is_emptied), NodeReport::Down]);
+            let memory = RingMemory::default();
+            let outcome = keys.check_removal(NodeId(3), false, &root, &reports.collect(), &memory);
+            assert_eq!(outcome.is_err(), is_emptied);
+        }
+    }
 }

@@ -22,15 +22,16 @@ use quorate_kv::request::Level;
 use quorate_multiraft::activity::Observer;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::{
-    Context, EVENTUAL, Envelope, Groups, Host, Notice, ROOT, Record, Timer, Volumes, care, member,
+    Context, Envelope, EventLoop, Groups, Host, LEADERLESS, Notice, ROOT, Record, Timer, Volumes,
+    care, member,
 };
 use quorate_raft::Raft;
 use quorate_redis_duties::SlotCommand;
 use quorate_redis_duties::key_counts::AwaitQuestions;
+use quorate_redis_eventual::EventualHost;
 use quorate_redis_keyspace::{SlotShard, Slots};
 use quorate_root::{Root, Roots};
 
-use crate::eventual::EventualHost;
 use crate::service::{NodeRequest, NodeResponse};
 use crate::{Config, Durable};
 
@@ -94,6 +95,11 @@ impl Node {
     /// All replicas of etcd shards.
     pub fn range_shards(&self) -> impl Iterator<Item = (GroupId, &RangeShard)> {
         self.models.ranges.shards.iter()
+    }
+
+    /// The machine of eventual keys. There is none until a prefix is declared.
+    pub fn eventual(&self) -> Option<&quorate_eventual::Eventual> {
+        self.models.eventual.machine()
     }
 
     /// The Raft members of all replicas.
@@ -248,7 +254,7 @@ impl Models {
                 self.roots.0.values_mut().for_each(|root| root.collect_garbage(cx));
             }
             Timer::Model(Kind::SLOTS) => self.slots.on_timer(cx),
-            Timer::Model(Kind::EVENTUAL) => self.eventual.work(cx),
+            Timer::Model(Kind::LEADERLESS) => self.eventual.work(cx),
             Timer::Model(Kind::RANGES) => self.ranges.on_timer(cx),
             _ => {}
         }
@@ -290,7 +296,7 @@ impl Models {
             self.answers.push((id, AwaitQuestions::answer(questions)));
         }
         self.run_kafka(cx);
-        self.run_eventual(cx);
+        self.eventual.run(&self.roots, &mut self.answers, cx);
     }
 }
 
@@ -326,9 +332,16 @@ impl Protocol for Node {
             )
         };
         let roots = Roots(config.groups.iter().map(recover).collect());
-        let found = (engines.remove(&EVENTUAL), std::mem::take(&mut logs.eventual));
+        let found = (engines.remove(&LEADERLESS), std::mem::take(&mut logs.leaderless));
         let volumes = Volumes::new(factory, engines, &mut logs);
-        let eventual = EventualHost::recover(config, found, volumes.clone(), synced, &mut cx);
+        let of_machine = quorate_eventual::Config {
+            me: config.raft.me,
+            tick_interval: config.upkeep_interval,
+            ..config.eventual.clone()
+        };
+        let is_active = config.event_loop == EventLoop::FIRST && !config.is_offline;
+        let eventual =
+            EventualHost::recover(of_machine, is_active, found, volumes.clone(), synced, &mut cx);
         let slots = Slots::new(config.of_shards(), config.of_redis(), volumes.clone());
         let ranges = Ranges::new(of_root, config.of_shards(), volumes.clone());
         let coordinators =
@@ -360,8 +373,8 @@ impl Protocol for Node {
                 models.slots.advance_time(cx.host);
                 for notice in cx.on_envelope(&mut models.owners(), from, message) {
                     match notice {
-                        Notice::Eventual { message } => {
-                            models.note_eventual_time(arrived_at, cx.host);
+                        Notice::Leaderless { message } => {
+                            models.eventual.note_time(arrived_at, cx.host);
                             models.eventual.on_message(from, message, &mut cx);
                         }
                         Notice::ClockProbe { sent } => cx.host.on_clock_probe(from, sent),

@@ -5,7 +5,7 @@ use quorate_duties::call::{Dispatch, Payload};
 use quorate_etcd_keyspace::RangesRequest;
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kv::request::Command;
-use quorate_multiraft::EVENTUAL;
+use quorate_multiraft::LEADERLESS;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{Context, Host, ROOT};
 use quorate_raft as raft;
@@ -72,7 +72,9 @@ impl Models {
         let NodeRequest { shard, user, body } = request;
         let is_tick = matches!(body, RequestBody::Tick) && shard == ROOT;
         let due = is_tick
-            .then(|| self.due_directory(cx.host).or_else(|| self.due_ring(cx.host)))
+            .then(|| {
+                self.due_directory(cx.host).or_else(|| self.eventual.due_ring(&self.roots, cx.host))
+            })
             .flatten();
         let Some(root) = self.roots.0.get_mut(&shard) else {
             return Some(NodeResponse::Done { term: 0, outcome: Err(NO_ROOT) });
@@ -120,7 +122,7 @@ impl Models {
         let mut call = Dispatch::Open(call);
         self.call_slots(id, &mut call, cx);
         call.on(|request| self.ask_kafka(id, request, cx));
-        call.on(|request| self.ask_eventual(id, request, cx));
+        self.eventual.call(id, &mut call, &mut self.roots, cx);
         self.call_ranges(id, &mut call, cx);
         self.call_loop(id, &mut call, cx);
         self.call_for_backup(&mut call, cx.host);
@@ -152,9 +154,7 @@ impl Models {
                 root.plan(root.directory().plan_split(group, at.map(Slot::number)))
             })
         });
-        call.on(|CreateSlots { shards, replicas }| {
-            self.submit(id, cx, |root| root.create_hash_keyspace(shards, replicas))
-        });
+        call.on(|create: CreateSlots| self.submit(id, cx, |root| create.admit(root)));
     }
 
     fn call_ranges(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
@@ -192,14 +192,14 @@ impl Models {
             cx.host.probe_clocks(reading.steady);
             self.slots.propose_rewinds(cx);
             let status = cx.host.clock().status(self.slots.shard_times().max().unwrap_or_default());
-            self.note_eventual_time(reading.steady, cx.host);
+            self.eventual.note_time(reading.steady, cx.host);
             Some(status)
         });
         call.on(|GetVotes { directory_version }| {
             let mut votes = cx.check_votes(&mut self.owners(), directory_version);
             // Until root has caught up, the directory may lack the prefixes.
             if votes.missing != [ROOT] && self.eventual.check_lacks_keys(cx.host) {
-                votes.missing.push(EVENTUAL);
+                votes.missing.push(LEADERLESS);
             }
             Some(votes)
         });

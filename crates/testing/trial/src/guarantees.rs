@@ -10,7 +10,7 @@ use quorate_duties::event_loops::GetVotes;
 use quorate_duties::event_loops::Propose;
 use quorate_node::directory::{EventualPrefix, Feed, NewTopic, PlacementChange, ShardEntry};
 use quorate_node::eventual::machine::{self, Request};
-use quorate_node::eventual::{Change, EventualRequest, EventualResponse};
+use quorate_node::eventual::{AskMachine, Change};
 use quorate_node::service::{Alarm, MemberChange, NodeResponse, RequestBody};
 use quorate_node::{Config, Node};
 use quorate_redis::extended::Extended;
@@ -73,19 +73,16 @@ const NEW_DISK: &[Step] = &[
             None => Change::Declare(EventualPrefix::new("e".into(), [3, 2, 3])),
             Some(pending) => Change::Decide(pending.clone(), true),
         };
-        it.ask_leader(EventualRequest::Change(change).into());
+        it.ask_leader(change.into());
         directory.eventual().is_some_and(|keys| keys.active().count() == 1)
     }),
     ("keys are written", |it| {
         if let Some(answer) = it.notes.answer.take() {
-            it.notes.count += u64::from(matches!(
-                answer.reply::<EventualRequest>(),
-                Some(EventualResponse::Keys(Ok(_)))
-            ));
+            it.notes.count += u64::from(matches!(answer.reply::<AskMachine>(), Some(Ok(_))));
         }
         let (key, now) = (format!("e{}", it.notes.count).into(), now(it));
         let request = Request::Key { key, command: machine::Command::Set("v".into()), now };
-        it.ask(NodeId(1), EventualRequest::Keys(request).into());
+        it.ask(NodeId(1), AskMachine(request).into());
         it.notes.count == EVENTUAL_KEYS
     }),
     ("a disk is replaced", |it| {

@@ -2,40 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
+use quorate_catalog::{KeyspaceRecord, Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
+use quorate_core::{GroupId, NodeId};
 use quorate_raft::Membership;
 
 use super::placement::checked_replicas;
-use super::{Directory, Feed, REPLICAS, SHARDS_MAX, ShardEntry};
+use super::{Directory, REPLICAS, SHARDS_MAX, ShardEntry};
 use crate::EventLoop;
 
-/// The name of the only keyspace of the kind [`Kind::SLOTS`].
-pub const SLOT_KEYSPACE: &str = "redis";
-/// The name of the only keyspace of the kind [`Kind::RANGES`].
-pub const RANGE_KEYSPACE: &str = "etcd";
 const NAME_BYTES_MAX: usize = 255;
 /// By how much a restore or a recovery raises the leader epochs of a partition. The lost group may have had later terms than any
 /// that is known.
 const EPOCH_MARGIN: u64 = 1 << 20;
 
-/// Names a data model, in the directory and in messages. A number is never used again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Kind(pub u8);
-
-impl Kind {
-    /// The kind of the keyspace that is divided by hash slots.
-    pub const SLOTS: Kind = Kind(0);
-    /// The kind of Kafka's topics.
-    pub const TOPIC: Kind = Kind(1);
-    /// The kind of the keyspace of Kafka's coordinators.
-    pub const COORDINATORS: Kind = Kind(2);
-    /// The kind of eventual keys, for their timer and their states in a backup. They have no shards.
-    pub const EVENTUAL: Kind = Kind(24);
-    /// The kind of the keyspace that is divided by ranges of keys.
-    pub const RANGES: Kind = Kind(128);
-}
-
-/// A keyspace of numbered partitions.
+/// A keyspace of numbered partitions. It dereferences to the record of its data model.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Keyspace {
     /// Its name.
@@ -49,24 +29,9 @@ pub struct Keyspace {
     /// The shards, by their partition numbers.
     #[prost(message, repeated, tag = "4")]
     pub shards: Vec<ShardEntry>,
-    /// The id of a topic. This and what follows belongs to level 9.
-    #[prost(bytes = "bytes", tag = "5")]
-    pub(super) id: Bytes,
-    /// The settings of a topic that differ from the defaults, by Kafka's names.
-    #[prost(btree_map = "string, string", tag = "6")]
-    pub settings: BTreeMap<String, String>,
-    /// Producers up to this id may have written to an earlier topic of the same name.
-    #[prost(uint64, tag = "7")]
-    pub producer_id_floor: u64,
-    /// How many topics were created up to and with this one.
-    #[prost(uint64, tag = "8")]
-    pub serial: u64,
-    /// The leader epochs of a topic are above this one. Those of the topics that were deleted before it are not.
-    #[prost(uint64, tag = "9")]
-    pub epoch_floor: u64,
-    /// The change feed that writes to a topic. Since level 12.
-    #[prost(message, optional, boxed, tag = "24")]
-    pub(super) feed: Option<Box<Feed>>,
+    /// These fields belong to the data model.
+    #[prost(oneof = "KeyspaceRecord", tags = "5, 6, 7, 8, 9, 24")]
+    pub(super) record: Option<KeyspaceRecord>,
     /// Whether a user has chosen the replica count, where the cluster would otherwise choose it. Since level 15.
     #[prost(bool, tag = "25")]
     pub(super) is_count_chosen: bool,
@@ -87,17 +52,29 @@ pub struct KeyspaceRef<'a> {
     pub shards: &'a [ShardEntry],
 }
 
+impl Keyspace {
+    /// The keyspace's data model.
+    pub fn kind(&self) -> Kind {
+        Kind(self.kind as u8)
+    }
+}
+
 impl ShardEntry {
     /// A partition's leader epoch is this plus Raft's term. Terms begin again after a restore or a recovery, and epochs must not.
     pub fn epoch_base(&self) -> u64 {
         self.epoch_base
     }
 
+    /// Sets the [base](ShardEntry::epoch_base) of a new partition.
+    pub fn set_epoch_base(&mut self, base: u64) {
+        self.epoch_base = base;
+    }
+
     /// The base for the group that succeeds this one, which is known to have reached a term.
     pub(super) fn next_epoch_base(&self, kind: Kind, term: u64) -> u64 {
-        match kind {
-            Kind::TOPIC => self.epoch_base.saturating_add(term).saturating_add(EPOCH_MARGIN),
-            _ => 0,
+        match kind.has_leader_epochs() {
+            true => self.epoch_base.saturating_add(term).saturating_add(EPOCH_MARGIN),
+            false => 0,
         }
     }
 }
@@ -127,7 +104,7 @@ impl Directory {
             shards,
         });
         let named = self.keyspaces.iter().map(|it| {
-            let (kind, replicas) = (Kind(it.kind as u8), self.wanted_replicas(it));
+            let (kind, replicas) = (it.kind(), self.wanted_replicas(it));
             let is_count_raised = replicas > it.replicas;
             KeyspaceRef { name: &it.name, kind, replicas, is_count_raised, shards: &it.shards }
         });
@@ -139,6 +116,24 @@ impl Directory {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)
     }
 
+    /// The keyspaces of partitions, oldest first.
+    pub fn partitioned(&self) -> &[Keyspace] {
+        &self.keyspaces
+    }
+
+    /// The keyspaces of partitions, for a data model that changes its own.
+    pub fn partitioned_mut(&mut self) -> &mut Vec<Keyspace> {
+        &mut self.keyspaces
+    }
+
+    /// The keyspace of which a group is a partition, and the partition's number. It searches all partitions.
+    pub fn partition_of(&self, group: GroupId) -> Option<(&Keyspace, u32)> {
+        self.keyspaces.iter().find_map(|keyspace| {
+            let number = keyspace.shards.iter().position(|shard| shard.group == group.0)?;
+            Some((keyspace, number as u32))
+        })
+    }
+
     /// The shards of all keyspaces of a kind, the retired ones too.
     pub fn shards_of(&self, kind: Kind) -> impl Iterator<Item = &ShardEntry> {
         let built_in = [
@@ -146,7 +141,7 @@ impl Directory {
             (Kind::RANGES, &self.ranges),
             (Kind::RANGES, &self.retired),
         ];
-        let named = self.keyspaces.iter().map(|it| (Kind(it.kind as u8), &it.shards));
+        let named = self.keyspaces.iter().map(|it| (it.kind(), &it.shards));
         built_in.into_iter().chain(named).filter(move |it| it.0 == kind).flat_map(|it| it.1)
     }
 
@@ -214,8 +209,8 @@ impl Directory {
         Ok(next.with_chosen_count(name))
     }
 
-    /// Empty partitions.
-    pub(super) fn new_partitions(
+    /// Empty partitions with new groups. The caller adds them to a keyspace.
+    pub fn new_partitions(
         &mut self,
         kind: Kind,
         count: u32,
@@ -228,6 +223,22 @@ impl Directory {
         shards
     }
 
+    /// Gives the partitions that `earlier` lacks preferred leaders, which campaign without waiting for a timeout.
+    pub fn prefer_leaders(&mut self, earlier: &Directory) {
+        let mut led = BTreeMap::<u64, usize>::new();
+        self.placed().filter_map(|it| it.leader).for_each(|it| *led.entry(it).or_default() += 1);
+        for keyspace in &mut self.keyspaces {
+            let kind = keyspace.kind();
+            for shard in keyspace.shards.iter_mut().filter(|it| it.group >= earlier.next_group) {
+                shard.leader = shard.nodes.iter().copied().min_by_key(|it| {
+                    let may_lead = earlier.catalog().may_lead(kind, NodeId(*it));
+                    (self.unavailable.contains(it), !may_lead, led.get(it).copied())
+                });
+                shard.leader.into_iter().for_each(|node| *led.entry(node).or_default() += 1);
+            }
+        }
+    }
+
     pub(super) fn replicas_or_default(&self, own: Option<u32>) -> u32 {
         own.or(self.placement().map(|placement| placement.replicas)).unwrap_or(REPLICAS)
     }
@@ -235,7 +246,6 @@ impl Directory {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::NodeId;
     use quorate_raft::Standing;
 
     use super::*;

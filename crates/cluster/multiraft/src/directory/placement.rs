@@ -128,7 +128,12 @@ impl Directory {
                         "draining the last voter or data node that can have replicas; add another first",
                     );
                 }
-                self.check_eventual_drain(node, root)?;
+                // The drain of a member that is down makes nothing worse.
+                let (mut up, _) = self.data_holders(root);
+                up.retain(|it| !self.unavailable.contains(it));
+                if up.contains(&node.0) {
+                    self.catalog().check_drain(up.len() - 1)?;
+                }
             }
             PlacementChange::Undrain(node) => placement.draining.retain(|other| *other != node.0),
             PlacementChange::Unpin(group) => {
@@ -143,7 +148,8 @@ impl Directory {
     /// The [placed](Directory::placed) shards, as the balancer sees them.
     pub fn for_balancer(&self) -> Vec<balancer::Shard> {
         let shards = self.keyspaces().flat_map(|keyspace| {
-            let (replicas, servers) = (keyspace.replicas as usize, self.servers_of(keyspace.kind));
+            let (replicas, servers) =
+                (keyspace.replicas as usize, self.catalog().servers_of(keyspace.kind));
             keyspace.shards.iter().map(move |it| balancer::Shard {
                 replicas,
                 must_grow: keyspace.is_count_raised,
@@ -186,7 +192,7 @@ impl Directory {
             && !members.iter().any(|it| root.is_voter(it.node) && is_draining(it.node));
         members.retain(|it| !is_draining(it.node) && (!starts_on_voters || root.is_voter(it.node)));
         let replicas = if replicas == 0 { members.len() } else { replicas as usize };
-        let (shards, servers) = (self.for_balancer(), self.servers_of(kind));
+        let (shards, servers) = (self.for_balancer(), self.catalog().servers_of(kind));
         let placed = balancer::place_new(&members, &shards, count, replicas, &servers);
         if starts_on_voters && placed.iter().all(|nodes| nodes.len() == members.len()) {
             return placed;
@@ -202,9 +208,11 @@ impl Directory {
 
     /// This directory, with a record of which members are not up. The version stays. It needs level 8.
     pub fn with_health(mut self, members: &[balancer::Member]) -> Directory {
-        self.choose_lister(|node| {
-            members.iter().any(|it| it.node == node && it.health == Health::Up)
-        });
+        if let Some(catalog) = &mut self.catalog {
+            catalog.note_health(|node| {
+                members.iter().any(|it| it.node == node && it.health == Health::Up)
+            });
+        }
         let unavailable = members.iter().filter(|it| it.health != Health::Up);
         Directory { unavailable: unavailable.map(|it| it.node.0).collect(), ..self }
     }

@@ -115,8 +115,9 @@ impl Directory {
             true => self.youngest_range() + 1,
             false => self.allocate_groups(1),
         };
-        let kind = self.partition_of(old).map_or(Kind::SLOTS, |(it, _)| Kind(it.kind as u8));
-        self.stop_feeds_of(old, kind);
+        let unnamed = if RANGE_GROUPS.contains(&old.0) { Kind::RANGES } else { Kind::SLOTS };
+        let kind = self.partition_of(old).map_or(unnamed, |(it, _)| it.kind());
+        self.note_recovery(old, kind);
         let shard = self.placed_mut().find(|it| it.group() == old)?;
         let kept: BTreeSet<u32> = shard.ancestry().chain(source).map(|it| it.0).collect();
         let (kept, copied) = (kept.into_iter().collect(), source.map(|it| it.0));

@@ -39,10 +39,9 @@ impl Directory {
             placement: self.placement.clone().map(|it| Placement { draining: Vec::new(), ..it }),
             slot_replicas: self.slot_replicas,
             range_replicas: self.range_replicas,
-            registry: self.registry.as_ref().map(|it| Box::new(it.restored())),
-            eventual: self.eventual.as_ref().map(|it| Box::new(it.restored(root))),
             ..Directory::default()
         };
+        next.catalog = self.catalog.as_ref().map(|it| it.restored(next.data_holders(root)));
         // Ranges are placed first, so that each member gets the same share of them.
         next.ranges = next.new_ranges(&self.ranges, root);
         let mut restored = Vec::new();
@@ -56,7 +55,7 @@ impl Directory {
             restored.push(RestoredShard { kind: Kind::SLOTS, entry, state });
         }
         for old in &self.keyspaces {
-            let kind = Kind(old.kind as u8);
+            let kind = old.kind();
             let mut shards =
                 next.new_partitions(kind, old.shards.len() as u32, self.wanted_replicas(old), root);
             for (entry, before) in shards.iter_mut().zip(&old.shards) {
@@ -68,7 +67,10 @@ impl Directory {
             }
             next.keyspaces.push(Keyspace { shards, ..old.clone() });
         }
-        next.stop_restored_feeds();
+        if let Some(catalog) = &mut next.catalog {
+            let records = next.keyspaces.iter_mut().filter_map(|it| it.record.as_mut());
+            records.for_each(|record| catalog.note_restore(record));
+        }
         (next, restored)
     }
 

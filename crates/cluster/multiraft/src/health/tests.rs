@@ -1,6 +1,6 @@
 use super::NodeReport::{Down, EarlierVersion, Late};
 use super::*;
-use crate::directory::{EventualPrefix, Kind};
+use crate::directory::Kind;
 
 const GROUP: u32 = 1024;
 const ELECTION_TIME: Duration = Duration::from_secs(2);
@@ -146,23 +146,5 @@ fn a_member_that_still_takes_part_does_not_count_for_the_majority_without_it() {
         let nodes = (1..).map(NodeId).zip(reports).collect();
         let is_spare = can_do_without(NodeId(3), &Cluster::new(3).directory, &nodes);
         assert_eq!(is_spare, expected, "{nodes:?}");
-    }
-}
-
-#[test]
-fn a_disk_that_is_emptied_while_the_ring_settles_counts_as_a_lost_copy() {
-    let root = Membership::of_voters((1..=3).map(NodeId));
-    let prefix = EventualPrefix::new("e".into(), [2, 1, 2]);
-    let pending = Directory::default().declare_eventual(&prefix, &root).unwrap().unwrap();
-    let active = pending.decide_eventual(pending.eventual_overlap(b"e").unwrap(), true).unwrap();
-    let keys = active.eventual().unwrap();
-    let unsettled = |has_lost_keys| {
-        NodeReport::Replicas(vec![ReplicaReport::of_eventual(keys.version, false, has_lost_keys)])
-    };
-    for is_emptied in [false, true] {
-        let reports = (1..).map(NodeId).zip([unsettled(false), unsettled(is_emptied), Down]);
-        let memory = RingMemory::default();
-        let outcome = keys.check_removal(NodeId(3), false, &root, &reports.collect(), &memory);
-        assert_eq!(outcome.is_err(), is_emptied);
     }
 }

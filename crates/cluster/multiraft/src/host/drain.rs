@@ -118,7 +118,7 @@ impl Context<'_> {
         let Some(raft) = owner.raft(group).filter(|raft| raft.is_leader()) else { return false };
         let mut live = self.live_voters(config, drain, raft);
         let may_lead = |node: &NodeId| {
-            owner.kind().is_none_or(|kind| self.host.directory().may_lead(kind, *node))
+            owner.kind().is_none_or(|kind| self.host.directory().catalog().may_lead(kind, *node))
         };
         if live.iter().any(may_lead) {
             live.retain(may_lead);

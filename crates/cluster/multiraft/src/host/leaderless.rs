@@ -1,22 +1,22 @@
-//! The share that eventual keys have in the log and the envelopes. Their machine runs outside Raft, and the host sees only bytes.
+//! Lets the [leaderless machine](crate::LEADERLESS) use the log and the envelopes. The host sees only bytes.
 
 use bytes::Bytes;
 use quorate_core::{Gate, NodeId};
 
 use super::{Context, Record, RecordBody};
-use crate::EVENTUAL;
+use crate::LEADERLESS;
 
 impl Context<'_> {
-    /// Keeps the log for the machine, until it [releases](Context::release_eventual) some.
-    pub fn start_eventual(&mut self) {
-        if !self.host.groups.contains(&EVENTUAL) {
-            self.host.groups.push(EVENTUAL);
+    /// Keeps the log for the machine, until it [releases](Context::release_leaderless) some.
+    pub fn start_leaderless(&mut self) {
+        if !self.host.groups.contains(&LEADERLESS) {
+            self.host.groups.push(LEADERLESS);
         }
     }
 
     /// Writes a record.
-    pub fn persist_eventual(&mut self, record: Bytes) {
-        let record = Record { group: EVENTUAL, record: RecordBody::Eventual(record) };
+    pub fn persist_leaderless(&mut self, record: Bytes) {
+        let record = Record { group: LEADERLESS, record: RecordBody::Leaderless(record) };
         let bytes = record.bytes();
         let number = self.out.persist(record);
         self.host.releases.wrote(number, bytes);
@@ -25,20 +25,20 @@ impl Context<'_> {
     }
 
     /// Sends a message at the end of the step.
-    pub fn send_eventual(&mut self, to: NodeId, message: Bytes, gate: Gate) {
-        self.host.outbox.push_eventual(to, gate, message);
+    pub fn send_leaderless(&mut self, to: NodeId, message: Bytes, gate: Gate) {
+        self.host.outbox.push_leaderless(to, gate, message);
     }
 
     /// The machine needs the log only from this record on.
-    pub fn release_eventual(&mut self, before: u64) {
-        if let Some(before) = self.host.releases.needs_from(EVENTUAL, before, &self.host.groups) {
+    pub fn release_leaderless(&mut self, before: u64) {
+        if let Some(before) = self.host.releases.needs_from(LEADERLESS, before, &self.host.groups) {
             self.out.release(before);
         }
     }
 
     /// Whether the log is too long because of the machine's oldest records.
-    pub fn is_log_held_by_eventual(&self) -> bool {
-        self.host.releases.hindering(&self.host.config, &self.host.groups).contains(&EVENTUAL)
+    pub fn is_log_held_by_leaderless(&self) -> bool {
+        self.host.releases.hindering(&self.host.config, &self.host.groups).contains(&LEADERLESS)
     }
 
     /// The number of the last record of the log.

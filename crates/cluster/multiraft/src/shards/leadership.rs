@@ -251,9 +251,9 @@ impl<M: Model> Shards<M> {
         nodes.filter(move |node| self.can_take_over(shard.group(), *node, host))
     }
 
-    /// Whether clients can write at a node that leads. Kafka's and Redis Cluster's clients write nowhere else.
+    /// Whether clients can write at a node that leads. The clients of some APIs write nowhere else.
     fn is_fit_to_lead(&self, node: NodeId, host: &Host) -> bool {
-        host.directory().may_lead(M::KIND, node)
+        host.directory().catalog().may_lead(M::KIND, node)
             && (!self.space.has_full_disk(node)
                 || self.config.mutants().has("leads_with_a_full_disk"))
     }

@@ -32,7 +32,7 @@ use crate::{Context, Fill, Host, Model, Notice, Opened, Replica};
 /// The index that the first state of a shard stands for.
 pub const FIRST_INDEX: Index = Index(1);
 
-/// How many partitions are removed in one step. Each takes a sync, and a deleted topic must not hold up heartbeats.
+/// How many partitions are removed in one step. Each takes a sync, and a dropped keyspace must not hold up heartbeats.
 const PARTITIONS_REMOVED_MAX: usize = 8;
 
 /// The marker of a shard's first state.
@@ -269,7 +269,8 @@ impl<M: Model> Shards<M> {
                 && !is_needed
                 && !members::is_outdated(&self.config, &replica.raft, directory.version)
         };
-        let most = if M::KIND == Kind::TOPIC { PARTITIONS_REMOVED_MAX } else { usize::MAX };
+        let most =
+            if M::KIND.is_dropped_by_clients() { PARTITIONS_REMOVED_MAX } else { usize::MAX };
         let former = self.replicas.extract_if(.., is_former).take(most);
         let mut former: Vec<_> = former.map(|(group, it)| (group, it.state.close())).collect();
         self.has_pending |= former.len() == most;

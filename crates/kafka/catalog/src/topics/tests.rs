@@ -1,6 +1,9 @@
+use quorate_core::NodeId;
+use quorate_multiraft::EventLoop;
+use quorate_multiraft::backup::StateInfo;
+
 use super::*;
-use crate::EventLoop;
-use crate::backup::StateInfo;
+use crate::{BrokerDirectory, Feed, FeedDirectory};
 
 fn root(nodes: impl IntoIterator<Item = u64>) -> Membership {
     Membership::of_voters(nodes.into_iter().map(NodeId))
@@ -75,7 +78,7 @@ fn small_topics_spread_their_leaders_and_avoid_the_event_loop_of_root() -> Resul
         directory = directory.create_topic(&topic(name, 1), [id; 16], &root(1..=3))?;
     }
     let partitions = || directory.topics().flat_map(|topic| &topic.shards);
-    assert!(partitions().map(|it| it.leader).eq([Some(2), Some(3), Some(1)]));
+    assert!(partitions().filter_map(ShardEntry::preferred_leader).eq([2, 3, 1].map(NodeId)));
     assert!(partitions().map(|it| directory.event_loop_of(it)).eq([1, 2, 1].map(EventLoop)));
     Ok(())
 }
@@ -108,7 +111,12 @@ fn new_partitions_begin_on_brokers_and_are_led_by_them() -> Result<(), TopicRefu
         let new = NewTopic { replicas, ..topic("a", 4) };
         let directory = with_brokers(&[2]).create_topic(&new, [1; 16], &root(1..=3))?;
         let directory = directory.grow_topic([1; 16], 6, &root(1..=3))?;
-        assert!(directory.topics().flat_map(|it| &it.shards).all(|it| it.leader == Some(2)));
+        assert!(
+            directory
+                .topics()
+                .flat_map(|it| &it.shards)
+                .all(|it| it.preferred_leader() == Some(NodeId(2)))
+        );
     }
     Ok(())
 }
@@ -117,7 +125,7 @@ fn new_partitions_begin_on_brokers_and_are_led_by_them() -> Result<(), TopicRefu
 fn the_lister_of_groups_changes_only_when_it_fails() {
     let mut directory = with_brokers(&[1, 2, 3]);
     for (silent, expected) in [(&[2][..], 1), (&[1], 2), (&[], 2), (&[1, 2, 3], 2)] {
-        let mut members = crate::member::holders(&root(1..=3));
+        let mut members = quorate_multiraft::member::holders(&root(1..=3));
         let failed = members.iter_mut().filter(|it| silent.contains(&it.node.0));
         failed.for_each(|it| it.health = quorate_placement::balancer::Health::Silent);
         directory = directory.with_health(&members);
@@ -169,11 +177,49 @@ fn a_topic_knows_which_producers_may_have_written_to_a_deleted_one() -> Result<(
 #[test]
 fn a_restored_topic_has_its_id_and_higher_leader_epochs() -> Result<(), TopicRefusal> {
     let old = first(1).create_topic(&topic("a", 1), [1; 16], &root(1..=3))?;
-    let group = old.topics().map(|topic| topic.shards[0].group).sum();
+    let group = old.topics().map(|topic| topic.shards[0].group().0).sum();
     let state = StateInfo { group, kind: Kind::TOPIC.0.into(), term: 7, ..StateInfo::default() };
     let new = old.restored(&[state], &root(4..=6)).0;
     let restored = new.topic("a").ok_or(TopicRefusal::NotFound)?;
     assert_eq!((restored.topic_id(), &restored.settings), ([1; 16], &topic("a", 1).settings));
     assert!(restored.shards[0].epoch_base() > 7);
     Ok(())
+}
+
+/// The coordinators, topics with one to three replicas, and one with three and a feed.
+fn with_topics(directory: &Directory, root: &Membership) -> Directory {
+    let mut next = directory.create_coordinators(1, root).unwrap();
+    for (id, replicas) in [(1, 1), (2, 2), (3, 3), (4, 3)] {
+        let name = format!("t{id}");
+        let topic = NewTopic { name, partitions: 1, replicas, settings: [].into() };
+        next = next.create_topic(&topic, [id; 16], root).unwrap();
+    }
+    next.with_feed("t4", &Feed::default()).unwrap().0
+}
+
+fn counts(directory: &Directory) -> Vec<u32> {
+    directory.keyspaces().map(|it| it.replicas).collect()
+}
+
+#[test]
+fn an_existing_cluster_gets_the_counts_of_its_voters_and_never_fewer() {
+    let old = with_topics(&Directory::default(), &root(1..=5));
+    assert_eq!(counts(&old), [3, 1, 2, 3, 3]);
+    let of_three = old.with_own_replicas(&root(1..=3));
+    assert_eq!(counts(&of_three), [3, 1, 3, 3, 3]);
+    let of_five = of_three.with_own_replicas(&root(1..=5));
+    assert_eq!(counts(&of_five), [5, 1, 3, 3, 5]);
+    assert_eq!(of_five.clone().with_own_replicas(&root(1..=4)), of_five);
+    assert_eq!(of_five.topic("t2").map(|it| it.replicas), Some(2));
+}
+
+#[test]
+fn new_shards_begin_with_their_counts_and_a_chosen_count_stays() {
+    let root = root(1..=5);
+    let new = with_topics(&Directory::default().with_own_replicas(&root), &root);
+    let grown = new.grow_topic([2; 16], 2, &root).unwrap();
+    assert!(grown.coordinators().iter().all(|it| it.nodes().len() == 5));
+    assert!(grown.topic("t2").unwrap().shards.iter().all(|it| it.nodes().len() == 3));
+    let chosen = grown.set_replicas(COORDINATOR_KEYSPACE, 3).unwrap();
+    assert_eq!(counts(&chosen.with_chosen_count("topic/t4")), [3, 1, 3, 3, 3]);
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_redis::all_keys::AllKeys;
 use quorate_redis::{Reply, SlotRange};
 use quorate_redis_eventual::{
-    Change, ChangeError, Directory, EventualClient, EventualPrefix, PrefixState,
+    Change, ChangeError, Directory, EventualClient, EventualPrefix, PrefixState, check_prefix,
 };
 use quorate_redis_transaction::ScriptSite;
 use tokio::time::sleep;
@@ -193,6 +193,6 @@ fn parse(request: &[Bytes]) -> Parsed<EventualPrefix> {
     let n = numbers[0].unwrap_or(3);
     let [r, w] = [numbers[1], numbers[2]].map(|it| it.unwrap_or(n / 2 + 1));
     let prefix = EventualPrefix::new(Bytes::copy_from_slice(&request[1]), [n, r, w]);
-    prefix.check().map_err(|refusal| format!("ERR {refusal}"))?;
+    check_prefix(&prefix).map_err(|refusal| format!("ERR {refusal}"))?;
     Ok(prefix)
 }

@@ -12,13 +12,12 @@ use bytes::{Buf, Bytes, BytesMut};
 use quorate_core::NodeId;
 use quorate_engine::{AnyEngine, AnyView, Engine, EngineError};
 use quorate_eventual::{Element, Ring};
-use quorate_multiraft::EVENTUAL;
 use quorate_multiraft::backup::{CHUNK_BYTES, ChunkStream, Exported, StateInfo};
-use quorate_multiraft::directory::{EventualKeys, Kind};
-use quorate_multiraft::health::Holding;
+use quorate_multiraft::directory::Kind;
 use quorate_multiraft::model::Export;
 
-use super::hosting::{EventualHost, topology};
+use super::{EventualHost, topology};
+use crate::{EVENTUAL, EventualKeys, Holding};
 
 const LENGTH_BYTES: usize = 4;
 /// No batch is longer: it ends with the element that fills a chunk.
@@ -41,12 +40,12 @@ struct Position {
 
 impl EventualHost {
     /// Keeps the hints while a backup runs.
-    pub(crate) fn set_in_backup(&mut self, is_in_backup: bool) {
+    pub fn set_in_backup(&mut self, is_in_backup: bool) {
         self.machine.iter_mut().for_each(|machine| machine.set_in_backup(is_in_backup));
     }
 
     /// None if the node has no engine, or cannot read it. An old copy is given only offline, where it may be all that is left.
-    pub(crate) fn export(&self) -> Option<Exported> {
+    pub fn export(&self) -> Option<Exported> {
         let machine = self
             .machine
             .as_ref()
@@ -56,7 +55,7 @@ impl EventualHost {
         let bytes = engine.size().disk_bytes + engine.size().unflushed_bytes;
         let info = StateInfo {
             group: EVENTUAL.0,
-            kind: Kind::EVENTUAL.0.into(),
+            kind: Kind::LEADERLESS.0.into(),
             term: version.max(1),
             applied: if machine.stats().is_complete { version } else { 0 },
             bytes,

@@ -1,133 +1,132 @@
-//! The node's part in eventual keys: their requests, and the changes of their prefixes in root's directory.
-//!
-//! | file | what it does |
-//! |---|---|
-//! | `eventual/hosting.rs` | runs the machine of `quorate-eventual` on the node's log, envelopes and timers |
-//! | `eventual/care.rs` | lets the process look after its engine, as after that of a replica |
-//! | `eventual/backup.rs` | turns its engine into chunks, and back |
+//! The calls about eventual keys, and their handlers in the first event loop.
 
-mod backup;
-mod care;
-mod hosting;
+use std::sync::Arc;
 
-use quorate_core::{RequestId, UnixMillis};
-pub use quorate_eventual as machine;
-use quorate_eventual::{Eventual, Request};
-pub use quorate_multiraft::EVENTUAL;
-use quorate_multiraft::directory::Directory;
+use quorate_core::{Input, RequestId};
+use quorate_duties::call::Dispatch;
+use quorate_duties::service::NodeResponse;
+use quorate_duties::{Call, calls};
+use quorate_eventual::{Error as MachineError, Request, Response, Space, Stats};
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::Level;
 use quorate_multiraft::{Context, Host, ROOT};
-pub use quorate_redis_eventual::{Change, EventualRequest, EventualResponse};
-use quorate_root::levels;
+use quorate_raft::Membership;
+use quorate_root::{Root, Roots, levels};
 
-use crate::Node;
-use crate::node::Models;
-pub use backup::{count_keys, holding_of, restore};
-pub(crate) use hosting::EventualHost;
+use crate::{ChangeError, Directory, EventualHost, EventualPrefix, PrefixDirectory};
 
-impl Node {
-    /// The machine of eventual keys. There is none until a prefix is declared.
-    pub fn eventual(&self) -> Option<&Eventual> {
-        self.models.eventual.machine.as_ref()
+calls! {
+    /// Gives the machine a request. A time in the request is the node's steady time.
+    AskMachine(Request) -> Response;
+    /// Waits for a directory with another version than this. After a start, root first applies all that its log has committed.
+    AwaitDirectory(Option<u64>) -> Arc<Directory>;
+    /// Tells the machine whether the disk or the quota is used up. The reply is none while the node has no machine.
+    GetMachineStats(Space) -> Option<Stats>;
+}
+calls!(impl Change -> ());
+
+/// A step of a declaration. [`PrefixDirectory`] has a method for each.
+///
+/// As a call, it proposes the step. A step that is invalid fails as one that was overtaken, so the caller checks it first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Adds a pending prefix.
+    Declare(EventualPrefix),
+    /// Says whether a pending prefix was empty after all Redis shards had begun to refuse its keys.
+    Decide(EventualPrefix, bool),
+    /// Drops a withdrawn prefix, after all Redis shards were told.
+    Drop(EventualPrefix),
+    /// Says that all Redis shards of a directory with this last raised token were told.
+    Confirm(u64),
+}
+
+impl Change {
+    /// The next directory. None if this directory has the step already, or the step is out of date.
+    pub(crate) fn apply(
+        &self,
+        directory: &Directory,
+        members: &Membership,
+        level: Level,
+    ) -> Result<Option<Directory>, ChangeError> {
+        if level < levels::EVENTUAL {
+            return Err(ChangeError::BeforeUpgrade);
+        }
+        Ok(match self {
+            Change::Declare(prefix) => match directory.declare_eventual(prefix, members)? {
+                Some(next) if level >= levels::RING_ZONES => Some(next.with_ring_zones(members)),
+                next => next,
+            },
+            Change::Decide(prefix, is_empty) => directory.decide_eventual(prefix, *is_empty),
+            Change::Drop(prefix) => directory.drop_eventual(prefix),
+            Change::Confirm(token) => directory.confirm_eventual(*token),
+        })
     }
 }
 
-impl Models {
-    /// Returns the answer if it is known now.
-    pub(crate) fn ask_eventual(
+impl EventualHost {
+    /// Takes a call if it is about eventual keys.
+    pub fn call(
         &mut self,
         id: RequestId,
-        request: EventualRequest,
+        call: &mut Dispatch,
+        roots: &mut Roots,
         cx: &mut Context<'_>,
-    ) -> Option<EventualResponse> {
-        match request {
-            EventualRequest::Keys(mut request) => {
-                if let Request::Key { now, .. } = &mut request {
-                    cx.host.note_time(*now);
-                    *now = self.eventual_time(*now, cx.host);
-                }
-                self.eventual.ask(id, request, cx)
+    ) {
+        call.on(|AskMachine(mut request)| {
+            if let Request::Key { now, .. } = &mut request {
+                cx.host.note_time(*now);
+                *now = cx.host.cluster_time().unwrap_or(*now);
             }
-            EventualRequest::Change(change) => self.change_prefixes(id, change, cx),
-            EventualRequest::Directory { known } => {
-                self.eventual.watchers.push((id, known));
-                None
-            }
-            EventualRequest::Stats { space } => {
-                let machine = self.eventual.machine.as_mut();
-                Some(EventualResponse::Stats(machine.map(|machine| {
-                    machine.set_space(space);
-                    machine.stats()
-                })))
-            }
-        }
+            let is_taken = self.step(Input::Ask { id, request }, cx);
+            (!is_taken).then_some(Err(MachineError::NoPrefix))
+        });
+        call.on(|AwaitDirectory(known)| {
+            self.watchers.push((id, known));
+            None
+        });
+        call.on(|GetMachineStats(space)| {
+            Some(self.machine.as_mut().map(|machine| {
+                machine.set_space(space);
+                machine.stats()
+            }))
+        });
+        call.on(|change: Change| {
+            let root = roots.0.get_mut(&ROOT).expect("only the first event loop changes prefixes");
+            let (members, level) = (root.raft().committed_membership(), root.store().level());
+            let admitted = match change.apply(cx.host.directory(), members, level) {
+                Ok(None) => return Some(()),
+                Ok(Some(next)) => root.plan(Ok(next)),
+                Err(_) => root.refuse(StoreError::DirectoryChanged.into()),
+            };
+            root.submit(id, admitted, cx);
+            None
+        });
     }
 
     /// The next directory, if this node leads root and the members or their zones have changed.
-    pub(crate) fn due_ring(&self, host: &Host) -> Option<Directory> {
-        let root = self.roots.0.get(&ROOT).filter(|root| root.raft().is_leader())?;
+    pub fn due_ring(&self, roots: &Roots, host: &Host) -> Option<Directory> {
+        let root = roots.0.get(&ROOT).filter(|root| root.raft().is_leader())?;
         let has_zones = root.store().level() >= levels::RING_ZONES;
         host.directory().due_ring(root.raft().committed_membership(), has_zones)
     }
 
-    pub(crate) fn note_eventual_time(&mut self, steady: UnixMillis, host: &Host) {
-        if self.eventual.machine.is_some() {
-            let now = self.eventual_time(steady, host);
-            self.eventual.machine.iter_mut().for_each(|machine| machine.note_time(now));
-        }
-    }
-
     /// Lets the machine and the watchers follow the directory. This runs at each step.
-    pub(crate) fn run_eventual(&mut self, cx: &mut Context<'_>) {
-        self.eventual.follow(cx);
+    pub fn run(
+        &mut self,
+        roots: &Roots,
+        answers: &mut Vec<(RequestId, NodeResponse)>,
+        cx: &mut Context<'_>,
+    ) {
+        self.follow(cx);
         let directory = cx.host.directory();
         let is_due = |(_, known): &(RequestId, Option<u64>)| *known != Some(directory.version);
         // Clients are admitted without a majority from here on, by the users that root has. So it must have all that it had.
-        let has_caught_up = |root: &crate::Shard| {
-            root.why_unusable().is_none() && root.applied() >= root.raft().commit()
-        };
-        if self.eventual.watchers.iter().any(is_due)
-            && self.roots.0.get(&ROOT).is_some_and(has_caught_up)
-        {
-            for (id, _) in self.eventual.watchers.extract_if(.., |it| is_due(it)) {
-                self.answers.push((id, EventualResponse::Directory(directory.clone()).into()));
+        let has_caught_up =
+            |root: &Root| root.why_unusable().is_none() && root.applied() >= root.raft().commit();
+        if self.watchers.iter().any(is_due) && roots.0.get(&ROOT).is_some_and(has_caught_up) {
+            for (id, _) in self.watchers.extract_if(.., |it| is_due(it)) {
+                answers.push((id, AwaitDirectory::answer(directory.clone())));
             }
         }
-    }
-
-    /// Cluster time. A node that has started alone has only its own.
-    fn eventual_time(&self, steady: UnixMillis, host: &Host) -> UnixMillis {
-        host.cluster_time().unwrap_or(steady)
-    }
-
-    fn change_prefixes(
-        &mut self,
-        id: RequestId,
-        change: Change,
-        cx: &mut Context<'_>,
-    ) -> Option<EventualResponse> {
-        let Some(root) =
-            self.roots.0.get_mut(&ROOT).filter(|root| root.store().level() >= levels::EVENTUAL)
-        else {
-            return Some(EventualResponse::BeforeUpgrade);
-        };
-        let directory = cx.host.directory();
-        let next = match change {
-            Change::Declare(prefix) => {
-                let members = root.raft().committed_membership();
-                match directory.declare_eventual(&prefix, members) {
-                    Ok(next) if root.store().level() >= levels::RING_ZONES => {
-                        next.map(|next| next.with_ring_zones(members))
-                    }
-                    Ok(next) => next,
-                    Err(refusal) => return Some(EventualResponse::Refused(refusal)),
-                }
-            }
-            Change::Decide(prefix, is_empty) => directory.decide_eventual(&prefix, is_empty),
-            Change::Drop(prefix) => directory.drop_eventual(&prefix),
-            Change::Confirm(token) => directory.confirm_eventual(token),
-        };
-        let Some(next) = next else { return Some(EventualResponse::Unchanged) };
-        root.submit(id, root.plan(Ok(next)), cx);
-        None
     }
 }

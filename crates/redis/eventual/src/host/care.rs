@@ -3,13 +3,13 @@
 
 use quorate_engine::{Engine, EngineError};
 use quorate_eventual::{Eventual, Gap};
+use quorate_multiraft::Host;
 use quorate_multiraft::care::{Answer, Damage, Parcel, Position, ReplicaInfo, Task};
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::health::ReplicaReport;
-use quorate_multiraft::{EVENTUAL, Host};
 use quorate_raft::Index;
 
-use super::EventualHost;
+use crate::{EVENTUAL, EventualHost, PrefixDirectory, RingHealth};
 
 /// What the machine has found wrong with its engine.
 #[derive(Default)]
@@ -41,7 +41,8 @@ impl Damages {
 }
 
 impl EventualHost {
-    pub(crate) fn info(&self) -> Option<ReplicaInfo> {
+    /// The engine's size and damage; none without a machine.
+    pub fn info(&self) -> Option<ReplicaInfo> {
         let machine = self.machine.as_ref()?;
         Some(ReplicaInfo {
             group: EVENTUAL,
@@ -52,7 +53,8 @@ impl EventualHost {
         })
     }
 
-    pub(crate) fn report(&self, host: &Host) -> Option<ReplicaReport> {
+    /// Whether this node is [settled](RingHealth::is_settled); none without a machine.
+    pub fn report(&self, host: &Host) -> Option<ReplicaReport> {
         let machine = self.machine.as_ref()?;
         let (topology, stats) = (machine.topology(), machine.stats());
         let is_on_ring =
@@ -64,7 +66,7 @@ impl EventualHost {
             Some(Gap::LostKeys) => true,
             None => false,
         };
-        Some(ReplicaReport::of_eventual(
+        Some(ReplicaReport::of_leaderless(
             topology.version,
             is_settled && machine.failure().is_none(),
             has_lost_keys,
@@ -75,7 +77,7 @@ impl EventualHost {
     ///
     /// With a new disk it goes by the same report as health and the removal of members. A node that has kept all its keys does
     /// not wait for a member that is down.
-    pub(crate) fn check_lacks_keys(&mut self, host: &Host) -> bool {
+    pub fn check_lacks_keys(&mut self, host: &Host) -> bool {
         let (directory, me) = (host.directory(), self.config.me);
         let Some(keys) = directory.eventual().filter(|it| it.active().next().is_some()) else {
             self.precedes_all_keys = true;
@@ -93,7 +95,8 @@ impl EventualHost {
         }
     }
 
-    pub(crate) fn care(&mut self, task: Task, host: &Host) -> Answer {
+    /// Executes a maintenance task on the engine.
+    pub fn care(&mut self, task: Task, host: &Host) -> Answer {
         let Some(machine) = &mut self.machine else { return Answer::Unusable };
         match task {
             Task::Wake | Task::Collect | Task::ForgetDigest(_) => Answer::Done,

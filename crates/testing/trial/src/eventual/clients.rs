@@ -12,7 +12,7 @@ use quorate_node::directory::EventualPrefix;
 use quorate_node::eventual::machine::{
     Command, Element, Error, Eventual, Reply, Request, Response, export,
 };
-use quorate_node::eventual::{Change, EventualRequest, EventualResponse};
+use quorate_node::eventual::{AskMachine, Change};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Clients, Cluster, Loss, Plan, Rng, Workload};
@@ -82,7 +82,7 @@ enum Purpose {
 /// Sends a request about eventual keys to a node, unless that is down.
 pub(super) fn submit(
     node: NodeId,
-    request: EventualRequest,
+    request: impl quorate_duties::Call,
     clients: &mut Clients<'_, Node>,
 ) -> Option<RequestId> {
     clients.ask(node, NodeRequest::new(DEFAULT_GROUP, request.into()))
@@ -96,12 +96,11 @@ pub(super) fn ask(
     clients: &mut Clients<'_, Node>,
 ) -> Option<RequestId> {
     let now = UnixMillis(clients.now().0 / 1_000_000 + ahead_ms);
-    submit(node, EventualRequest::Keys(Request::Key { key, command, now }), clients)
+    submit(node, AskMachine(Request::Key { key, command, now }), clients)
 }
 
 pub(super) fn response_in(response: NodeResponse) -> Option<Response> {
-    let response = response.reply::<EventualRequest>().cloned()?;
-    if let EventualResponse::Keys(response) = response { Some(response) } else { None }
+    response.reply::<AskMachine>().cloned()
 }
 
 /// Root's leader, as far as the running nodes know.
@@ -125,7 +124,7 @@ pub(super) fn declare(prefixes: &[(&str, [u32; 3])], clients: &mut Clients<'_, N
     });
     let Some(change) = change else { return true };
     if let Some(leader) = leader(&clients.cluster()) {
-        submit(leader, EventualRequest::Change(change), clients);
+        submit(leader, change, clients);
     }
     false
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::{NodeId, RequestId};
 use quorate_node::Node;
 use quorate_node::eventual::machine::{Element, Request, Space, export};
-use quorate_node::eventual::{EVENTUAL, EventualRequest};
+use quorate_node::eventual::{AskMachine, EVENTUAL};
 use quorate_node::service::NodeResponse;
 use quorate_sim::{Clients, Cluster, Fault, Ruin, Workload};
 
@@ -137,7 +137,7 @@ impl DiskTroubles {
 }
 
 fn set_space(node: NodeId, space: Space, clients: &mut Clients<'_, Node>) {
-    submit(node, EventualRequest::Keys(Request::SetSpace(space)), clients);
+    submit(node, AskMachine(Request::SetSpace(space)), clients);
 }
 
 impl Part for DiskTroubles {

@@ -1,0 +1,25 @@
+//! The rules for Kafka's metadata in root's directory. Each change is a pure function from one directory to the next.
+//!
+//! | trait | what it reads and changes |
+//! |---|---|
+//! | [`TopicDirectory`] | topics, coordinators and producer ids |
+//! | [`BrokerDirectory`] | the members that serve Kafka clients |
+//! | [`FeedDirectory`] | change feeds |
+//!
+//! What must never live here: a stored format (`quorate-catalog`), or reading a clock, a socket, a file or randomness.
+//!
+//! Open first: `topics.rs`, `brokers.rs`, `feeds.rs`.
+
+mod brokers;
+mod feeds;
+mod topics;
+
+pub use quorate_catalog::feeds::Feed;
+pub use quorate_catalog::topics::{Broker, COORDINATOR_KEYSPACE, TOPIC_PREFIX, TOPIC_REPLICAS};
+
+pub use brokers::BrokerDirectory;
+pub use feeds::{FEED_SETTING, FeedDirectory, FeedRefusal};
+pub use topics::{
+    COORDINATORS, NewTopic, PARTITIONS_MAX, PRODUCER_ID_BLOCK, SETTINGS_BYTES_MAX,
+    TOPIC_PARTITIONS_MAX, TopicDirectory, TopicKeyspace, TopicRefusal, is_topic_name,
+};
