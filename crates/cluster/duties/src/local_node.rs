@@ -1,5 +1,6 @@
 //! The node of this process, as duties and APIs call it.
 
+mod compaction;
 mod directory;
 mod keys;
 mod long_write;

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use quorate_frontend::boxed;
 use quorate_frontend::node_client::Ranged;
-use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::request::{Command, Operation, Query, Response, TxnRequest, TxnResponse};
 
 use crate::convert;
@@ -131,11 +130,11 @@ impl Face {
         let (revision, is_physical) = (request.revision, request.physical);
         match self.command(Command::Compact(request)).await? {
             (term, Response::Compact(compact)) => {
-                if !KafkaClient::new(&self.node).follow_compaction(revision, FEEDS_WITHIN).await? {
+                if !self.node.follow_compaction(revision, FEEDS_WITHIN).await? {
                     return Err(Error::CompactionDeferred);
                 }
                 if is_physical {
-                    KafkaClient::new(&self.node).finish_physical_compaction().await?;
+                    self.node.finish_physical_compaction().await?;
                 }
                 Ok(wire::CompactionResponse { header: self.header(compact.revision, term) })
             }

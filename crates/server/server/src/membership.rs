@@ -10,7 +10,6 @@ use quorate_api_etcd::{ClockReading, Clocks, RunClock};
 use quorate_core::NodeId;
 use quorate_duties::peers::PeerServices;
 use quorate_frontend::node_client::NodeClient;
-use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, CompactRequest, Revision};
@@ -354,7 +353,7 @@ impl MembershipService {
         let root = Principal { user: ROOT.to_owned(), checked_at: None };
         let command = Command::Compact(CompactRequest { revision, physical: false });
         self.node.on_behalf_of(root).command(command).await?;
-        KafkaClient::new(&self.node).follow_compaction(revision, Duration::ZERO).await.map(|_| ())
+        self.node.follow_compaction(revision, Duration::ZERO).await.map(|_| ())
     }
 
     pub(crate) async fn status(&self) -> Result<Status, Error> {

@@ -1,21 +1,13 @@
-//! Changes of feeds, and compactions that feeds have put off.
-
-use std::time::Duration;
+//! Changes of feeds.
 
 use quorate_duties::event_loops::ClusterView;
-use quorate_kv::request::Revision;
-use quorate_multiraft::ROOT;
 use quorate_multiraft::directory::{Directory, Feed, FeedRefusal, NewTopic, TOPIC_PREFIX};
 use quorate_root::error::Error;
 use quorate_root::levels::KAFKA_TRANSACTIONS;
-use tokio::time::{Instant, sleep};
 
 use super::TopicError;
 use super::changes::{draw_topic_id, with_coordinators};
 use crate::KafkaClient;
-
-/// How often a client that waits for a compaction checks.
-const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 impl KafkaClient {
     /// Adds a feed, and returns its id. With `new` the same change creates the topic, unless it exists.
@@ -63,47 +55,5 @@ impl KafkaClient {
             TopicError::Node(error) => error,
             TopicError::Refused(_) | TopicError::NotReady => Error::NoLeader,
         })
-    }
-
-    /// To be called after root has accepted a compaction. If a feed has put that off, it is noted for root's leader, and awaited
-    /// for at most `patience`. Returns whether it is made.
-    ///
-    /// # Errors
-    /// See [`LocalNode`](quorate_duties::LocalNode).
-    pub async fn follow_compaction(
-        &self,
-        revision: Revision,
-        patience: Duration,
-    ) -> Result<bool, Error> {
-        if self.status().await?.compact_revision >= revision {
-            return Ok(true);
-        }
-        self.change_feeds(|directory| directory.defer_compaction(revision.0)).await?;
-        if self.catalog(true).await?.directory().deferred_compaction() < revision.0 {
-            // There was never a feed, so only this node's status is behind.
-            return Ok(true);
-        }
-        let deadline = Instant::now() + patience;
-        while self.status().await?.compact_revision < revision {
-            if Instant::now() >= deadline {
-                return Ok(false);
-            }
-            sleep(CHECK_EVERY).await;
-        }
-        Ok(true)
-    }
-
-    /// To be called after a physical compaction is made. Root has not waited for the garbage of one that a feed had put off.
-    ///
-    /// # Errors
-    /// See [`LocalNode`](quorate_duties::LocalNode).
-    pub async fn finish_physical_compaction(&self) -> Result<(), Error> {
-        if self.catalog(false).await?.directory().feeds_version() > 0 {
-            let replicas = self.replicas().await?;
-            if let Some(root) = replicas.iter().find(|it| it.info.group == ROOT) {
-                root.await_collection().await;
-            }
-        }
-        Ok(())
     }
 }
