@@ -1,13 +1,13 @@
 //! `quorate acl`: what the users of the Kafka API may do.
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+use quorate_kafka_catalog::is_topic_name;
 use quorate_kafka_wire::messages::{
     AclCreation, CreateAclsRequest, DeleteAclsFilter, DeleteAclsRequest, DescribeAclsRequest,
 };
 use quorate_kv::auth::acl::{
     self, Acl, CLUSTER_NAME, Effect, Pattern, ResourceType, USER_PREFIX, WILDCARD,
 };
-use quorate_node::directory::is_topic_name;
 
 use crate::error::CliError;
 use crate::kafka::{Brokers, KafkaArgs, check_message};

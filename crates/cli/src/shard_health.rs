@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use quorate_client::proto::etcdserverpb::{Member, MemberListRequest};
 use quorate_client::proto::shards::{KeyspaceHealth, ShardHealth};
 use quorate_client::{Client, ClientError};
-use quorate_node::directory::TOPIC_PREFIX;
-use quorate_node::health::EVENTUAL_KEYSPACE;
+use quorate_kafka_catalog::TOPIC_PREFIX;
+use quorate_redis_eventual::EVENTUAL_KEYSPACE;
 use serde_json::{Value, json};
 
 use crate::quoting::printable;

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::Client;
 use quorate_client::proto::shards::KeyspaceHealth;
 use quorate_client::proto::shards::configure_request::Change;
-use quorate_node::health::EVENTUAL_KEYSPACE;
+use quorate_redis_eventual::EVENTUAL_KEYSPACE;
 use serde_json::json;
 
 use crate::endpoints::EndpointArgs;

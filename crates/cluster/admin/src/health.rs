@@ -49,6 +49,6 @@ fn shard(shard: &ShardHealth) -> wire::ShardHealth {
         working_replicas: shard.working,
         wanted_replicas: shard.wanted,
         missing: shard.missing.clone(),
-        without_kafka: shard.without_kafka.clone(),
+        without_kafka: shard.without_api.clone(),
     }
 }

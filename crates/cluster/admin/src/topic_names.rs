@@ -1,9 +1,9 @@
 //! Hides the names of topics from users that may not see all of them.
 
+use quorate_catalog::topics::TOPIC_PREFIX;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_keyspace::KafkaClient;
-use quorate_multiraft::directory::TOPIC_PREFIX;
 
 /// Unless the user of `node` has the role root or authentication is off, renames each keyspace `topic/NAME` to `topic/#SHARD`,
 /// after the shard of its first partition. The topics move to the end, in the order of those shards.

@@ -71,6 +71,21 @@ impl KeyspaceRecord {
 }
 
 impl ClusterRecord {
+    /// Whether a keyspace may ever have had a [hold](KeyspaceRecord::history_hold).
+    pub fn may_defer_compactions(&self) -> bool {
+        self.registry.as_ref().is_some_and(|it| it.feeds_version > 0)
+    }
+
+    /// The highest revision of a compaction that a hold has put off.
+    pub fn deferred_compaction(&self) -> i64 {
+        self.registry.as_ref().map_or(0, |it| it.deferred_compaction)
+    }
+
+    /// Sets [`ClusterRecord::deferred_compaction`].
+    pub fn set_deferred_compaction(&mut self, revision: i64) {
+        self.registry_mut().deferred_compaction = revision;
+    }
+
     /// Counts a change of the feeds, and returns their new version.
     pub fn raise_feeds_version(&mut self) -> u64 {
         let registry = self.registry_mut();

@@ -32,11 +32,11 @@ pub struct Vitals {
     /// The state of the node's eventual keys; none until a prefix is declared.
     pub eventual: watch::Sender<Option<quorate_eventual::Stats>>,
     /// The eventual prefixes that the node serves.
-    pub eventual_prefixes: watch::Sender<Vec<quorate_multiraft::directory::EventualPrefix>>,
+    pub eventual_prefixes: watch::Sender<Vec<quorate_catalog::eventual::EventualPrefix>>,
     /// Whether the node has Redis ports, and they have begun to admit clients.
     pub admits_redis_clients: watch::Sender<bool>,
     /// What this node has seen of the members that have eventual keys.
-    pub ring_memory: watch::Sender<quorate_multiraft::health::RingMemory>,
+    pub ring_memory: watch::Sender<quorate_redis_eventual::RingMemory>,
     /// What is known of damage on this node.
     pub integrity: watch::Sender<Integrity>,
 }

@@ -7,7 +7,7 @@
 //!
 //! *How a level is raised.* A node that knows and [needs](Config::level_needed) more than its cluster's level announces that
 //! ([`MemberChange::Announce`]). Once all members have, learners too, the leader proposes
-//! [`Command::RaiseLevel`]. What is behind that entry may be of the new level:
+//! [`Command::RaiseLevel`](quorate_kv::request::Command::RaiseLevel). What is behind that entry may be of the new level:
 //! [`Store::level`](quorate_kv::store::Store::level) is to be asked wherever something of a level is proposed, written or
 //! evaluated.
 //!
@@ -24,12 +24,10 @@
 use std::sync::Arc;
 
 use quorate_core::NodeId;
-use quorate_kv::auth::AuthCommand;
-use quorate_kv::request::{Command, Level, RaiseLevelRequest};
+use quorate_kv::request::{Level, RaiseLevelRequest};
 use quorate_multiraft::model::Committed;
 use quorate_raft as raft;
 
-use crate::error::Error;
 use crate::members::{MemberChange, MemberInfo};
 use crate::{Config, Root};
 
@@ -183,23 +181,6 @@ impl Root {
             false => Level(0),
         }
     }
-}
-
-/// Refuses a client's command that a cluster of this level must not log.
-pub(crate) fn check_level(command: &Command, level: Level) -> Result<(), Error> {
-    let (needed, refusal) = match command {
-        Command::CompactPrefix(_) => {
-            (REGISTRY, "a compaction of the registry before all members are upgraded")
-        }
-        Command::Auth(AuthCommand::SetPassword { .. } | AuthCommand::Kafka(_)) => {
-            (KAFKA, "ACLs and SCRAM before all members run with --kafka")
-        }
-        Command::Auth(AuthCommand::Redis(_)) => {
-            (REDIS_USERS, "Redis users before the cluster has feature level 11")
-        }
-        _ => return Ok(()),
-    };
-    if level < needed { Err(Error::Unsupported(refusal)) } else { Ok(()) }
 }
 
 /// Whether what the leader found before it proposed to raise the level still held when the entry got its place in the

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::RequestId;
-use quorate_kv::auth::{AuthQuery, Principal};
+use quorate_kv::auth::{AuthCommand, AuthQuery, Principal};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyValue, Query, Response, Revision, TxnRequest,
 };
@@ -14,7 +14,7 @@ use quorate_raft as raft;
 use crate::Root;
 use crate::backup::Backup;
 use crate::error::Error;
-use crate::levels::{KEYSPACES, check_level};
+use crate::levels::{KAFKA, KEYSPACES, REDIS_USERS, REGISTRY};
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::members::{DATA_NODE_TOO_EARLY, MemberChange, Members};
 
@@ -173,7 +173,21 @@ impl Root {
         ) {
             return Err(Error::Unsupported("what is for nodes alone to propose"));
         }
-        check_level(command, self.store().level())?;
+        if matches!(command, Command::CompactPrefix(_)) && self.store().level() < REGISTRY {
+            return Err(Error::Unsupported(
+                "a compaction of the registry before all members are upgraded",
+            ));
+        }
+        if matches!(command, Command::Auth(AuthCommand::SetPassword { .. } | AuthCommand::Kafka(_)))
+            && self.store().level() < KAFKA
+        {
+            return Err(Error::Unsupported("ACLs and SCRAM before all members run with --kafka"));
+        }
+        if matches!(command, Command::Auth(AuthCommand::Redis(_)))
+            && self.store().level() < REDIS_USERS
+        {
+            return Err(Error::Unsupported("Redis users before the cluster has feature level 11"));
+        }
         let alarms = self.membership_requests.alarms();
         match alarms.objection(command, self.replica.is_full()) {
             Some(refusal) => Err(refusal),

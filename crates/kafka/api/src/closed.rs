@@ -2,10 +2,10 @@
 //!
 //! A setting closes a topic. It is there from the topic's creation, so no node knows the topic as open before it is closed.
 
+use quorate_kafka_catalog::FEED_SETTING as FEED_CONFIG;
 use quorate_kafka_keyspace::Catalog;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::FOLLOWS_CONFIG;
-use quorate_multiraft::directory::FEED_SETTING as FEED_CONFIG;
 
 use crate::configs::table::{Settings, invalid};
 use crate::errors::Refused;

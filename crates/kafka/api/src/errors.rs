@@ -4,10 +4,10 @@
 
 use std::io;
 
+use quorate_kafka_catalog::{PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
 use quorate_kafka_keyspace::{Failure, TopicError, TopicRefusal};
 use quorate_kafka_log::Refusal;
 use quorate_kafka_wire::{DecodeError, ErrorCode};
-use quorate_multiraft::directory::{PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
 use quorate_root::error::Error;
 
 /// The codes that have a series in the metrics.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_core::{CollectMap, GroupId, NodeId};
+use quorate_kafka_catalog::is_topic_name;
 use quorate_kafka_keyspace::{Broker, Catalog, Leader, Shard, Topic};
 use quorate_kafka_wire::messages::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
@@ -12,7 +13,6 @@ use quorate_kafka_wire::messages::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use quorate_kafka_wire::{ErrorCode, Uuid};
-use quorate_multiraft::directory::is_topic_name;
 
 use crate::access::{Operation, Resource};
 use crate::context::Context;

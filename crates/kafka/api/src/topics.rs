@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_kafka_catalog::TOPIC_REPLICAS;
 use quorate_kafka_keyspace::{Catalog, NewTopic, Shard, Topic, TopicError, TopicRefusal};
 use quorate_kafka_wire::messages::{
     CreatableTopic, CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse,
@@ -11,7 +12,6 @@ use quorate_kafka_wire::messages::{
     DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse, FOLLOWS_CONFIG,
 };
 use quorate_kafka_wire::{ErrorCode, Uuid};
-use quorate_multiraft::directory::TOPIC_REPLICAS;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::access::{Operation, Resource};

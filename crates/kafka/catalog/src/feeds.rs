@@ -60,9 +60,6 @@ pub trait FeedDirectory {
     /// Rises when a feed is added, stopped or removed, also across a restore. It is 0 until there was one.
     fn feeds_version(&self) -> u64;
 
-    /// The highest revision of a compaction that feeds have put off.
-    fn deferred_compaction(&self) -> i64;
-
     /// Whether a compaction waits for a feed.
     fn is_awaited_by_compaction(&self, id: u64) -> bool;
 
@@ -83,9 +80,6 @@ pub trait FeedDirectory {
 
     /// The next directory, in which a feed has stopped for good. None if it has, or is gone.
     fn stop_feed(&self, id: u64, why: &str) -> Option<Directory>;
-
-    /// The next directory, which remembers a compaction. None if it has a later one.
-    fn defer_compaction(&self, revision: i64) -> Option<Directory>;
 }
 
 impl FeedDirectory for Directory {
@@ -95,10 +89,6 @@ impl FeedDirectory for Directory {
 
     fn feeds_version(&self) -> u64 {
         self.catalog().registry.as_ref().map_or(0, |registry| registry.feeds_version)
-    }
-
-    fn deferred_compaction(&self) -> i64 {
-        self.catalog().registry.as_ref().map_or(0, |registry| registry.deferred_compaction)
     }
 
     fn is_awaited_by_compaction(&self, id: u64) -> bool {
@@ -161,14 +151,6 @@ impl FeedDirectory for Directory {
         live_feed(&mut next, id)?.error = Some(why.into());
         next.catalog_mut().raise_feeds_version();
         Some(next)
-    }
-
-    fn defer_compaction(&self, revision: i64) -> Option<Directory> {
-        (self.feeds_version() > 0 && self.deferred_compaction() < revision).then(|| {
-            let mut next = self.successor();
-            next.catalog_mut().registry_mut().deferred_compaction = revision;
-            next
-        })
     }
 }
 

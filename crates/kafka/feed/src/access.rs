@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_feed_relay::{Interruption, etcd};
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_catalog::{Feed, FeedDirectory};
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::acl::{Operation, ResourceType};
 use quorate_kv::auth::{Access, Principal, ROOT};
 use quorate_kv::request::{KeyRange, RangeEnd};
 use quorate_kv::store::AuthTable;
-use quorate_multiraft::directory::Feed;
 
 /// Says whether the creator of a Redis feed may still read its keys.
 pub type RedisCheck = Arc<dyn Fn(&AuthTable, &Feed) -> bool + Send + Sync>;

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_feed_relay::{Interruption, duties, etcd, redis};
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_catalog::{
+    Feed, FeedDirectory, FeedRefusal, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX, is_topic_name,
+};
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::{NewTopic, TopicError, TopicRefusal};
 use quorate_kv::auth::acl::{CLUSTER_NAME, Operation, ResourceType};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Query, RangeRequest};
-use quorate_multiraft::directory::{
-    Feed, FeedRefusal, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX, is_topic_name,
-};
 use quorate_redis::capture::Outbox;
 use quorate_root::error::Error;
 use tokio::time::timeout;

@@ -7,6 +7,7 @@ use quorate_core::NodeId;
 use quorate_feed_relay::{duties, relay};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::tasks;
+use quorate_kafka_catalog::FeedDirectory;
 use quorate_kafka_keyspace::KafkaClient;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_catalog::FeedDirectory;
 use quorate_kafka_keyspace::KafkaClient;
 use tokio::time::sleep;
 

@@ -61,5 +61,5 @@ pub const MUTANTS: &[&str] = &[
 
 /// The shard that has a group or a transactional id.
 pub fn shard_of(group: &str) -> u32 {
-    crc32c::crc32c(group.as_bytes()) % quorate_multiraft::directory::COORDINATORS
+    crc32c::crc32c(group.as_bytes()) % quorate_kafka_catalog::COORDINATORS
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_core::{GroupId, Mutants, RequestId};
 use quorate_engine::{AnyEngine, Engine};
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
 use quorate_multiraft::model::{

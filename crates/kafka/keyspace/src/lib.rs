@@ -10,7 +10,7 @@ pub mod transactions;
 
 pub use calls::{KafkaRequest, KafkaResponse};
 pub use client::{Broker, Catalog, KafkaClient, Leader, Shard, Topic, TopicError, TopicId};
+pub use quorate_kafka_catalog::{NewTopic, TopicRefusal};
 pub use quorate_kafka_groups as groups;
 pub use quorate_kafka_log as log;
 pub use quorate_multiraft::Failure;
-pub use quorate_multiraft::directory::{NewTopic, TopicRefusal};

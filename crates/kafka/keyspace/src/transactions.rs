@@ -1,6 +1,7 @@
 //! What a process needs to finish transactions. Their shards may be in several event loops, so no loop does that by itself.
 
 use quorate_core::UnixMillis;
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_kafka_groups::transactions::{Census, Ending, Participant, Ticket, Verdict};
 use quorate_kafka_groups::{Command, Request};
 use quorate_kafka_log as log;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId, UnixMillis};
+use quorate_kafka_catalog::{FeedDirectory, TopicDirectory};
 use quorate_kafka_groups::transactions::{Producer, Ticket};
 use quorate_kafka_wire::batch::set_log_append_time;
 use quorate_multiraft::router::{Access, Origin, Replies};

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_core::{GroupId, Mutants};
 use quorate_duties::event_loops::EventLoop;
+use quorate_kafka_catalog::{Feed, FeedDirectory, TopicDirectory};
 use quorate_kafka_log::{Delivery, Reply, Routed, Source};
 use quorate_kafka_wire::batch::{Builder, Compression, partition_of_key};
-use quorate_multiraft::directory::Feed;
 
 use crate::{Host, Interruption};
 

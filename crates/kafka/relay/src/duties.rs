@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use quorate_kafka_catalog::{Feed, FeedDirectory};
 use quorate_kv::request::{Command, CompactRequest, Revision};
 use quorate_kv::reserved;
-use quorate_multiraft::directory::Feed;
 
 use crate::delivery::Target;
 use crate::host::until;

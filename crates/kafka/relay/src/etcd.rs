@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::UnixMillis;
+use quorate_kafka_catalog::Feed;
 use quorate_kv::request::{KeyRange, KeyValue, Query, RangeEnd, RangeRequest, Response, Revision};
 use quorate_kv::store::{Changes, Portion};
 use quorate_kv::watch::{History, Known, Wanted};
-use quorate_multiraft::directory::Feed;
 use quorate_root::error::Error;
 
 use crate::delivery::{Record, Target, Writer};

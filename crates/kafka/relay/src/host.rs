@@ -8,11 +8,12 @@ use futures_util::future::{Either, select};
 use quorate_core::{GroupId, Mutants, UnixMillis};
 use quorate_duties::event_loops::EventLoop;
 use quorate_duties::service::Status;
+use quorate_kafka_catalog::Feed;
 use quorate_kafka_log::{self as log, Routed};
 use quorate_kv::request::{Command, Query, Response};
 use quorate_kv::watch::{History, Known};
 use quorate_multiraft::Failure;
-use quorate_multiraft::directory::{Directory, Feed};
+use quorate_multiraft::directory::Directory;
 use quorate_redis::Slot;
 use quorate_root::error::Error;
 

@@ -24,8 +24,8 @@ pub mod redis;
 
 use std::time::Duration;
 
+use quorate_kafka_catalog::{Feed, FeedDirectory};
 use quorate_multiraft::Failure;
-use quorate_multiraft::directory::Feed;
 use quorate_root::error::Error;
 
 pub use host::{DirectoryChange, Host};

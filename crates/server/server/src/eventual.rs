@@ -7,8 +7,8 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::{KeyspaceSize, Vitals};
 use quorate_node::directory::SLOT_KEYSPACE;
 use quorate_node::error::Error;
-use quorate_redis_eventual::EventualClient;
 use quorate_redis_eventual::machine::Space;
+use quorate_redis_eventual::{EventualClient, PrefixDirectory};
 use quorate_runtime::tasks;
 
 use crate::auth_cache::AuthCache;

@@ -17,7 +17,7 @@ use quorate_kv::request::Command;
 use quorate_kv::store::AuthTable;
 use quorate_node::error::Error;
 use quorate_node::levels::REDIS_USERS;
-use quorate_redis_eventual::EventualClient;
+use quorate_redis_eventual::{EventualClient, PrefixDirectory};
 use quorate_runtime::handle::Question;
 use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;

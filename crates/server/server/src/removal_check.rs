@@ -16,6 +16,7 @@ use quorate_node::error::Error;
 use quorate_node::health::can_do_without;
 use quorate_redis::Command;
 use quorate_redis_duties::SlotsClient;
+use quorate_redis_eventual::{PrefixDirectory, RingHealth};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -17,6 +17,7 @@ use quorate_node::error::Error;
 use quorate_node::event_loops::GetReplicas;
 use quorate_node::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
 use quorate_node::service::Member;
+use quorate_redis_eventual::PrefixDirectory;
 use quorate_runtime::{Routes, RpcError, tasks};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -153,8 +154,9 @@ impl Surveyor {
                 // A lost leader is noticed within two election timeouts, and the election follows.
                 let new = || Assessor::new(3 * self.election_timeout);
                 let (known, now) = ((&*directory, &*root), started.elapsed());
-                let health =
+                let mut health =
                     assessor.get_or_insert_with(new).assess(known, &nodes, &previous.health, now);
+                health.keyspaces.extend(quorate_redis_eventual::assess_ring(&directory, &nodes));
                 Survey { is_pending: false, is_own: true, health, without_redis }
             };
             let pause =

@@ -25,8 +25,8 @@ mod transactions;
 use std::time::Duration;
 
 use quorate_core::Mutants;
+use quorate_kafka_catalog::COORDINATORS;
 use quorate_node::Config;
-use quorate_node::directory::COORDINATORS;
 use quorate_node::levels::LEVEL;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 

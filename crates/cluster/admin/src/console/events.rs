@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_catalog::topics::TOPIC_PREFIX;
 use quorate_core::NodeId;
 use quorate_duties::service::{Alarm, Member};
 use quorate_kafka_keyspace::Catalog;
 use quorate_kafka_keyspace::KafkaClient;
-use quorate_multiraft::directory::{Kind, TOPIC_PREFIX};
+use quorate_multiraft::directory::Kind;
 use quorate_multiraft::health::Health;
 use quorate_root::error::Error;
 use serde_json::{Value, json};

@@ -51,6 +51,22 @@ impl Directory {
         self.history_holds().map(|(_, revision)| revision).min()
     }
 
+    /// The highest revision of a compaction that a hold has put off.
+    pub fn deferred_compaction(&self) -> i64 {
+        self.catalog().deferred_compaction()
+    }
+
+    /// The next directory, which remembers a compaction. None if it has a later one, or there was never a hold.
+    pub fn defer_compaction(&self, revision: i64) -> Option<Directory> {
+        (self.catalog().may_defer_compactions() && self.deferred_compaction() < revision).then(
+            || {
+                let mut next = self.successor();
+                next.catalog_mut().set_deferred_compaction(revision);
+                next
+            },
+        )
+    }
+
     /// The members that hold data and are not draining, and the other members.
     pub fn data_holders(&self, root: &Membership) -> (Vec<u64>, Vec<u64>) {
         let holders = holders(root);

@@ -4,6 +4,7 @@ pub(crate) mod table;
 
 use std::sync::Arc;
 
+use quorate_kafka_catalog::{TOPIC_REPLICAS, is_topic_name};
 use quorate_kafka_keyspace::{Catalog, Topic};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
@@ -12,7 +13,6 @@ use quorate_kafka_wire::messages::{
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym, FOLLOWS_CONFIG,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalAlterableConfig,
 };
-use quorate_multiraft::directory::{TOPIC_REPLICAS, is_topic_name};
 
 use crate::access::{Operation, Resource};
 use crate::closed;

@@ -5,6 +5,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_kafka_groups::limits::NAME_BYTES_MAX;
 use quorate_kafka_groups::{
     Assignment, Command, Identity, Join, Leave, Membership, Protocol, Reply, Sync,

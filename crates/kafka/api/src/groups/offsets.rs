@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_kafka_groups::limits::{NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use quorate_kafka_groups::transactions::Stage;
 use quorate_kafka_groups::{

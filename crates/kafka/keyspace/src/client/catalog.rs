@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use quorate_core::{GroupId, NodeId};
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::event_loops::EventLoop;
-use quorate_multiraft::directory::{self, Directory, Keyspace, ShardEntry};
+use quorate_kafka_catalog::{BrokerDirectory, TopicDirectory, TopicKeyspace};
+use quorate_multiraft::directory::{Directory, Keyspace, ShardEntry};
 use quorate_root::members::MemberInfo;
 
 /// The id of a topic. A topic that is created again has another.
@@ -86,7 +87,7 @@ pub struct Shard {
 impl Catalog {
     pub(super) fn of(cluster: ClusterView, previous: &Catalog) -> Self {
         let ClusterView { directory, members, .. } = &cluster;
-        let broker = |broker: &directory::Broker| {
+        let broker = |broker: &quorate_kafka_catalog::Broker| {
             let node = NodeId(broker.node);
             let zone = MemberInfo::decode_or_default(&members.get(node)?.context).zone;
             Some(Broker {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_duties::event_loops::ClusterView;
-use quorate_multiraft::directory::{Directory, NewTopic, TopicRefusal};
+use quorate_kafka_catalog::{BrokerDirectory, NewTopic, TopicDirectory, TopicRefusal};
+use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
 use quorate_root::levels::{KAFKA, REPLICA_COUNTS};
 use tokio::time::Instant;

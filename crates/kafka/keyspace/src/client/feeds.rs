@@ -1,7 +1,10 @@
 //! Changes of feeds.
 
 use quorate_duties::event_loops::ClusterView;
-use quorate_multiraft::directory::{Directory, Feed, FeedRefusal, NewTopic, TOPIC_PREFIX};
+use quorate_kafka_catalog::{
+    Feed, FeedDirectory, FeedRefusal, NewTopic, TOPIC_PREFIX, TopicDirectory,
+};
+use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
 use quorate_root::levels::KAFKA_TRANSACTIONS;
 

@@ -6,7 +6,7 @@ use crate::groups::transactions::{Ending, Hold, Participant, Ticket, Verdict};
 use crate::groups::{Command, Reply, Request};
 use crate::transactions::{Delivery, Unfinished};
 use crate::{KafkaRequest, KafkaResponse};
-use quorate_multiraft::directory::COORDINATORS;
+use quorate_kafka_catalog::COORDINATORS;
 
 use super::{Catalog, EventLoop, Failure};
 use crate::KafkaClient;

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use quorate_redis::all_keys::AllKeys;
 use quorate_redis::{Reply, SlotRange};
 use quorate_redis_eventual::{
-    Change, ChangeError, Directory, EventualClient, EventualPrefix, PrefixState, check_prefix,
+    Change, ChangeError, Directory, EventualClient, EventualPrefix, PrefixDirectory, PrefixState,
+    check_prefix,
 };
 use quorate_redis_transaction::ScriptSite;
 use tokio::time::sleep;

@@ -10,6 +10,7 @@ use quorate_rdb::Element;
 use quorate_redis::command::Kind;
 use quorate_redis::database::Database;
 use quorate_redis::{Slot, SlotRange, pattern};
+use quorate_redis_eventual::PrefixDirectory;
 use quorate_redis_eventual::machine::{Command as OnKey, Reply as KeyReply, Request};
 
 use super::execute::{EventualKeys, Failure, kind_of};

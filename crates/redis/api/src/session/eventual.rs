@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_frontend::spans;
 use quorate_redis::database::Database;
 use quorate_redis::reserved::Prefixes;
+use quorate_redis_eventual::PrefixDirectory;
 use tokio::task::JoinHandle;
 
 use super::state::Session;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_kafka_catalog::TopicKeyspace;
 use quorate_kafka_groups::transactions::Participant;
 pub use quorate_kafka_keyspace::transactions::{Delivery, Unfinished};
 use quorate_multiraft::directory::Directory;

@@ -14,11 +14,13 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_bolt::ReadAt;
 use quorate_engine::EngineError;
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_kv::request::{KeyRange, Level, RangeEnd};
 use quorate_node::backup::{Backup, Gaps};
 use quorate_node::directory::{Directory, Kind, RANGE_KEYSPACE};
 use quorate_node::exports::{ChunkStream, StateInfo};
 use quorate_node::levels::LEVEL;
+use quorate_redis_eventual::PrefixDirectory;
 use thiserror::Error;
 
 /// A later one is refused.

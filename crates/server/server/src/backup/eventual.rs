@@ -6,9 +6,9 @@
 use quorate_core::NodeId;
 use quorate_engine::EngineError;
 use quorate_node::directory::Kind;
-use quorate_node::eventual::{count_keys, holding_of};
 use quorate_node::exports::{ChunkStream, StateInfo};
-use quorate_node::health::{Holding, RingGaps};
+use quorate_redis_eventual::{Holding, RingGaps};
+use quorate_redis_eventual::{PrefixDirectory, count_keys, holding_of};
 
 use super::session::Session;
 use super::views::Views;
@@ -38,7 +38,7 @@ pub(super) async fn add(
 impl Manifest {
     /// The places of the members' eventual keys among the states.
     pub(crate) fn eventual_states(&self) -> impl Iterator<Item = usize> {
-        (0..self.states.len()).filter(|it| self.states[*it].kind == u32::from(Kind::EVENTUAL.0))
+        (0..self.states.len()).filter(|it| self.states[*it].kind == u32::from(Kind::LEADERLESS.0))
     }
 
     /// How many eventual keys a restore gives. It reads their states, which `chunks` gives by their places.

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, RequestId, UnixMillis};
-use quorate_node::directory::EventualPrefix;
-use quorate_node::eventual::machine::{
-    Command, Element, Error, Eventual, Reply, Request, Response, export,
-};
-use quorate_node::eventual::{AskMachine, Change};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
+use quorate_redis_eventual::machine::{
+    Command, Element, Error, Eventual, Reply, Request, Response, export,
+};
+use quorate_redis_eventual::{AskMachine, Change};
+use quorate_redis_eventual::{EventualPrefix, PrefixDirectory};
 use quorate_sim::{Clients, Cluster, Loss, Plan, Rng, Workload};
 
 use super::history::{DIGITS, Effect, Found, History, Outcome};

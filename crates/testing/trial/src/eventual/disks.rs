@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
 use quorate_node::Node;
-use quorate_node::eventual::machine::{Element, Request, Space, export};
-use quorate_node::eventual::{AskMachine, EVENTUAL};
 use quorate_node::service::NodeResponse;
+use quorate_redis_eventual::machine::{Element, Request, Space, export};
+use quorate_redis_eventual::{AskMachine, EVENTUAL};
 use quorate_sim::{Clients, Cluster, Fault, Ruin, Workload};
 
 use super::clients::{Losses, submit};

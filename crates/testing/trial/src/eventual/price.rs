@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, RequestId};
-use quorate_node::eventual::machine as eventual;
 use quorate_node::levels::LEVEL;
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Node};
@@ -17,6 +16,7 @@ use quorate_redis::command::{Expiry, Set, SetCondition};
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_duties::CreateSlots;
 use quorate_redis_duties::SlotCommand;
+use quorate_redis_eventual::machine as eventual;
 use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Time, Workload};
 
 use super::NODES;

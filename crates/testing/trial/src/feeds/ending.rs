@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::GroupId;
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_raft as raft;
 use quorate_redis::capture::{Capture, Page};

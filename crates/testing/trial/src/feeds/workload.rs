@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId, UnixMillis};
 use quorate_feed_relay::{Host, duties, relay};
+use quorate_kafka_catalog::{Feed, FeedDirectory, NewTopic, TOPIC_REPLICAS, TopicDirectory};
 use quorate_kv::request::{
     Command, CompactRequest, LeaseId, Operation, PutRequest, Response, TxnRequest,
 };
-use quorate_node::directory::{Directory, Feed, NewTopic, TOPIC_REPLICAS};
+use quorate_node::directory::Directory;
 use quorate_node::error::Error;
 use quorate_node::levels::KAFKA_TRANSACTIONS;
 use quorate_node::ranges::RangesRequest;

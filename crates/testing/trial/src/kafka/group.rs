@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_node::kafka::groups::{
     Command, Description, Fetch, GroupShard, Membership, Offset, Phase, Reply, Request,
 };

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_duties::event_loops::Propose;
-use quorate_node::directory::{
-    COORDINATOR_KEYSPACE, COORDINATORS, Directory, Kind, ShardEntry, TOPIC_REPLICAS,
+use quorate_kafka_catalog::{
+    BrokerDirectory, COORDINATOR_KEYSPACE, COORDINATORS, TOPIC_REPLICAS, TopicDirectory,
 };
+use quorate_node::directory::{Directory, Kind, ShardEntry};
 use quorate_node::kafka::{KafkaRequest, KafkaResponse, Leader};
 use quorate_node::levels::KAFKA;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};

@@ -1,6 +1,7 @@
 //! The topics of a run, by what becomes of their old records.
 
-use quorate_node::directory::{Directory, Keyspace, NewTopic, TOPIC_REPLICAS};
+use quorate_kafka_catalog::{NewTopic, TOPIC_REPLICAS, TopicDirectory, TopicKeyspace};
+use quorate_node::directory::{Directory, Keyspace};
 
 /// What a topic does with old records. It also gives the topic its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
+use quorate_kafka_catalog::TopicKeyspace;
 use quorate_kafka_wire::batch;
 use quorate_multiraft::model::Storage as _;
 use quorate_node::Node;

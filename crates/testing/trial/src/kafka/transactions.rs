@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_node::Node;
 use quorate_node::kafka::KafkaRequest;
 use quorate_node::kafka::groups::transactions::State;

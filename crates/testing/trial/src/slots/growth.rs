@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_node::directory::{Directory, Kind, PlacementChange, REPLICAS, ShardEntry};
 use quorate_node::service::{MemberChange, RequestBody};
 use quorate_node::{Config, DEFAULT_GROUP, Node, PlacementConfig};

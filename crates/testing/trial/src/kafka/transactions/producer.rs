@@ -1,6 +1,7 @@
 //! Transactional producers together with the API's handlers. They die at any point, and their old connections deliver late.
 
 use quorate_core::NodeId;
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_node::kafka::groups::transactions::{
     End, Ending, Enlist, Init, Participant, Producer, Stage, Ticket, Verdict,
 };

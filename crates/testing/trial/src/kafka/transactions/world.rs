@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, UnixMillis};
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_node::directory::Directory;
 use quorate_node::event_loops::EventLoop;
 use quorate_node::kafka::groups::transactions::Participant;
