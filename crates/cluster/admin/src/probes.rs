@@ -9,7 +9,7 @@ use quorate_frontend::plain_http::{TEXT, text};
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyRange, Query, RangeRequest};
-use quorate_multiraft::LEADERLESS;
+use quorate_multiraft::GUEST;
 use quorate_multiraft::ROOT;
 use quorate_multiraft::directory::Kind;
 use quorate_root::error::Error;
@@ -82,11 +82,11 @@ async fn missing_votes(endpoints: &Endpoints) -> Result<Option<String>, Error> {
     if missing.contains(&ROOT) || !(status.is_counted || status.is_learner) {
         return Ok(Some("this node has yet to catch up and regain its vote in the cluster".into()));
     }
-    if *missing == [LEADERLESS] {
+    if *missing == [GUEST] {
         let text = "this node has yet to be sent its eventual keys; that needs all members, so start or remove those that are down";
         return Ok(Some(text.into()));
     }
-    let shards = missing.iter().filter(|it| **it != LEADERLESS);
+    let shards = missing.iter().filter(|it| **it != GUEST);
     let mut named: Vec<_> =
         shards.clone().take(SHARDS_NAMED_MAX).map(|it| it.0.to_string()).collect();
     if let more @ 1.. = shards.count() - named.len() {

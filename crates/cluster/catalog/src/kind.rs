@@ -16,8 +16,8 @@ impl Kind {
     pub const TOPIC: Kind = Kind(1);
     /// The kind of the keyspace of the coordinators of consumer groups and transactions.
     pub const COORDINATORS: Kind = Kind(2);
-    /// The kind of the leaderless machine, for its timer and its states in a backup. It has no shards.
-    pub const LEADERLESS: Kind = Kind(24);
+    /// The kind of the guest machine, for its timer and its states in a backup. It has no shards.
+    pub const GUEST: Kind = Kind(24);
     /// The kind of the keyspace that is divided by ranges of keys.
     pub const RANGES: Kind = Kind(128);
 

@@ -123,8 +123,8 @@ pub enum Notice {
         /// See [`Storage::held`](crate::model::Storage::held).
         held: Bytes,
     },
-    /// A message between the leaderless machines of two nodes. Since level 12.
-    Leaderless {
+    /// A message between the guest machines of two nodes. Since level 12.
+    Guest {
         /// It is in their own encoding.
         message: Bytes,
     },

@@ -50,7 +50,7 @@ pub struct ReplicaReport {
     /// What it has, unless it serves or is a sound follower.
     #[prost(message, optional, tag = "8")]
     pub remains: Option<Remains>,
-    /// For the leaderless machine: whether the node has lost a disk, and is not known to have had all its keys since.
+    /// For the guest machine: whether the node has lost a disk, and is not known to have had all its keys since.
     #[prost(bool, tag = "9")]
     pub has_lost_keys: bool,
 }
@@ -102,10 +102,10 @@ pub struct KeyspaceHealth {
     /// The other shards with fewer working replicas than they should have.
     #[prost(message, repeated, tag = "4")]
     pub under_replicated: Vec<ShardHealth>,
-    /// For the leaderless machine: the members that are off the ring, and have handed all their keys over.
+    /// For the guest machine: the members that are off the ring, and have handed all their keys over.
     #[prost(fixed64, repeated, tag = "26")]
     pub emptied: Vec<u64>,
-    /// For the leaderless machine: the members that answer and lack keys, while another has all of its own.
+    /// For the guest machine: the members that answer and lack keys, while another has all of its own.
     #[prost(fixed64, repeated, tag = "27")]
     pub refilling: Vec<u64>,
 }
@@ -168,9 +168,9 @@ impl<S: StateMachine> Replica<S> {
 }
 
 impl ReplicaReport {
-    /// The report of a node's [leaderless machine](crate::LEADERLESS), for a version of that machine's configuration.
-    pub fn of_leaderless(version: u64, is_sound: bool, has_lost_keys: bool) -> Self {
-        let group = crate::LEADERLESS.0;
+    /// The report of a node's [guest machine](crate::GUEST), for a version of that machine's configuration.
+    pub fn of_guest(version: u64, is_sound: bool, has_lost_keys: bool) -> Self {
+        let group = crate::GUEST.0;
         ReplicaReport { group, term: version, is_sound, has_lost_keys, ..ReplicaReport::default() }
     }
 

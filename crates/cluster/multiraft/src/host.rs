@@ -10,7 +10,7 @@ mod backlogs;
 mod dispatch;
 pub mod drain;
 mod effects;
-mod leaderless;
+mod guest;
 pub(crate) mod leaders;
 mod load;
 mod outbox;
@@ -85,8 +85,8 @@ pub struct Record {
 pub enum RecordBody {
     /// A record of a Raft member.
     Raft(raft::Record),
-    /// A record of the leaderless machine, in its own encoding. Since level 12.
-    Leaderless(Bytes),
+    /// A record of the guest machine, in its own encoding. Since level 12.
+    Guest(Bytes),
 }
 
 impl Record {

@@ -49,9 +49,9 @@ pub use volumes::{Fill, NoVolumes, VolumeFactory, Volumes};
 /// The group that holds the members and the directory. Every node has a replica of it.
 pub const ROOT: quorate_core::GroupId = quorate_core::GroupId(1);
 
-/// Names the volume and the records of the *leaderless machine*: a state machine that shares the host's log and envelopes, but
+/// Names the volume and the records of the *guest machine*: a state machine that shares the host's log and envelopes, but
 /// replicates its data without Raft. A node has at most one.
-pub const LEADERLESS: quorate_core::GroupId = quorate_core::GroupId(1023);
+pub const GUEST: quorate_core::GroupId = quorate_core::GroupId(1023);
 
 /// The feature level from which forwarded writes are recorded in the log, and leaders announce themselves.
 pub const LEVEL: u32 = 8;

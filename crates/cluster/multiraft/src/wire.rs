@@ -121,7 +121,7 @@ pub fn encode_record(record: &Record, buffer: &mut impl BufMut) {
             (wire_record(body), Some(*born))
         }
         RecordBody::Raft(body) => (wire_record(body), None),
-        RecordBody::Leaderless(body) => (WireRecordKind::Leaderless(body.clone()), None),
+        RecordBody::Guest(body) => (WireRecordKind::Guest(body.clone()), None),
     };
     append(&WireRecord { group: record.group.0, kind: Some(kind), born }, buffer);
 }
@@ -202,8 +202,8 @@ pub fn decode_record(bytes: Bytes) -> Result<Record, WireError> {
             }
         }
         WireRecordKind::Compacted(compacted) => compacted.try_into()?,
-        WireRecordKind::Leaderless(body) => {
-            return Ok(Record { group: GroupId(group), record: RecordBody::Leaderless(body) });
+        WireRecordKind::Guest(body) => {
+            return Ok(Record { group: GroupId(group), record: RecordBody::Guest(body) });
         }
     };
     Ok(Record::of_raft(GroupId(group), record))
@@ -420,7 +420,7 @@ enum WireRecordKind {
     Known(WireKnown),
     /// Since level 12.
     #[prost(bytes, tag = "30")]
-    Leaderless(Bytes),
+    Guest(Bytes),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -87,7 +87,7 @@ impl EventualHost {
             damages: Damages::default(),
         };
         for (number, record) in records {
-            cx.start_leaderless();
+            cx.start_guest();
             match Record::decode(record) {
                 Ok(record) => host.log.fold(number, record),
                 Err(_) => {
@@ -144,7 +144,7 @@ impl EventualHost {
         self.step(Input::Lost { peer }, cx);
     }
 
-    /// Handles the timer of [`Kind::LEADERLESS`].
+    /// Handles the timer of [`Kind::GUEST`].
     pub fn work(&mut self, cx: &mut Context<'_>) {
         self.step(Input::Fire(eventual::Timer::Work), cx);
     }
@@ -156,8 +156,8 @@ impl EventualHost {
         }
         let Some(machine) = &mut self.machine else { return };
         self.damages.note(machine);
-        cx.release_leaderless(machine.oldest_needed().unwrap_or(u64::MAX).min(self.synced + 1));
-        if cx.is_log_held_by_leaderless() {
+        cx.release_guest(machine.oldest_needed().unwrap_or(u64::MAX).min(self.synced + 1));
+        if cx.is_log_held_by_guest() {
             machine.flush();
         }
     }
@@ -199,7 +199,7 @@ impl EventualHost {
     }
 
     fn start(&mut self, engine: AnyEngine, cx: &mut Context<'_>) {
-        cx.start_leaderless();
+        cx.start_guest();
         let durable = Durable { engine, log: std::mem::take(&mut self.log) };
         let mut sink = HostSink { cx, answers: &mut self.answers };
         self.machine = Some(Eventual::recover(&self.config, durable, &mut Out::new(&mut sink)));
@@ -223,18 +223,18 @@ impl Sink<Eventual> for HostSink<'_, '_> {
             Effect::Persist(record) => {
                 let mut bytes = Vec::with_capacity(record.size());
                 record.encode(&mut bytes);
-                self.cx.persist_leaderless(bytes.into());
+                self.cx.persist_guest(bytes.into());
             }
             Effect::Send { to, message, gate } => {
                 let mut bytes = Vec::with_capacity(message.size());
                 message.encode(&mut bytes);
-                self.cx.send_leaderless(to, bytes.into(), gate);
+                self.cx.send_guest(to, bytes.into(), gate);
             }
             Effect::Reply { id, response } => {
                 self.answers.push(Answer { id, response, is_early: false })
             }
             Effect::Arm { timer: eventual::Timer::Work, after } => {
-                self.cx.arm_once(Timer::Model(Kind::LEADERLESS), after.start)
+                self.cx.arm_once(Timer::Model(Kind::GUEST), after.start)
             }
             // The node's tick is the machine's too, and releases the log. A needless `Work` does no harm.
             Effect::Arm { timer: eventual::Timer::Tick, .. }

@@ -18,7 +18,7 @@ mod ring_health;
 
 pub use quorate_catalog::eventual::{EventualKeys, EventualPrefix, PrefixState};
 pub use quorate_eventual as machine;
-pub use quorate_multiraft::LEADERLESS as EVENTUAL;
+pub use quorate_multiraft::GUEST as EVENTUAL;
 pub use quorate_multiraft::directory::Directory;
 pub use quorate_root::error::Error;
 

@@ -215,11 +215,7 @@ mod tests {
             pending.decide_eventual(pending.eventual_overlap(b"e").unwrap(), true).unwrap();
         let keys = active.eventual().unwrap();
         let unsettled = |has_lost_keys| {
-            NodeReport::Replicas(vec![ReplicaReport::of_leaderless(
-                keys.version,
-                false,
-                has_lost_keys,
-            )])
+            NodeReport::Replicas(vec![ReplicaReport::of_guest(keys.version, false, has_lost_keys)])
         };
         for is_emptied in [false, true] {
             let reports =

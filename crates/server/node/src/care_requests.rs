@@ -2,7 +2,7 @@
 
 use quorate_core::RequestId;
 use quorate_multiraft::care::{Answer, Request, Task};
-use quorate_multiraft::{Context, LEADERLESS, ROOT};
+use quorate_multiraft::{Context, GUEST, ROOT};
 use quorate_redis::Command;
 use quorate_root::Root;
 
@@ -24,7 +24,7 @@ impl Models {
                 let all = all.chain(partitions.shards.infos()).chain(coordinators.shards.infos());
                 Answer::Replicas(all.chain(eventual.info()).collect())
             }
-            Request::Replica(LEADERLESS, task) => eventual.care(task, cx.host),
+            Request::Replica(GUEST, task) => eventual.care(task, cx.host),
             Request::Replica(group, Task::Collect)
                 if ranges.awaits_compaction(group, roots.0.get(&ROOT)) =>
             {

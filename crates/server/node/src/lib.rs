@@ -21,7 +21,7 @@ pub use quorate_etcd_keyspace as ranges;
 pub use quorate_multiraft::host::{drain, readiness};
 pub use quorate_multiraft::router::{Forward, Outcome, Relay};
 pub use quorate_multiraft::{
-    Envelope, Failure, Fill, LEADERLESS, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody, Timer,
+    Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody, Timer,
     Traced, TracedPart, VolumeFactory, activity, care, clock, directory, health, recovery, wire,
 };
 pub use quorate_redis_keyspace::{

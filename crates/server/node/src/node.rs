@@ -22,8 +22,8 @@ use quorate_kv::request::Level;
 use quorate_multiraft::activity::Observer;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::{
-    Context, Envelope, EventLoop, Groups, Host, LEADERLESS, Notice, ROOT, Record, Timer, Volumes,
-    care, member,
+    Context, Envelope, EventLoop, GUEST, Groups, Host, Notice, ROOT, Record, Timer, Volumes, care,
+    member,
 };
 use quorate_raft::Raft;
 use quorate_redis_duties::SlotCommand;
@@ -254,7 +254,7 @@ impl Models {
                 self.roots.0.values_mut().for_each(|root| root.collect_garbage(cx));
             }
             Timer::Model(Kind::SLOTS) => self.slots.on_timer(cx),
-            Timer::Model(Kind::LEADERLESS) => self.eventual.work(cx),
+            Timer::Model(Kind::GUEST) => self.eventual.work(cx),
             Timer::Model(Kind::RANGES) => self.ranges.on_timer(cx),
             _ => {}
         }
@@ -332,7 +332,7 @@ impl Protocol for Node {
             )
         };
         let roots = Roots(config.groups.iter().map(recover).collect());
-        let found = (engines.remove(&LEADERLESS), std::mem::take(&mut logs.leaderless));
+        let found = (engines.remove(&GUEST), std::mem::take(&mut logs.guest));
         let volumes = Volumes::new(factory, engines, &mut logs);
         let of_machine = quorate_eventual::Config {
             me: config.raft.me,
@@ -373,7 +373,7 @@ impl Protocol for Node {
                 models.slots.advance_time(cx.host);
                 for notice in cx.on_envelope(&mut models.owners(), from, message) {
                     match notice {
-                        Notice::Leaderless { message } => {
+                        Notice::Guest { message } => {
                             models.eventual.note_time(arrived_at, cx.host);
                             models.eventual.on_message(from, message, &mut cx);
                         }

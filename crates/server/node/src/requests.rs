@@ -5,7 +5,7 @@ use quorate_duties::call::{Dispatch, Payload};
 use quorate_etcd_keyspace::RangesRequest;
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kv::request::Command;
-use quorate_multiraft::LEADERLESS;
+use quorate_multiraft::GUEST;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{Context, Host, ROOT};
 use quorate_raft as raft;
@@ -199,7 +199,7 @@ impl Models {
             let mut votes = cx.check_votes(&mut self.owners(), directory_version);
             // Until root has caught up, the directory may lack the prefixes.
             if votes.missing != [ROOT] && self.eventual.check_lacks_keys(cx.host) {
-                votes.missing.push(LEADERLESS);
+                votes.missing.push(GUEST);
             }
             Some(votes)
         });

@@ -92,7 +92,7 @@ impl EngineResources {
         match group {
             DEFAULT_GROUP => self.root.clone(),
             // Engines are opened before the directory is known. The options only tune them.
-            _ if RANGE_GROUPS.contains(&group.0) || group == quorate_node::LEADERLESS => {
+            _ if RANGE_GROUPS.contains(&group.0) || group == quorate_node::GUEST => {
                 self.ranges.clone()
             }
             _ => self.slots.clone(),

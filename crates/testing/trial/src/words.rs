@@ -73,9 +73,7 @@ fn record(record: &Record) -> Label {
         quorate_node::RecordBody::Raft(body) => {
             in_group(record.group, &raft::words::record(body, payload)).into()
         }
-        quorate_node::RecordBody::Leaderless(body) => {
-            format!("eventual, {} bytes", body.len()).into()
-        }
+        quorate_node::RecordBody::Guest(body) => format!("eventual, {} bytes", body.len()).into(),
     }
 }
 

@@ -106,7 +106,7 @@ fn keyspace(keyspace: &KeyspaceHealth) -> Value {
             "working": shard.working,
             "wanted": shard.wanted,
             "missing": ids(&shard.missing),
-            "without_kafka": ids(&shard.without_kafka),
+            "without_kafka": ids(&shard.without_api),
         })
     };
     json!({

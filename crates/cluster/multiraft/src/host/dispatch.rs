@@ -251,7 +251,7 @@ impl Context<'_> {
             Notice::ClockProbe { .. }
             | Notice::ClockReply(_)
             | Notice::Listener { .. }
-            | Notice::Leaderless { .. } => {}
+            | Notice::Guest { .. } => {}
         }
     }
 }

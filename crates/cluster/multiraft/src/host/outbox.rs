@@ -43,9 +43,9 @@ impl Outbox {
         self.letter(to, Gate::Early, false, 0).notices.push(notice);
     }
 
-    /// Adds a message of the leaderless machine. It is the only notice that may have to wait for the disk.
-    pub(crate) fn push_leaderless(&mut self, to: NodeId, gate: Gate, message: Bytes) {
-        self.letter(to, gate, false, message.len()).notices.push(Notice::Leaderless { message });
+    /// Adds a message of the guest machine. It is the only notice that may have to wait for the disk.
+    pub(crate) fn push_guest(&mut self, to: NodeId, gate: Gate, message: Bytes) {
+        self.letter(to, gate, false, message.len()).notices.push(Notice::Guest { message });
     }
 
     /// The open envelope for a message of this size.

@@ -23,7 +23,7 @@ use crate::{EventLoop, ROOT, Replica};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Votes {
     /// The groups in which it should vote and does not yet. While root is among them, the shards are not known.
-    /// The node adds [`LEADERLESS`](crate::LEADERLESS) while that machine lacks keys.
+    /// The node adds [`GUEST`](crate::GUEST) while that machine lacks keys.
     pub missing: Vec<GroupId>,
     /// The version of the directory that names the shards.
     pub directory_version: u64,

@@ -32,8 +32,8 @@ const PRECISION: u64 = 128;
 pub struct Logs {
     /// The durable state of each group's Raft member.
     pub groups: BTreeMap<GroupId, raft::Durable>,
-    /// The records of the leaderless machine, with their numbers.
-    pub leaderless: Vec<(u64, Bytes)>,
+    /// The records of the guest machine, with their numbers.
+    pub guest: Vec<(u64, Bytes)>,
     length: LogLength,
 }
 
@@ -45,7 +45,7 @@ impl Logs {
             RecordBody::Raft(body) => {
                 Raft::fold(self.groups.entry(record.group).or_default(), number, body)
             }
-            RecordBody::Leaderless(body) => self.leaderless.push((number, body)),
+            RecordBody::Guest(body) => self.guest.push((number, body)),
         }
     }
 }
@@ -156,7 +156,7 @@ impl Record {
                 raft::log::bytes_of(entries)
             }
             RecordBody::Raft(_) => 0,
-            RecordBody::Leaderless(record) => record.len(),
+            RecordBody::Guest(record) => record.len(),
         };
         entries as u64 + 64
     }

@@ -37,7 +37,7 @@ enum WireNoticeKind {
     #[prost(uint32, tag = "10")]
     WhatIsHeld(u32),
     #[prost(bytes, tag = "32")]
-    Leaderless(Bytes),
+    Guest(Bytes),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -111,7 +111,7 @@ impl From<&Notice> for WireNotice {
             Notice::Holds { group, ref held } => {
                 WireNoticeKind::Holds(WireHolds { group: group.0, held: held.clone() })
             }
-            Notice::Leaderless { ref message } => WireNoticeKind::Leaderless(message.clone()),
+            Notice::Guest { ref message } => WireNoticeKind::Guest(message.clone()),
             Notice::Stopping { run } => WireNoticeKind::Stopping(WireStopping { run }),
             Notice::StopReply { is_finished, is_stopping } => {
                 WireNoticeKind::StopReply(WireStopReply { is_finished, is_stopping })
@@ -137,7 +137,7 @@ pub(super) fn notice(notice: WireNotice) -> Option<Notice> {
         WireNoticeKind::Leading(WireLeading { group, term, commit }) => {
             Notice::Leading { group: GroupId(group), term, commit: Index(commit) }
         }
-        WireNoticeKind::Leaderless(message) => Notice::Leaderless { message },
+        WireNoticeKind::Guest(message) => Notice::Guest { message },
         WireNoticeKind::WhoLeads(group) => Notice::WhoLeads { group: GroupId(group) },
         WireNoticeKind::Leaderless(group) => Notice::Leaderless { group: GroupId(group) },
         WireNoticeKind::WhatIsHeld(group) => Notice::WhatIsHeld { group: GroupId(group) },

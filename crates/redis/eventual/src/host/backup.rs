@@ -55,7 +55,7 @@ impl EventualHost {
         let bytes = engine.size().disk_bytes + engine.size().unflushed_bytes;
         let info = StateInfo {
             group: EVENTUAL.0,
-            kind: Kind::LEADERLESS.0.into(),
+            kind: Kind::GUEST.0.into(),
             term: version.max(1),
             applied: if machine.stats().is_complete { version } else { 0 },
             bytes,

@@ -66,7 +66,7 @@ impl EventualHost {
             Some(Gap::LostKeys) => true,
             None => false,
         };
-        Some(ReplicaReport::of_leaderless(
+        Some(ReplicaReport::of_guest(
             topology.version,
             is_settled && machine.failure().is_none(),
             has_lost_keys,

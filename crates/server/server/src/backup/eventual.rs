@@ -38,7 +38,7 @@ pub(super) async fn add(
 impl Manifest {
     /// The places of the members' eventual keys among the states.
     pub(crate) fn eventual_states(&self) -> impl Iterator<Item = usize> {
-        (0..self.states.len()).filter(|it| self.states[*it].kind == u32::from(Kind::LEADERLESS.0))
+        (0..self.states.len()).filter(|it| self.states[*it].kind == u32::from(Kind::GUEST.0))
     }
 
     /// How many eventual keys a restore gives. It reads their states, which `chunks` gives by their places.
