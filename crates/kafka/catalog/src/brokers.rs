@@ -19,7 +19,7 @@ pub trait BrokerDirectory {
     fn register_broker(
         &self,
         node: NodeId,
-        (host, port): (&str, u16),
+        address: (&str, u16),
         root: &Membership,
     ) -> Option<Directory>;
 
