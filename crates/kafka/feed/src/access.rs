@@ -4,8 +4,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_feed_relay::{Interruption, etcd};
-use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::acl::{Operation, ResourceType};
 use quorate_kv::auth::{Access, Principal, ROOT};
@@ -13,22 +11,23 @@ use quorate_kv::request::{KeyRange, RangeEnd};
 use quorate_kv::store::AuthTable;
 use quorate_multiraft::directory::Feed;
 
+use crate::{Interruption, etcd};
+
 /// Says whether the creator of a Redis feed may still read its keys.
 pub type RedisCheck = Arc<dyn Fn(&AuthTable, &Feed) -> bool + Send + Sync>;
 
 /// To be called between a read and the delivery of its records. `may_read` is asked with the newest users.
 pub(crate) async fn check(
-    node: &NodeClient,
+    node: &KafkaClient,
     feed: &Feed,
-    may_read: impl Fn(&AuthTable, &Feed) -> bool,
+    may_read: &(dyn Fn(&AuthTable, &Feed) -> bool + Send + Sync),
 ) -> Result<(), Interruption> {
     let known = node.history(None).await?.auth;
     if feed.creator.is_none() && known.redis().users.is_empty() {
         return Ok(());
     }
     // This node's copy may lack a change that was made before the records were written, or before the feed was created.
-    let (catalog, users) =
-        (KafkaClient::new(node).catalog(true).await?, node.history(None).await?.auth);
+    let (catalog, users) = (node.catalog(true).await?, node.history(None).await?.auth);
     let topic = catalog.directory().feeds().find(|(_, it)| it.id == feed.id);
     let (topic, _) = topic.ok_or(Interruption::Ended)?;
     let lost = |user: Option<&String>, what: &str| {

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_feed_relay::{Interruption, duties, etcd, redis};
-use quorate_frontend::node_client::NodeClient;
+use quorate_duties::LocalNode;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::{NewTopic, TopicError, TopicRefusal};
 use quorate_kv::auth::acl::{CLUSTER_NAME, Operation, ResourceType};
@@ -16,10 +15,9 @@ use quorate_multiraft::directory::{
 };
 use quorate_redis::capture::Outbox;
 use quorate_root::error::Error;
-use tokio::time::timeout;
 
 use crate::access::may;
-use crate::host::NodeHost;
+use crate::{Interruption, duties, etcd, redis};
 
 /// The bounds of a backlog unless its creator chooses others, and the lowest that it may choose.
 const BYTES_DEFAULT: u64 = 1 << 30;
@@ -138,7 +136,7 @@ impl From<TopicError> for FeedError {
 ///
 /// # Errors
 /// See [`FeedError`].
-pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
+pub async fn create(node: &LocalNode, new: NewFeed) -> Result<u64, FeedError> {
     let NewFeed { topic, partitions, is_redis, redis_user, prefix, has_contents, backlog_max } =
         new;
     let backlog_max =
@@ -206,7 +204,7 @@ pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
             }
             Err(refusal) => return Err(FeedError::Refused(refusal.to_string())),
         };
-    timeout(ANSWER_WITHIN, duties::start(&NodeHost::new(node), id)).await.ok();
+    node.timeout(ANSWER_WITHIN, duties::start_feed(&KafkaClient::new(node), id)).await;
     Ok(id)
 }
 
@@ -214,7 +212,7 @@ pub async fn create(node: &NodeClient, new: NewFeed) -> Result<u64, FeedError> {
 ///
 /// # Errors
 /// See [`FeedError`].
-pub async fn delete(node: &NodeClient, topic: &str) -> Result<(), FeedError> {
+pub async fn delete(node: &LocalNode, topic: &str) -> Result<(), FeedError> {
     let (catalog, users) =
         (KafkaClient::new(node).catalog(true).await?, node.history(None).await?.auth);
     if !may(&users, node.user(), Operation::Write, (ResourceType::Topic, topic)) {
@@ -234,7 +232,7 @@ pub async fn delete(node: &NodeClient, topic: &str) -> Result<(), FeedError> {
 ///
 /// # Errors
 /// See [`FeedError`].
-pub async fn list(node: &NodeClient, topic: Option<&str>) -> Result<Vec<Status>, FeedError> {
+pub async fn list(node: &LocalNode, topic: Option<&str>) -> Result<Vec<Status>, FeedError> {
     // Without a majority, an operator gets what this node knows.
     let has_leader = node.status().await?.leader.is_some();
     let (catalog, users) =
@@ -250,7 +248,7 @@ pub async fn list(node: &NodeClient, topic: Option<&str>) -> Result<Vec<Status>,
 
 /// Without `is_linearizable` it wakes no idle shard, and a deposed leader may answer.
 pub(crate) async fn inspect(
-    node: &NodeClient,
+    node: &LocalNode,
     feeds: Vec<(&str, &Feed)>,
     is_linearizable: bool,
 ) -> Vec<Status> {
@@ -261,13 +259,13 @@ pub(crate) async fn inspect(
     join_all(all).await
 }
 
-async fn status(node: &NodeClient, topic: &str, feed: &Feed, is_linearizable: bool) -> Status {
+async fn status(node: &LocalNode, topic: &str, feed: &Feed, is_linearizable: bool) -> Status {
     let lag = match feed.start.filter(|_| feed.is_live()) {
         None => None,
         Some(start) => {
-            Some(match timeout(ANSWER_WITHIN, lag(node, feed, start, is_linearizable)).await {
-                Ok(lag) => lag.map_err(|why| why.to_string()),
-                Err(_) => Err(
+            Some(match node.timeout(ANSWER_WITHIN, lag(node, feed, start, is_linearizable)).await {
+                Some(lag) => lag.map_err(|why| why.to_string()),
+                None => Err(
                     "a shard of its keyspace or its topic does not answer; see `quorate status`"
                         .into(),
                 ),
@@ -278,19 +276,19 @@ async fn status(node: &NodeClient, topic: &str, feed: &Feed, is_linearizable: bo
 }
 
 async fn lag(
-    node: &NodeClient,
+    node: &LocalNode,
     feed: &Feed,
     start: i64,
     is_linearizable: bool,
 ) -> Result<Lag, Interruption> {
     if !feed.is_redis {
         let now = node.status().await?.revision.0;
-        let delivered = etcd::delivered(&NodeHost::new(node), feed.id).await?;
+        let delivered = etcd::delivered(&KafkaClient::new(node), feed.id).await?;
         let changes = now.saturating_sub(delivered.unwrap_or(start)).max(0).unsigned_abs();
         return Ok(Lag { changes, is_copying: delivered.is_none(), ..Lag::default() });
     }
     let mut lag = Lag::default();
-    for page in redis::inspect(&NodeHost::new(node), feed.id, is_linearizable).await? {
+    for page in redis::inspect(&KafkaClient::new(node), feed.id, is_linearizable).await? {
         let outbox: Outbox = page.outbox.ok_or(Interruption::Ended)?;
         // The rest of a large value counts: a lag of 0 means that the topic is complete.
         let owed = u64::from(outbox.owes_contents());

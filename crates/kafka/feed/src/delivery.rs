@@ -8,11 +8,12 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_core::{GroupId, Mutants};
 use quorate_duties::event_loops::EventLoop;
-use quorate_kafka_log::{Delivery, Reply, Routed, Source};
+use quorate_kafka_keyspace::KafkaClient;
+use quorate_kafka_log::{Delivery, Reply, Request, Routed, Source};
 use quorate_kafka_wire::batch::{Builder, Compression, partition_of_key};
 use quorate_multiraft::directory::Feed;
 
-use crate::{Host, Interruption};
+use crate::Interruption;
 
 /// A batch has no more bytes, unless it has one record. Kafka's clients expect batches below 1 MB.
 const BATCH_BYTES: usize = 512 << 10;
@@ -44,8 +45,8 @@ pub(crate) trait Topic: Sync {
 }
 
 /// A live feed, as this node's directory has it.
-pub(crate) struct Target<'a, H> {
-    host: &'a H,
+pub(crate) struct Target<'a> {
+    node: &'a KafkaClient,
     pub(crate) feed: Feed,
     partitions: Vec<(EventLoop, GroupId)>,
 }
@@ -57,17 +58,17 @@ pub(crate) struct Writer {
     cursors: Vec<Bytes>,
 }
 
-impl<'a, H: Host> Target<'a, H> {
+impl<'a> Target<'a> {
     /// A relay calls this between each read and its delivery. The change that recovers a shard also stops its feeds, so nothing
     /// of the recovered shard is delivered.
-    pub(crate) async fn of(host: &'a H, id: u64) -> Result<Self, Interruption> {
-        let directory = host.directory(false).await?;
+    pub(crate) async fn of(node: &'a KafkaClient, id: u64) -> Result<Self, Interruption> {
+        let directory = node.cluster(false).await?.directory;
         let found = directory.feeds().find(|(_, it)| it.id == id && it.is_live());
         let (name, feed) = found.ok_or(Interruption::Ended)?;
         let topic = directory.topic(name).ok_or(Interruption::Ended)?;
         let partitions =
             topic.shards.iter().map(|it| (directory.event_loop_of(it), it.group())).collect();
-        Ok(Target { host, feed: feed.clone(), partitions })
+        Ok(Target { node, feed: feed.clone(), partitions })
     }
 
     /// A cursor of the first partition. It may be an earlier one.
@@ -76,8 +77,8 @@ impl<'a, H: Host> Target<'a, H> {
     }
 
     async fn ask(&self, partition: usize, command: Routed) -> Result<Bytes, Interruption> {
-        let place = *self.partitions.get(partition).ok_or(Interruption::Ended)?;
-        match self.host.command_partition(place, command).await {
+        let (event_loop, group) = *self.partitions.get(partition).ok_or(Interruption::Ended)?;
+        match self.node.ask_partitions(event_loop, Request::Routed(group, command)).await {
             Ok(Reply::Cursor(cursor)) => cursor.ok_or(Interruption::Ended),
             Ok(_) => Err(Interruption::Retry(format!("partition {partition} has given no cursor"))),
             Err(failure) => {
@@ -88,9 +89,9 @@ impl<'a, H: Host> Target<'a, H> {
     }
 }
 
-impl<H: Host> Topic for Target<'_, H> {
+impl Topic for Target<'_> {
     fn mutants(&self) -> Mutants {
-        self.host.mutants()
+        self.node.mutants()
     }
 
     async fn deliver(&self, partition: usize, delivery: Delivery) -> Result<Bytes, Interruption> {
@@ -244,7 +245,7 @@ mod tests {
         ) -> Result<Bytes, Interruption> {
             let network = &mut *self.0.lock().unwrap();
             if !network.delayed.is_empty() && network.below(3) == 0 {
-                let place = network.below(network.delayed.len());
+                let (event_loop, group) = network.below(network.delayed.len());
                 let (partition, late) = network.delayed.swap_remove(place);
                 network.apply(partition, &late).ok();
             }

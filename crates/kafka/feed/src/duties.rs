@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::request::{Command, CompactRequest, Revision};
 use quorate_kv::reserved;
 use quorate_multiraft::directory::Feed;
 
 use crate::delivery::Target;
-use crate::host::until;
-use crate::{Host, Interruption, etcd, redis, stop};
+use crate::relay::stop;
+use crate::{Interruption, etcd, redis};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// A partition that does not answer must not hold up the other feeds for longer.
@@ -20,18 +21,18 @@ const STEPS_OF_A_BOUND: u64 = 8;
 const CHECKS_PER_REGISTRY_RELEASE: u32 = 100;
 
 /// Runs until it is dropped. A step that fails is taken again.
-pub async fn run(host: &impl Host) {
+pub(crate) async fn run(node: &KafkaClient) {
     let shards = async {
         let mut configured = 0;
         loop {
-            configured = configure(host, configured).await.unwrap_or(configured);
-            host.sleep(CHECK_EVERY).await;
+            configured = configure(node, configured).await.unwrap_or(configured);
+            node.sleep(CHECK_EVERY).await;
         }
     };
     let history = async {
         for check in (1..=CHECKS_PER_REGISTRY_RELEASE).cycle() {
-            release_history(host, check == CHECKS_PER_REGISTRY_RELEASE).await.ok();
-            host.sleep(CHECK_EVERY).await;
+            release_history(node, check == CHECKS_PER_REGISTRY_RELEASE).await.ok();
+            node.sleep(CHECK_EVERY).await;
         }
     };
     let ((), ()) = join(shards, history).await;
@@ -40,38 +41,38 @@ pub async fn run(host: &impl Host) {
 /// Makes a new feed take all changes from now on.
 ///
 /// # Errors
-/// If the feed has ended, or a shard does not answer. [`run`] starts it later then.
-pub async fn start(host: &impl Host, id: u64) -> Result<(), Interruption> {
-    let directory = host.directory(true).await?;
-    let is_redis = Target::of(host, id).await?.feed.is_redis;
+/// If the feed has ended, or a shard does not answer. Root's leader starts it later then.
+pub async fn start_feed(node: &KafkaClient, id: u64) -> Result<(), Interruption> {
+    let directory = node.cluster(true).await?.directory;
+    let is_redis = Target::of(node, id).await?.feed.is_redis;
     let revision = match is_redis {
-        true if host.mutants().has("starts_before_the_shards_have_it") => 0,
-        true => redis::configure(host, &directory).await.map(|()| 0)?,
-        false => host.status().await?.revision.0,
+        true if node.mutants().has("starts_before_the_shards_have_it") => 0,
+        true => redis::configure(node, &directory).await.map(|()| 0)?,
+        false => node.status().await?.revision.0,
     };
-    host.change_directory(&|directory| directory.start_feed(id, revision)).await?;
+    node.change_feeds(|directory| directory.start_feed(id, revision)).await?;
     Ok(())
 }
 
 /// Starts the feeds whose creators have not, and has the shards drop those that have ended. Returns the version that they have.
-async fn configure(host: &impl Host, configured: u64) -> Result<u64, Interruption> {
-    let directory = host.directory(false).await?;
+async fn configure(node: &KafkaClient, configured: u64) -> Result<u64, Interruption> {
+    let directory = node.cluster(false).await?.directory;
     let mut starts = Vec::new();
     for (_, feed) in directory.feeds() {
         if feed.is_live() && feed.start.is_none() {
-            starts.push(start(host, feed.id));
+            starts.push(start_feed(node, feed.id));
         }
     }
     join_all(starts).await;
     if configured < directory.feeds_version() {
-        redis::configure(host, &directory).await?;
+        redis::configure(node, &directory).await?;
     }
     Ok(directory.feeds_version())
 }
 
 /// Moves the holds of etcd's feeds, and makes the compaction that they have put off.
-async fn release_history(host: &impl Host, releases_registry: bool) -> Result<(), Interruption> {
-    let (status, directory) = (host.status().await?, host.directory(false).await?);
+async fn release_history(node: &KafkaClient, releases_registry: bool) -> Result<(), Interruption> {
+    let (status, directory) = (node.status().await?, node.cluster(false).await?.directory);
     let (deferred, mut feeds) = (directory.deferred_compaction(), Vec::new());
     for (_, feed) in directory.feeds() {
         if feed.is_live() && !feed.is_redis && feed.start.is_some() {
@@ -79,20 +80,20 @@ async fn release_history(host: &impl Host, releases_registry: bool) -> Result<()
                 && status.level >= reserved::LEVEL
                 && reserved::meets_prefix(&feed.prefix);
             let wanted = if is_awaited { status.revision.0 } else { deferred };
-            feeds.push(move_hold(host, feed, status.revision.0, wanted));
+            feeds.push(move_hold(node, feed, status.revision.0, wanted));
         }
     }
     join_all(feeds).await;
-    let hold = host.directory(false).await?.history_hold();
+    let hold = node.cluster(false).await?.directory.history_hold();
     let revision = Revision(hold.map_or(deferred, |hold| hold.min(deferred)));
     if revision.0 > status.compact_revision.0.max(0) {
-        host.command(Command::Compact(CompactRequest { revision, physical: false })).await?;
+        node.command(Command::Compact(CompactRequest { revision, physical: false })).await?;
     }
     Ok(())
 }
 
 async fn move_hold(
-    host: &impl Host,
+    node: &KafkaClient,
     feed: &Feed,
     now: i64,
     deferred: i64,
@@ -106,15 +107,15 @@ async fn move_hold(
     if !is_worth(now) {
         return Ok(());
     }
-    let delivered = until(host.sleep(ANSWER_WITHIN), etcd::delivered(host, feed.id)).await;
+    let delivered = node.timeout(ANSWER_WITHIN, etcd::delivered(node, feed.id)).await;
     let delivered = delivered.and_then(Result::ok).flatten().unwrap_or(feed.hold);
     if gains(now).saturating_sub(gains(delivered)) > feed.backlog_max
-        && !host.mutants().has("holds_history_beyond_the_bound")
+        && !node.mutants().has("holds_history_beyond_the_bound")
     {
         let why = format!("the backlog has passed its bound of {} revisions", feed.backlog_max);
-        stop(host, feed.id, &why).await?;
+        stop(node, feed.id, &why).await?;
     } else if is_worth(delivered) {
-        host.change_directory(&|directory| directory.release_history(feed.id, delivered)).await?;
+        node.change_feeds(|directory| directory.release_history(feed.id, delivered)).await?;
     }
     Ok(())
 }

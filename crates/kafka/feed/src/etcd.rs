@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::UnixMillis;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::request::{KeyRange, KeyValue, Query, RangeEnd, RangeRequest, Response, Revision};
 use quorate_kv::store::{Changes, Portion};
 use quorate_kv::watch::{History, Known, Wanted};
@@ -20,7 +21,7 @@ use quorate_multiraft::directory::Feed;
 use quorate_root::error::Error;
 
 use crate::delivery::{Record, Target, Writer};
-use crate::{Host, Interruption, json};
+use crate::{Interruption, access, json};
 
 const RECORDS: u32 = 0;
 const FLOOR: u32 = 1;
@@ -36,21 +37,21 @@ const PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_AFTER_OTHERS: Duration = Duration::from_millis(100);
 
 /// A feed's writers.
-struct Relay<'a, H> {
-    host: &'a H,
+struct Relay<'a> {
+    node: &'a KafkaClient,
     feed: &'a Feed,
     records: Writer,
     floor: Writer,
 }
 
 /// Delivers until something goes wrong.
-pub(crate) async fn run(host: &impl Host, feed: &Feed) -> Result<Infallible, Interruption> {
+pub(crate) async fn run(node: &KafkaClient, feed: &Feed) -> Result<Infallible, Interruption> {
     let start = feed.start.ok_or(Interruption::Ended)?;
     let (records, floor) = (Writer::new(feed, RECORDS), Writer::new(feed, FLOOR));
-    let mut relay = Relay { host, feed, records, floor };
+    let mut relay = Relay { node, feed, records, floor };
     // In this order, because another relay may be raising the floor.
-    let compacted = host.status().await?.compact_revision;
-    let floor = relay.floor.mark(&Target::of(host, feed.id).await?, &Bytes::new()).await?;
+    let compacted = node.status().await?.compact_revision;
+    let floor = relay.floor.mark(&Target::of(node, feed.id).await?, &Bytes::new()).await?;
     let done = revision_at(&floor);
     if done.unwrap_or(start) < compacted.0 {
         let why = format!(
@@ -69,14 +70,14 @@ pub(crate) async fn run(host: &impl Host, feed: &Feed) -> Result<Infallible, Int
 ///
 /// # Errors
 /// If the feed has ended, or its first partition does not answer.
-pub async fn delivered(host: &impl Host, feed: u64) -> Result<Option<i64>, Interruption> {
-    let target = Target::of(host, feed).await?;
+pub(crate) async fn delivered(node: &KafkaClient, feed: u64) -> Result<Option<i64>, Interruption> {
+    let target = Target::of(node, feed).await?;
     let without_contents = target.feed.start.filter(|_| !target.feed.has_contents);
     Ok(revision_at(&target.peek(FLOOR).await?).or(without_contents))
 }
 
 /// The keys that begin with a prefix.
-pub fn with_prefix(prefix: &Bytes) -> KeyRange {
+pub(crate) fn with_prefix(prefix: &Bytes) -> KeyRange {
     let end = prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(RangeEnd::Unbounded, |last| {
         RangeEnd::Before([&prefix[..last], &[prefix[last] + 1]].concat().into())
     });
@@ -84,7 +85,7 @@ pub fn with_prefix(prefix: &Bytes) -> KeyRange {
     KeyRange { start: prefix.clone().max(Bytes::from_static(&[0])), end }
 }
 
-impl<H: Host> Relay<'_, H> {
+impl Relay<'_> {
     async fn deliver_contents(
         &mut self,
         start: Revision,
@@ -102,7 +103,8 @@ impl<H: Host> Relay<'_, H> {
                 skips_count: true,
                 ..RangeRequest::of(range)
             };
-            let Response::Range(page) = self.host.query(Query::Range(request)).await? else {
+            let (_, Response::Range(page)) = self.node.query(Query::Range(request), false).await?
+            else {
                 return Err(Interruption::Retry(
                     "the node has answered a read with something else".into(),
                 ));
@@ -111,12 +113,12 @@ impl<H: Host> Relay<'_, H> {
             let last = page.kvs.last().filter(|_| page.kvs.len() >= limit);
             floor = last.map_or_else(|| position(start, u64::MAX), position_in_contents);
             let is_last = last.is_none();
-            let time = self.host.now();
-            let records = self.host.off_loop(move || {
+            let time = self.node.cluster_time();
+            let records = self.node.run_blocking(move || {
                 let render = |kv: &KeyValue| {
                     record(kv, position_in_contents(kv), json::etcd_contents(feed, kv), time)
                 };
-                Ok(page.kvs.iter().map(render).collect::<Vec<_>>())
+                page.kvs.iter().map(render).collect::<Vec<_>>()
             });
             self.deliver(&records.await?, &floor).await?;
             if is_last {
@@ -129,7 +131,7 @@ impl<H: Host> Relay<'_, H> {
     async fn deliver_changes(&mut self, mut done: Revision) -> Result<Infallible, Interruption> {
         let mut known = None;
         loop {
-            let history = self.host.history(known).await?;
+            let history = self.node.history(known).await?;
             let now = history.now;
             known = Some(Known { revision: done, auth: history.auth.version() });
             if now <= done {
@@ -138,24 +140,24 @@ impl<H: Host> Relay<'_, H> {
             if history.compacted > done {
                 return Err(Interruption::Retry("another node has delivered meanwhile".into()));
             }
-            let (feed, time) = (self.feed.clone(), self.host.now());
+            let (feed, time) = (self.feed.clone(), self.node.cluster_time());
             let (records, upto) =
-                self.host.off_loop(move || read(&history, &feed, done.next(), time)).await?;
+                self.node.run_blocking(move || read(&history, &feed, done.next(), time)).await??;
             self.deliver(&records, &position(upto, u64::MAX)).await?;
             done = upto;
             known = known.map(|known| Known { revision: done, ..known });
             if done >= now {
-                self.host.sleep(if records.is_empty() { PAUSE_AFTER_OTHERS } else { PAUSE }).await;
+                self.node.sleep(if records.is_empty() { PAUSE_AFTER_OTHERS } else { PAUSE }).await;
             }
         }
     }
 
     async fn deliver(&mut self, records: &[Record], floor: &Bytes) -> Result<(), Interruption> {
-        if !records.is_empty() {
-            self.host.check_access(self.feed).await?;
+        if !records.is_empty() && self.feed.creator.is_some() {
+            access::check(self.node, self.feed, &access::may_read_etcd).await?;
         }
-        let target = Target::of(self.host, self.feed.id).await?;
-        if self.host.mutants().has("raises_the_floor_before_delivery") {
+        let target = Target::of(self.node, self.feed.id).await?;
+        if self.node.mutants().has("raises_the_floor_before_delivery") {
             self.floor.mark(&target, floor).await?;
         }
         self.records.write(&target, records).await?;

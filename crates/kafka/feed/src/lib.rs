@@ -4,38 +4,48 @@
 //! |---|---|
 //! | `commands.rs` | creates and deletes feeds, and measures their lag |
 //! | `supervisor.rs` | runs the *relay* of each feed on the node that leads its first partition |
-//! | `host.rs` | gives the relays of `quorate-feed-relay` the node, timers and threads |
+//! | `relay.rs`, `etcd.rs`, `redis.rs` | the relays: they read changes from the history, or from the outboxes of shards |
+//! | `delivery.rs` | writes each record to its partition exactly once |
+//! | `json.rs` | the form of the records |
+//! | `duties.rs` | what root's leader does: it starts feeds, releases history, and enforces etcd's bound |
 //! | `access.rs` | stops a feed whose creator has lost a permission |
 //! | `survey.rs` | keeps the lag of all feeds, for metrics |
 //!
-//! What must never live here: state that a feed needs, and decisions about delivery, which the simulator would not see. This
-//! crate uses the node only as a client.
+//! What must never live here: state that a feed needs, I/O, a clock or a thread (`clippy.toml`). The simulator runs this crate.
 //!
-//! Open first: `supervisor.rs`, `host.rs`, `commands.rs`.
+//! Open first: `delivery.rs`, `redis.rs`, `etcd.rs`.
 
 mod access;
 mod commands;
-mod host;
+mod delivery;
+mod duties;
+mod etcd;
+mod json;
+mod redis;
+mod relay;
 mod supervisor;
 mod survey;
 
-use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::tasks;
+use quorate_duties::LocalNode;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::{Principal, ROOT};
 
 pub use access::RedisCheck;
 pub use commands::{FeedError, Lag, NewFeed, Status, create, delete, list};
+pub use duties::start_feed;
+pub use relay::Interruption;
+pub use supervisor::supervise;
 pub use survey::Survey;
 
 /// Runs this node's part in all feeds, until the node stops. Returns what it measures.
-pub fn start(node: &NodeClient, me: quorate_core::NodeId, redis_check: RedisCheck) -> Survey {
+pub fn start(node: &LocalNode, redis_check: RedisCheck) -> Survey {
     let survey = Survey::default();
-    tasks::spawn("feeds", supervisor::run(as_root(node), me, redis_check));
-    tasks::spawn("feed survey", survey.clone().run(as_root(node)));
+    supervise(node, redis_check, |_, is_leader| is_leader);
+    node.spawn("feed survey", survey.clone().run(as_root(node)));
     survey
 }
 
 /// The relays check the permissions of a feed's creator themselves.
-fn as_root(node: &NodeClient) -> NodeClient {
-    node.on_behalf_of(Principal { user: ROOT.to_owned(), checked_at: None })
+fn as_root(node: &LocalNode) -> KafkaClient {
+    KafkaClient::new(&node.on_behalf_of(Principal { user: ROOT.to_owned(), checked_at: None }))
 }

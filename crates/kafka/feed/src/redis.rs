@@ -15,14 +15,18 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use quorate_duties::until;
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_multiraft::directory::{Directory, Feed};
 use quorate_redis::capture::{Capture, Change, Effect, Glance, Page, Wanted, Write};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
+use quorate_redis_duties::SlotsClient;
+use quorate_tls::LogThrottle;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::delivery::{Record, Target, Writer};
-use crate::host::until;
-use crate::{Host, Interruption, RETRY_AFTER, json};
+use crate::relay::{RETRY_AFTER, report_retry};
+use crate::{Interruption, RedisCheck, access, json};
 
 const PAGE_BYTES: u64 = 1 << 20;
 /// How many shards of a feed have a page in memory at a time.
@@ -38,9 +42,11 @@ const TICKS_MAX: usize = 256;
 const TRIES_MAX: usize = 50;
 
 /// What the tasks of a feed share.
-struct Relay<'a, H> {
-    host: &'a H,
+struct Relay<'a> {
+    node: &'a KafkaClient,
     feed: &'a Feed,
+    may_read: &'a RedisCheck,
+    throttle: &'a LogThrottle,
     cleared: Mutex<BTreeSet<Slot>>,
     pages: Semaphore,
     /// Ends the polls when there is a new shard. The old one must read again to clear it.
@@ -56,29 +62,37 @@ enum Round {
 }
 
 /// Delivers until the feed must stop.
-pub(crate) async fn run(host: &impl Host, feed: &Feed) -> Result<Infallible, Interruption> {
+pub(crate) async fn run(
+    node: &KafkaClient,
+    feed: &Feed,
+    may_read: &RedisCheck,
+    throttle: &LogThrottle,
+) -> Result<Infallible, Interruption> {
     let (cleared, pages) = (Mutex::default(), Semaphore::new(PAGES_MAX));
-    let relay = Relay { host, feed, cleared, pages, has_split: Notify::new() };
+    let relay = Relay { node, feed, may_read, throttle, cleared, pages, has_split: Notify::new() };
     let (mut known, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
-        for slots in shards_of(&*host.directory(false).await?) {
+        for slots in shards_of(&node.cluster(false).await?.directory) {
             if known.insert(slots.first) {
                 relay.has_split.notify_waiters();
                 tasks.push(relay.follow(slots.first));
             }
         }
-        if let Some(end) = until(host.sleep(LOOK_EVERY), tasks.next()).await {
+        if let Some(end) = node.timeout(LOOK_EVERY, tasks.next()).await {
             return Err(end.unwrap_or(Interruption::Ended));
         }
     }
 }
 
 /// Gives all shards the feeds of a directory.
-pub(crate) async fn configure(host: &impl Host, directory: &Directory) -> Result<(), Interruption> {
+pub(crate) async fn configure(
+    node: &KafkaClient,
+    directory: &Directory,
+) -> Result<(), Interruption> {
     let (feeds, version) = (wanted(directory), directory.feeds_version());
     let mut shards = Vec::new();
     for slots in shards_of(directory) {
-        shards.push(configure_slots(host, slots, version, &feeds));
+        shards.push(configure_slots(node, slots, version, &feeds));
     }
     join_all(shards).await.into_iter().collect()
 }
@@ -87,20 +101,20 @@ pub(crate) async fn configure(host: &impl Host, directory: &Directory) -> Result
 ///
 /// # Errors
 /// If a shard does not answer.
-pub async fn inspect(
-    host: &impl Host,
+pub(crate) async fn inspect(
+    node: &KafkaClient,
     feed: u64,
     is_linearizable: bool,
 ) -> Result<Vec<Page>, Interruption> {
     let mut shards = Vec::new();
-    for slots in shards_of(&*host.directory(false).await?) {
-        shards.push(inspect_slots(host, slots, feed, is_linearizable));
+    for slots in shards_of(&node.cluster(false).await?.directory) {
+        shards.push(inspect_slots(node, slots, feed, is_linearizable));
     }
     let pages: Result<Vec<_>, _> = join_all(shards).await.into_iter().collect();
     Ok(pages?.concat())
 }
 
-impl<H: Host> Relay<'_, H> {
+impl Relay<'_> {
     /// Delivers the changes of one shard. Other shards go on while it fails.
     async fn follow(&self, shard: Slot) -> Interruption {
         let (mut writer, mut pause) = (Writer::new(self.feed, shard.number().into()), PAUSE_MIN);
@@ -109,7 +123,7 @@ impl<H: Host> Relay<'_, H> {
             pause = match self.round(shard, &mut writer).await {
                 Ok(Round::Behind) => continue,
                 Ok(Round::CaughtUp) => PAUSE_MIN,
-                Ok(Round::Idle) if !self.host.mutants().has("reads_idle_shards") => {
+                Ok(Round::Idle) if !self.node.mutants().has("reads_idle_shards") => {
                     match until(split, self.await_work(shard)).await {
                         Some(Ok(())) | None => continue,
                         // The next round says what is wrong.
@@ -118,12 +132,12 @@ impl<H: Host> Relay<'_, H> {
                 }
                 Ok(Round::Idle | Round::NotCleared) => PAUSE_MAX.min(2 * pause),
                 Err(Interruption::Retry(why)) => {
-                    self.host.report_retry(self.feed.id, &why);
+                    report_retry(self.throttle, self.feed.id, &why);
                     RETRY_AFTER
                 }
                 Err(end) => return end,
             };
-            self.host.sleep(pause).await;
+            self.node.sleep(pause).await;
         }
     }
 
@@ -132,15 +146,14 @@ impl<H: Host> Relay<'_, H> {
         let is_idle = |page: Page| page.outbox.is_some_and(|it| it.is_idle());
         let mut pause = PAUSE_MIN;
         loop {
-            match self
-                .host
-                .command_slot(shard, Glance::AtNews.at(shard, self.feed.id).into())
+            match SlotsClient(self.node)
+                .command(shard, Glance::AtNews.at(shard, self.feed.id).into())
                 .await?
             {
                 Reply::Missing => {}
                 reply if Page::from_reply(&reply).is_some_and(is_idle) => {
                     pause = PAUSE_MAX.min(2 * pause);
-                    self.host.sleep(pause).await;
+                    self.node.sleep(pause).await;
                 }
                 _ => return Ok(()),
             }
@@ -149,7 +162,7 @@ impl<H: Host> Relay<'_, H> {
 
     async fn round(&self, shard: Slot, writer: &mut Writer) -> Result<Round, Interruption> {
         let (feed, _permit) = (self.feed.id, self.pages.acquire().await);
-        let Page { slots, outbox, changes, .. } = read(self.host, shard, feed, PAGE_BYTES).await?;
+        let Page { slots, outbox, changes, .. } = read(self.node, shard, feed, PAGE_BYTES).await?;
         let SlotRange { first, last } = slots;
         let lost = || {
             Interruption::Stop(format!("the shard with slots {first}-{last} has lost its changes"))
@@ -160,10 +173,10 @@ impl<H: Host> Relay<'_, H> {
         }
         let (number, delivered) = (outbox.first, outbox.first + changes.len() as u64);
         if !changes.is_empty() {
-            let records = self.host.off_loop(move || render(feed, number, &changes)).await?;
-            self.host.check_access(self.feed).await?;
-            let written = writer.write(&Target::of(self.host, feed).await?, &records).await;
-            if !self.host.mutants().has("drops_changes_before_delivery") {
+            let records = self.node.run_blocking(move || render(feed, number, &changes)).await??;
+            access::check(self.node, self.feed, &**self.may_read).await?;
+            let written = writer.write(&Target::of(self.node, feed).await?, &records).await;
+            if !self.node.mutants().has("drops_changes_before_delivery") {
                 written?;
             }
         }
@@ -179,7 +192,9 @@ impl<H: Host> Relay<'_, H> {
         if delivered == number && !outbox.owes_contents() {
             return Ok(Round::Idle);
         }
-        self.host.command_slot(shard, Capture::Advance { shard, feed, delivered }.into()).await?;
+        SlotsClient(self.node)
+            .command(shard, Capture::Advance { shard, feed, delivered }.into())
+            .await?;
         Ok(if delivered < outbox.next || outbox.owes_contents() {
             Round::Behind
         } else {
@@ -189,23 +204,23 @@ impl<H: Host> Relay<'_, H> {
 
     fn is_cleared(&self, shard: Slot) -> bool {
         self.cleared.lock().unwrap_or_else(PoisonError::into_inner).contains(&shard)
-            || self.host.mutants().has("delivers_a_new_shard_early")
+            || self.node.mutants().has("delivers_a_new_shard_early")
     }
 }
 
 async fn read(
-    host: &impl Host,
+    node: &KafkaClient,
     shard: Slot,
     feed: u64,
     bytes_max: u64,
 ) -> Result<Page, Interruption> {
-    ask_for_page(host, Capture::Read { shard, feed, bytes_max }).await
+    ask_for_page(node, Capture::Read { shard, feed, bytes_max }).await
 }
 
-async fn ask_for_page(host: &impl Host, command: Capture) -> Result<Page, Interruption> {
+async fn ask_for_page(node: &KafkaClient, command: Capture) -> Result<Page, Interruption> {
     let shard = command.shard();
     let failed = |why: &str| Interruption::Retry(format!("the shard of slot {shard}: {why}"));
-    let reply = host.command_slot(shard, command.into()).await;
+    let reply = SlotsClient(node).command(shard, command.into()).await;
     Page::from_reply(&reply.map_err(|it| failed(&it.to_string()))?)
         .ok_or_else(|| failed("it is being split"))
 }
@@ -240,7 +255,7 @@ fn wanted(directory: &Directory) -> Vec<Wanted> {
 
 /// Each shard says where it ends, because it may have been split.
 async fn configure_slots(
-    host: &impl Host,
+    node: &KafkaClient,
     slots: SlotRange,
     version: u64,
     feeds: &[Wanted],
@@ -248,14 +263,14 @@ async fn configure_slots(
     let mut shard = slots.first;
     for _ in 0..TRIES_MAX {
         for _ in 0..TICKS_MAX {
-            if feeds.is_empty() || !read(host, shard, 0, 0).await?.has_expired_keys {
+            if feeds.is_empty() || !read(node, shard, 0, 0).await?.has_expired_keys {
                 break;
             }
-            host.command_slot(shard, Command::Tick).await?;
+            SlotsClient(node).command(shard, Command::Tick).await?;
         }
         let command = Capture::Configure { shard, version, feeds: feeds.to_vec() };
-        let Reply::Integer(last) = host.command_slot(shard, command.into()).await? else {
-            host.sleep(PAUSE_MIN).await;
+        let Reply::Integer(last) = SlotsClient(node).command(shard, command.into()).await? else {
+            node.sleep(PAUSE_MIN).await;
             continue;
         };
         match u16::try_from(last).ok().and_then(Slot::new).and_then(Slot::next) {
@@ -267,7 +282,7 @@ async fn configure_slots(
 }
 
 async fn inspect_slots(
-    host: &impl Host,
+    node: &KafkaClient,
     slots: SlotRange,
     feed: u64,
     is_linearizable: bool,
@@ -275,8 +290,8 @@ async fn inspect_slots(
     let (mut pages, mut next) = (Vec::new(), Some(slots.first));
     while let Some(shard) = next.filter(|it| *it <= slots.last) {
         let page = match is_linearizable {
-            true => read(host, shard, feed, 0).await?,
-            false => ask_for_page(host, Glance::Now.at(shard, feed)).await?,
+            true => read(node, shard, feed, 0).await?,
+            false => ask_for_page(node, Glance::Now.at(shard, feed)).await?,
         };
         next = page.slots.last.next();
         pages.push(page);

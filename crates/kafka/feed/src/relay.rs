@@ -1,37 +1,17 @@
-//! What change feeds read, deliver and drop, and when they stop. `docs/internals/feeds.md` has the design.
-//!
-//! Each job is a future that acts only through a [`Host`]. So it is a deterministic state machine, and the server
-//! (`quorate-feed`) and the simulator run the same code.
-//!
-//! | module | what it does |
-//! |---|---|
-//! | [`etcd`], [`redis`] | the *relays*: they read changes from the history, or from the outboxes of shards |
-//! | `delivery.rs` | writes each record to its partition exactly once |
-//! | `json.rs` | the form of the records |
-//! | [`duties`] | what root's leader does: it starts feeds, releases history, and enforces etcd's bound |
-//!
-//! What must never live here: state that a feed needs, I/O, a clock or a thread (`clippy.toml`). Any number of relays may run for
-//! one feed, and each may be dropped at any moment.
-//!
-//! Open first: `delivery.rs`, `redis.rs`, `etcd.rs`.
-
-mod delivery;
-pub mod duties;
-pub mod etcd;
-mod host;
-mod json;
-pub mod redis;
+//! The relay of one feed. Any number of relays may run for a feed, and each may be dropped at any moment.
 
 use std::time::Duration;
 
+use quorate_kafka_keyspace::KafkaClient;
 use quorate_multiraft::Failure;
 use quorate_multiraft::directory::Feed;
 use quorate_root::error::Error;
+use quorate_tls::LogThrottle;
 
-pub use host::{DirectoryChange, Host};
+use crate::{RedisCheck, etcd, redis};
 
 /// The pause after a failure.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Why a relay does not go on.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,31 +40,43 @@ impl From<Failure> for Interruption {
 }
 
 /// Delivers the changes of a feed that has started, until the feed ends.
-pub async fn relay(host: &impl Host, feed: &Feed) {
+pub(crate) async fn run(node: KafkaClient, feed: Feed, redis_check: RedisCheck) {
+    let (node, feed, throttle) = (&node, &feed, LogThrottle::default());
     loop {
         let Err(interruption) = match feed.is_redis {
-            true => redis::run(host, feed).await,
-            false => etcd::run(host, feed).await,
+            true => redis::run(node, feed, &redis_check, &throttle).await,
+            false => etcd::run(node, feed).await,
         };
         match interruption {
             Interruption::Ended => return,
-            Interruption::Retry(why) => host.report_retry(feed.id, &why),
+            Interruption::Retry(why) => report_retry(&throttle, feed.id, &why),
             Interruption::Stop(why) => {
                 // The next relay may not find the reason again.
-                while stop(host, feed.id, &why).await.is_err() {
-                    host.sleep(RETRY_AFTER).await;
+                while stop(node, feed.id, &why).await.is_err() {
+                    node.sleep(RETRY_AFTER).await;
                 }
                 return;
             }
         }
-        host.sleep(RETRY_AFTER).await;
+        node.sleep(RETRY_AFTER).await;
+    }
+}
+
+/// Tells the operator why a relay tries again.
+pub(crate) fn report_retry(throttle: &LogThrottle, feed: u64, why: &str) {
+    if throttle.is_news(why) {
+        tracing::warn!(feed, why, "a change feed is held up; it tries again");
     }
 }
 
 /// Stops a feed for good, unless it has ended.
-async fn stop(host: &impl Host, feed: u64, why: &str) -> Result<(), Error> {
-    if host.change_directory(&|directory| directory.stop_feed(feed, why)).await? {
-        host.report_stop(feed, why);
+pub(crate) async fn stop(node: &KafkaClient, feed: u64, why: &str) -> Result<(), Error> {
+    if node.change_feeds(|directory| directory.stop_feed(feed, why)).await? {
+        tracing::error!(
+            feed,
+            why,
+            "a change feed has stopped; delete it, and create it again with --contents"
+        );
     }
     Ok(())
 }

@@ -3,67 +3,76 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::NodeId;
-use quorate_feed_relay::{duties, relay};
-use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::tasks;
+use quorate_duties::{LocalNode, until};
 use quorate_kafka_keyspace::KafkaClient;
-use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::sync::oneshot;
 
-use crate::RedisCheck;
-use crate::host::NodeHost;
+use crate::{RedisCheck, as_root, duties, relay};
 
 /// How often a node checks what it leads, and the same in a cluster that has never had a feed.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 const CHECK_WITHOUT_FEEDS_EVERY: Duration = Duration::from_millis(500);
 
-/// Runs until the node stops.
-pub(crate) async fn run(node: NodeClient, me: NodeId, redis_check: RedisCheck) {
-    // A task ends when its set is dropped.
-    let (mut relays, mut duties) = (BTreeMap::<u64, JoinSet<()>>::new(), JoinSet::new());
-    loop {
-        let catalog = KafkaClient::new(&node)
-            .catalog(false)
-            .await
-            .unwrap_or_else(|_| KafkaClient::new(&node).cached_catalog());
+/// Says whether a task runs on this node.
+type Chooser = Box<dyn Fn(Option<&str>, bool) -> bool + Send + Sync>;
+
+/// Runs the tasks that `runs_here` chooses, until the node stops.
+///
+/// For a relay, `runs_here` gets the topic, and whether this node leads its first partition. For the duties of root's leader, it
+/// gets no topic, and whether this node leads root. The server follows the leaders, and the simulator also chooses other nodes.
+pub fn supervise(
+    node: &LocalNode,
+    redis_check: RedisCheck,
+    runs_here: impl Fn(Option<&str>, bool) -> bool + Send + Sync + 'static,
+) {
+    start(as_root(node), redis_check, Box::new(runs_here));
+}
+
+fn start(node: KafkaClient, redis_check: RedisCheck, runs_here: Chooser) {
+    node.clone().spawn("feeds", run(node, redis_check, runs_here));
+}
+
+async fn run(node: KafkaClient, redis_check: RedisCheck, runs_here: Chooser) {
+    let (me, mut relays, mut of_leader) = (node.me(), BTreeMap::<u64, _>::new(), None);
+    while let Ok(catalog) = node.catalog(false).await {
         if catalog.directory().feeds_version() == 0 {
-            sleep(CHECK_WITHOUT_FEEDS_EVERY).await;
+            node.sleep(CHECK_WITHOUT_FEEDS_EVERY).await;
             continue;
         }
         let mut started = Vec::new();
         for (topic, feed) in catalog.directory().feeds() {
             let first = catalog.topic(topic).and_then(|topic| topic.partition(0));
-            started.extend(
-                first.filter(|_| feed.is_live() && feed.start.is_some()).map(|it| (it, feed)),
-            );
+            let first = first.filter(|_| feed.is_live() && feed.start.is_some());
+            started.extend(first.map(|first| (first, topic, feed)));
         }
-        let leaders = KafkaClient::new(&node)
-            .leaders(started.iter().map(|(first, _)| *first).collect::<Vec<_>>())
-            .await;
-        started.retain(|(first, _)| leaders.get(&first.group).is_some_and(|it| it.node == me));
-        relays.retain(|id, _| started.iter().any(|(_, feed)| feed.id == *id));
-        for (_, feed) in started {
-            let running = relays.entry(feed.id).or_default();
-            if running.is_empty() {
-                let (host, feed) = (NodeHost::of_relay(&node, &redis_check), feed.clone());
-                running.spawn(tasks::supervised(
-                    "feed relay",
-                    async move { relay(&host, &feed).await },
-                ));
-            }
+        let leaders = node.leaders(started.iter().map(|it| it.0).collect::<Vec<_>>()).await;
+        started.retain(|(first, topic, _)| {
+            runs_here(Some(topic), leaders.get(&first.group).is_some_and(|it| it.node == me))
+        });
+        relays.retain(|id, _| started.iter().any(|(.., feed)| feed.id == *id));
+        for (.., feed) in started {
+            let relay = || relay::run(node.clone(), feed.clone(), redis_check.clone());
+            relays.entry(feed.id).or_insert_with(|| spawn(&node, "feed relay", relay()));
         }
-        if node.status().await.is_ok_and(|status| status.leader == Some(me)) {
-            if duties.is_empty() {
-                let host = NodeHost::new(&node);
-                duties.spawn(tasks::supervised(
-                    "feed duties",
-                    async move { duties::run(&host).await },
-                ));
-            }
-        } else {
-            duties.shutdown().await;
+        let leads_root = node.status().await.is_ok_and(|status| status.leader == Some(me));
+        if !runs_here(None, leads_root) {
+            of_leader = None;
+        } else if of_leader.is_none() {
+            let client = node.clone();
+            of_leader =
+                Some(spawn(&node, "feed duties", async move { duties::run(&client).await }));
         }
-        sleep(CHECK_EVERY).await;
+        node.sleep(CHECK_EVERY).await;
     }
+}
+
+/// Starts a task that ends when the result is dropped.
+fn spawn(
+    node: &LocalNode,
+    name: &'static str,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> oneshot::Sender<()> {
+    let (handle, dropped) = oneshot::channel();
+    node.spawn(name, until(dropped, Box::pin(task)));
+    handle
 }

@@ -3,9 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_keyspace::KafkaClient;
-use tokio::time::sleep;
 
 use crate::commands::{self, Status};
 
@@ -22,13 +20,13 @@ impl Survey {
     }
 
     /// Runs until the node stops. The supervisor keeps the catalog fresh.
-    pub(crate) async fn run(self, node: NodeClient) {
+    pub(crate) async fn run(self, node: KafkaClient) {
         loop {
-            let catalog = KafkaClient::new(&node).cached_catalog();
+            let catalog = node.cached_catalog();
             let feeds =
                 commands::inspect(&node, catalog.directory().feeds().collect(), false).await;
             *self.0.lock().unwrap_or_else(PoisonError::into_inner) = feeds;
-            sleep(SURVEY_EVERY).await;
+            node.sleep(SURVEY_EVERY).await;
         }
     }
 }

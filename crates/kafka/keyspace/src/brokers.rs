@@ -1,20 +1,17 @@
 //! Makes a node a Kafka broker: creates the coordinators, registers the node's address, and keeps its catalog fresh.
 //! A node that starts without the Kafka API withdraws its address.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_frontend::node_client::NodeClient;
-use quorate_kafka_keyspace::KafkaClient;
-use quorate_kafka_keyspace::TopicError;
-use quorate_node::error::Error;
-use quorate_node::service::Role;
-use quorate_runtime::tasks;
-use tokio::time::{Instant, sleep};
+use quorate_duties::LocalNode;
+use quorate_duties::service::Role;
+use quorate_root::error::Error;
 use tracing::{info, warn};
 
-use crate::config::{Config, HttpUrl};
-use crate::zones;
+use crate::{KafkaClient, TopicError};
 
 const READ_EVERY: Duration = Duration::from_millis(50);
 const CHECK_CLOSED_EVERY: Duration = Duration::from_millis(500);
@@ -24,88 +21,86 @@ const WARN_EVERY: Duration = Duration::from_secs(300);
 /// For how long a node leaves the first shards to root's leader, which may run without the Kafka API.
 const LEADER_FIRST: Duration = Duration::from_secs(2);
 
-struct Registration {
-    client: NodeClient,
-    me: NodeId,
-    address: HttpUrl,
-    event_loops: u32,
-    has_zone: bool,
+/// The settings of a node that serves the Kafka API.
+#[derive(Clone, Debug)]
+pub struct BrokerSettings {
+    /// The host that the node advertises.
+    pub host: String,
+    /// The port that the node advertises.
+    pub port: u16,
+    /// The number of event loops, if the coordinators are the cluster's first shards.
+    pub event_loops: u32,
+    /// Whether the node has a zone. The coordinators then wait for the zones of the other members.
+    pub has_zone: bool,
 }
 
-/// Starts the tasks. They end when the node stops. The result says whether it has yet to register.
-pub(crate) fn start(config: &Config, client: &NodeClient, me: NodeId) -> impl Fn() -> bool + use<> {
-    let address = config.kafka.as_ref().map(|kafka| format!("http://{}", kafka.advertised).parse());
-    let registration = address.and_then(Result::ok).map(|address| {
-        let (event_loops, has_zone) = (config.event_loops, !config.zone.is_empty());
-        tasks::spawn("Kafka catalog", keep_catalog(client.clone()));
-        tasks::spawn(
-            "broker registration",
-            Registration { client: client.clone(), me, address, event_loops, has_zone }.run(),
-        )
-    });
-    if registration.is_none() {
-        tasks::spawn("broker closing", keep_closed(client.clone(), me));
+/// Starts the duty, with settings if the node serves the Kafka API. The result says whether the node has yet to register.
+pub fn start(node: &LocalNode, settings: Option<BrokerSettings>) -> impl Fn() -> bool + use<> {
+    let (client, is_pending) =
+        (KafkaClient::new(node), Arc::new(AtomicBool::new(settings.is_some())));
+    if let Some(settings) = settings {
+        let is_pending = is_pending.clone();
+        node.spawn("Kafka catalog", keep_catalog(client.clone()));
+        node.spawn("broker registration", async move {
+            register(&client, &settings).await;
+            is_pending.store(false, SeqCst);
+        });
+    } else {
+        node.spawn("broker closing", keep_closed(client, node.me()));
     }
-    move || registration.as_ref().is_some_and(|task| !task.is_finished())
+    move || is_pending.load(SeqCst)
 }
 
-impl Registration {
-    async fn run(self) {
-        let (began, mut warn_at) = (Instant::now(), Instant::now() + WARN_AFTER);
-        loop {
-            match self.attempt(began.elapsed() > LEADER_FIRST).await {
-                Ok(()) => break,
-                Err(TopicError::Node(Error::Stopped)) => return,
-                Err(why) if Instant::now() >= warn_at => {
-                    warn!(%why, "this node is no Kafka broker yet");
-                    warn_at = Instant::now() + WARN_EVERY;
-                }
-                Err(_) => {}
-            }
-            sleep(READ_EVERY).await;
+async fn register(client: &KafkaClient, settings: &BrokerSettings) {
+    let (began, mut warn_at) = (client.uptime(), client.uptime() + WARN_AFTER);
+    while let Err(why) = attempt(client, settings, client.uptime() - began > LEADER_FIRST).await {
+        if why == TopicError::Node(Error::Stopped) {
+            return;
+        } else if client.uptime() >= warn_at {
+            warn!(%why, "this node is no Kafka broker yet");
+            warn_at = client.uptime() + WARN_EVERY;
         }
-        if let Some(broker) = KafkaClient::new(&self.client).cached_catalog().broker_of(self.me) {
-            info!(
-                id = broker.id,
-                address = self.address.authority(),
-                "this node is a Kafka broker"
-            );
-        }
+        client.sleep(READ_EVERY).await;
     }
-
-    async fn attempt(&self, is_late: bool) -> Result<(), TopicError> {
-        let client = &self.client;
-        if KafkaClient::new(client).catalog(false).await?.coordinators.is_empty() {
-            if !is_late && client.status().await?.role != Role::Leader {
-                return Err(TopicError::NotReady);
-            }
-            if self.has_zone {
-                zones::await_all(client).await;
-            }
-            KafkaClient::new(client).create_coordinators(self.event_loops).await?;
-        }
-        KafkaClient::new(client)
-            .register_broker(self.me, (&self.address.host, self.address.port))
-            .await
+    if let Some(broker) = client.cached_catalog().broker_of(client.me()) {
+        let BrokerSettings { host, port, .. } = settings;
+        let address =
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        info!(id = broker.id, address, "this node is a Kafka broker");
     }
 }
 
-async fn keep_catalog(client: NodeClient) {
-    while KafkaClient::new(&client).catalog(false).await.is_ok() {
-        sleep(READ_EVERY).await;
+async fn attempt(
+    client: &KafkaClient,
+    settings: &BrokerSettings,
+    is_late: bool,
+) -> Result<(), TopicError> {
+    if client.catalog(false).await?.coordinators.is_empty() {
+        if !is_late && client.status().await?.role != Role::Leader {
+            return Err(TopicError::NotReady);
+        }
+        if settings.has_zone {
+            client.await_zones().await;
+        }
+        client.create_coordinators(settings.event_loops).await?;
+    }
+    client.register_broker(client.me(), (&settings.host, settings.port)).await
+}
+
+async fn keep_catalog(client: KafkaClient) {
+    while client.catalog(false).await.is_ok() {
+        client.sleep(READ_EVERY).await;
     }
 }
 
 /// Keeps a node without the Kafka API out of the brokers. It goes on, because a registration of the last run may commit late.
-async fn keep_closed(client: NodeClient, me: NodeId) {
-    while let Ok(catalog) = KafkaClient::new(&client).catalog(false).await {
-        if catalog.broker_of(me).is_some()
-            && KafkaClient::new(&client).close_broker(me).await.is_ok()
-        {
+async fn keep_closed(client: KafkaClient, me: NodeId) {
+    while let Ok(catalog) = client.catalog(false).await {
+        if catalog.broker_of(me).is_some() && client.close_broker(me).await.is_ok() {
             info!(
                 "this node runs without --kafka; it is no broker any more, and keeps its replicas as a follower"
             );
         }
-        sleep(CHECK_CLOSED_EVERY).await;
+        client.sleep(CHECK_CLOSED_EVERY).await;
     }
 }

@@ -1,74 +1,40 @@
-//! The calls to partitions and coordinators.
+//! The calls to partitions and coordinators. Each goes to the event loop that has its shards.
 
 use std::collections::BTreeMap;
 
 use quorate_core::{GroupId, UnixMillis};
-use quorate_duties::service::NodeResponse;
-use quorate_duties::{Call, calls};
-use quorate_multiraft::Failure;
+use quorate_duties::calls;
 use quorate_multiraft::host::Leader;
 
-use crate::{groups, log, transactions};
+use crate::groups::transactions::{Census, Ending, Participant, Ticket};
+use crate::{Failure, groups, log};
 
-calls!(impl KafkaRequest -> KafkaResponse);
-
-/// A request to the event loop that has the shards which it names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KafkaRequest {
-    /// For partitions that are led from this node. The answer is [`KafkaResponse::Partition`].
-    Partition {
-        /// What they are asked.
+calls! {
+    /// Executes a request in partitions. This node must lead them, unless the request is [routed](log::Request::Routed).
+    AskPartitions {
+        /// The request.
         request: log::Request,
         /// This node's [steady time](quorate_multiraft::clock).
         at: UnixMillis,
-    },
-    /// For a coordinator on any node. The answer is [`KafkaResponse::Coordinator`].
-    Coordinator(groups::Request),
-    /// Who leads these shards, as far as this node knows? The answer is [`KafkaResponse::Leaders`].
-    Leaders(Vec<GroupId>),
-    /// To every loop, several times a second: which transactions need help? The answer is [`KafkaResponse::Unfinished`].
-    Unfinished {
+    } -> Result<log::Reply, Failure>;
+    /// Executes a request in a coordinator, on the node that leads it.
+    AskCoordinator(groups::Request) -> Result<groups::Reply, Failure>;
+    /// Asks for the leaders of some shards, as far as this node knows them.
+    GetLeaders(Vec<GroupId>) -> BTreeMap<GroupId, Leader>;
+    /// Asks which transactions need help. Every loop needs this call several times a second.
+    GetUnfinished {
         /// Whether participants are asked too. That visits all partitions.
         with_doubts: bool,
-    },
+    } -> Unfinished;
 }
 
-/// The answer to a [`KafkaRequest`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KafkaResponse {
-    /// A partition's reply.
-    Partition(Result<log::Reply, Failure>),
-    /// A coordinator's reply.
-    Coordinator(Result<groups::Reply, Failure>),
-    /// The leaders that are known.
-    Leaders(BTreeMap<GroupId, Leader>),
-    /// The transactions that need help.
-    Unfinished(transactions::Unfinished),
-}
-
-impl KafkaResponse {
-    /// Whether a participant confirms that it has the verdict of a transaction.
-    pub fn is_settled(&self) -> bool {
-        matches!(
-            self,
-            Self::Partition(Ok(log::Reply::Settled))
-                | Self::Coordinator(Ok(groups::Reply::Done(())))
-        )
-    }
-
-    /// The outcome that a participant has stored, if this answers a [recall](transactions::Delivery::of_recall).
-    pub fn recalled(&self) -> Option<Option<bool>> {
-        match self {
-            Self::Partition(Ok(log::Reply::Recalled(outcome))) => Some(*outcome),
-            Self::Coordinator(Ok(groups::Reply::Verdict(verdict))) => Some(Some(verdict.commits)),
-            Self::Coordinator(Ok(groups::Reply::Pending(()))) => Some(None),
-            _ => None,
-        }
-    }
-}
-
-impl From<KafkaResponse> for NodeResponse {
-    fn from(response: KafkaResponse) -> Self {
-        KafkaRequest::answer(response)
-    }
+/// The work that the leaders of one event loop have for [the duty](crate::verdicts).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unfinished {
+    /// The transactions whose verdicts are to be delivered.
+    pub endings: Vec<Ending>,
+    /// The participants that have waited long for the verdict of a transaction.
+    pub doubts: Vec<(Ticket, Participant)>,
+    /// The numbers for metrics.
+    pub counts: Census,
 }

@@ -6,22 +6,20 @@
 //! | `client/catalog.rs` | the topics and brokers at one moment |
 //! | `client/changes.rs` | changes of topics, the registration of brokers, and producer ids |
 //! | `client/feeds.rs` | changes of feeds |
-//! | `client/transactions.rs` | brings the verdicts of transactions to their participants |
 
 mod catalog;
 mod changes;
 mod feeds;
-mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use quorate_core::{GroupId, NodeId};
-use quorate_duties::LocalNode;
+use quorate_duties::{Call, LocalNode};
 use quorate_multiraft::{EventLoop, Failure};
 use quorate_root::error::Error;
 
-use crate::{KafkaRequest, KafkaResponse, groups, log};
+use crate::{AskCoordinator, AskPartitions, GetLeaders, groups, log};
 pub use catalog::{Broker, Catalog, Shard, Topic, TopicId};
 pub use changes::TopicError;
 
@@ -62,14 +60,14 @@ impl KafkaClient {
     /// The topics and brokers: with every change that was acknowledged before, or as far as this node knows.
     ///
     /// # Errors
-    /// See [`LocalNode`](quorate_duties::LocalNode).
+    /// See [`LocalNode`].
     pub async fn catalog(&self, is_linearizable: bool) -> Result<Arc<Catalog>, Error> {
         let cluster = self.cluster(is_linearizable).await?;
         let cached = self.cached_catalog();
         if cached.is_of(&cluster) {
             return Ok(cached);
         }
-        let catalog = Arc::new(Catalog::of(cluster, &cached));
+        let catalog = Arc::new(Catalog::of(cluster, &cached, self.uptime()));
         let mut cached = self.kafka.catalog.write().unwrap_or_else(PoisonError::into_inner);
         // Another thread may have read a newer one meanwhile.
         if catalog.version() >= cached.version() {
@@ -90,8 +88,7 @@ impl KafkaClient {
         }
         let mut leaders = BTreeMap::new();
         for (event_loop, groups) in by_loop {
-            let answer = self.post_kafka(event_loop, KafkaRequest::Leaders(groups)).await;
-            let Ok(KafkaResponse::Leaders(known)) = answer else { continue };
+            let Ok(known) = self.call_loop(event_loop, GetLeaders(groups)).await else { continue };
             for (group, leader) in known {
                 let epoch = leader.term.saturating_add(bases.get(&group).copied().unwrap_or(0));
                 let epoch = i32::try_from(epoch).unwrap_or(i32::MAX);
@@ -131,15 +128,10 @@ impl KafkaClient {
                     | log::Command::Copy(_)
             )
         );
-        let request = KafkaRequest::Partition { request, at: self.steady_time() };
+        let request = AskPartitions { request, at: self.steady_time() };
         let answer =
-            (!is_append || !self.is_disk_full()).then(|| self.post_kafka(event_loop, request));
-        async move {
-            match answer.ok_or(Failure::NoSpace)?.await? {
-                KafkaResponse::Partition(reply) => reply,
-                other => unreachable!("the node answered for a partition with {other:?}"),
-            }
-        }
+            (!is_append || !self.is_disk_full()).then(|| self.call_shard(event_loop, request));
+        async move { answer.ok_or(Failure::NoSpace)?.await }
     }
 
     /// Has a coordinator execute a command, on whichever node leads it. The command is sent now.
@@ -152,26 +144,21 @@ impl KafkaClient {
     ) -> impl Future<Output = Result<groups::Reply, Failure>> + use<> {
         let shard = request.shard as usize;
         let event_loop = self.cached_catalog().coordinators.get(shard).map(|it| it.event_loop);
-        let answer = event_loop.map(|it| self.post_kafka(it, KafkaRequest::Coordinator(request)));
-        async move {
-            match answer.ok_or(Failure::NoShard)?.await? {
-                KafkaResponse::Coordinator(reply) => reply,
-                other => unreachable!("the node answered for a coordinator with {other:?}"),
-            }
-        }
+        let answer = event_loop.map(|it| self.call_shard(it, AskCoordinator(request)));
+        async move { answer.ok_or(Failure::NoShard)?.await }
     }
 
-    fn post_kafka(
+    pub(crate) fn call_shard<T, C: Call<Reply = Result<T, Failure>>>(
         &self,
         event_loop: EventLoop,
-        request: KafkaRequest,
-    ) -> impl Future<Output = Result<KafkaResponse, Failure>> + use<> {
+        request: C,
+    ) -> impl Future<Output = Result<T, Failure>> + use<T, C> {
         let answer = self.call_loop(event_loop, request);
         async move {
             answer.await.map_err(|error| match error {
                 Error::Stopped | Error::TimedOut => Failure::Unknown,
                 _ => Failure::Unavailable,
-            })
+            })?
         }
     }
 }

@@ -1,101 +1,102 @@
-//! The node's part in the Kafka API: its requests, and the two data models that execute them.
+//! Partitions and coordinators in an event loop.
 
-pub mod transactions;
+use std::collections::BTreeMap;
 
 use quorate_core::{GroupId, RequestId};
-pub use quorate_kafka_groups as groups;
-pub use quorate_kafka_keyspace::{KafkaRequest, KafkaResponse};
-pub use quorate_kafka_log as log;
-pub use quorate_multiraft::host::Leader;
-use quorate_multiraft::{Context, Failure, Host, Replica};
+use quorate_duties::Call;
+use quorate_duties::call::Dispatch;
+use quorate_duties::service::NodeResponse;
+use quorate_multiraft::Context;
+use quorate_multiraft::directory::Directory;
 use quorate_root::levels::{KAFKA_TRANSACTIONS, KAFKA_VERDICTS};
 
-use crate::node::{Models, Node};
+use crate::groups::transactions::{Participant, Ticket};
+use crate::groups::{Command, Coordinators};
+use crate::log::{Partitions, Request, Routed};
+use crate::{AskCoordinator, AskPartitions, Failure, GetLeaders, GetUnfinished, Unfinished};
 
-impl Node {
-    /// The replica of a partition.
-    pub fn partition(&self, group: GroupId) -> Option<&Replica<log::Partition>> {
-        self.models.partitions.shards.get(group)
-    }
+/// Takes a call if it is for partitions or coordinators. [`run`] gives the replies that are not known now.
+pub fn call(
+    partitions: &mut Partitions,
+    coordinators: &mut Coordinators,
+    id: RequestId,
+    call: &mut Dispatch,
+    cx: &mut Context<'_>,
+) {
+    call.on(|AskPartitions { mut request, at }| {
+        if let Request::Routed(_, Routed::Settle(verdict)) = &mut request {
+            verdict.is_stored = cx.host.root().level >= KAFKA_VERDICTS.0;
+        }
+        cx.host.note_time(at);
+        let Some(now) = cx.host.cluster_time() else { return Some(Err(Failure::Unavailable)) };
+        partitions.ask(id, request, now, cx);
+        None
+    });
+    call.on(|AskCoordinator(mut request)| {
+        // Partitions need no such check: they take nothing for a transaction without a coordinator's ticket or verdict.
+        if request.command.is_of_transactions() && cx.host.root().level < KAFKA_TRANSACTIONS.0 {
+            return Some(Err(Failure::Unsupported("transactions, until all members are upgraded")));
+        }
+        if let Command::Settle(verdict) = &mut request.command {
+            verdict.is_stored = cx.host.root().level >= KAFKA_VERDICTS.0;
+        }
+        coordinators.send(id, request, cx);
+        None
+    });
+    call.on(|GetLeaders(groups)| {
+        let leader = |group| match coordinators.shards.get(group) {
+            Some(_) => coordinators.shards.leader_of(group, cx.host),
+            None => partitions.shards.leader_of(group, cx.host),
+        };
+        Some(groups.into_iter().filter_map(|group| Some((group, leader(group)?))).collect())
+    });
+    call.on(|GetUnfinished { with_doubts }| {
+        let doubts = match with_doubts {
+            true => with_participants(
+                partitions.doubts().into_iter().chain(coordinators.doubts()),
+                cx.host.directory(),
+            ),
+            false => Vec::new(),
+        };
+        Some(Unfinished { endings: coordinators.endings(), doubts, counts: coordinators.census() })
+    });
+}
 
-    /// All replicas of partitions.
-    pub fn partitions(&self) -> impl Iterator<Item = (GroupId, &Replica<log::Partition>)> {
-        self.models.partitions.shards.iter()
-    }
-
-    /// The replica of a coordinator.
-    pub fn coordinator(&self, group: GroupId) -> Option<&groups::GroupShard> {
-        self.models.coordinators.shards.get(group)
-    }
-
-    /// All replicas of coordinators.
-    pub fn coordinators(&self) -> impl Iterator<Item = (GroupId, &groups::GroupShard)> {
-        self.models.coordinators.shards.iter()
+/// Applies retention. That goes by cluster time, so it waits until this node's clock was compared with others.
+pub fn tick(partitions: &mut Partitions, cx: &mut Context<'_>) {
+    if let Some(now) = cx.host.cluster_time() {
+        partitions.tick(now, cx);
     }
 }
 
-impl Models {
-    /// Returns the answer if it is known now.
-    pub(crate) fn ask_kafka(
-        &mut self,
-        id: RequestId,
-        mut request: KafkaRequest,
-        cx: &mut Context<'_>,
-    ) -> Option<KafkaResponse> {
-        if let Some(verdict) = request.verdict_mut() {
-            verdict.is_stored = cx.host.root().level >= KAFKA_VERDICTS.0;
-        }
-        match request {
-            KafkaRequest::Partition { request, at } => {
-                cx.host.note_time(at);
-                let Some(now) = cx.host.cluster_time() else {
-                    return Some(KafkaResponse::Partition(Err(Failure::Unavailable)));
-                };
-                self.partitions.ask(id, request, now, cx);
-                None
-            }
-            // Partitions take nothing for a transaction without a coordinator's ticket or verdict.
-            KafkaRequest::Coordinator(request)
-                if request.command.is_of_transactions()
-                    && cx.host.root().level < KAFKA_TRANSACTIONS.0 =>
-            {
-                let refusal = Failure::Unsupported("transactions, until all members are upgraded");
-                Some(KafkaResponse::Coordinator(Err(refusal)))
-            }
-            KafkaRequest::Unfinished { with_doubts } => {
-                Some(KafkaResponse::Unfinished(self.unfinished(with_doubts, cx.host.directory())))
-            }
-            KafkaRequest::Coordinator(request) => {
-                self.coordinators.send(id, request, cx);
-                None
-            }
-            KafkaRequest::Leaders(groups) => {
-                let leader = |group| Some((group, self.leader_of(group, cx.host)?));
-                Some(KafkaResponse::Leaders(groups.into_iter().filter_map(leader).collect()))
-            }
-        }
+/// Lets all calls go on as far as they can, and adds their replies to `answers`.
+#[inline]
+pub fn run(
+    partitions: &mut Partitions,
+    coordinators: &mut Coordinators,
+    answers: &mut Vec<(RequestId, NodeResponse)>,
+    cx: &mut Context<'_>,
+) {
+    while let Some((id, reply)) = partitions.run(cx) {
+        answers.push((id, AskPartitions::answer(reply)));
     }
+    while let Some((id, reply)) = coordinators.run(cx) {
+        answers.push((id, AskCoordinator::answer(reply)));
+    }
+}
 
-    /// Retention goes by cluster time, so it waits until this node's clock was compared with others.
-    pub(crate) fn tick_kafka(&mut self, cx: &mut Context<'_>) {
-        if let Some(now) = cx.host.cluster_time() {
-            self.partitions.tick(now, cx);
-        }
-    }
-
-    pub(crate) fn run_kafka(&mut self, cx: &mut Context<'_>) {
-        while let Some((id, reply)) = self.partitions.run(cx) {
-            self.answers.push((id, KafkaResponse::Partition(reply).into()));
-        }
-        while let Some((id, reply)) = self.coordinators.run(cx) {
-            self.answers.push((id, KafkaResponse::Coordinator(reply).into()));
-        }
-    }
-
-    fn leader_of(&self, group: GroupId, host: &Host) -> Option<Leader> {
-        match self.coordinators.shards.get(group) {
-            Some(_) => self.coordinators.shards.leader_of(group, host),
-            None => self.partitions.shards.leader_of(group, host),
-        }
-    }
+fn with_participants(
+    doubts: impl Iterator<Item = (GroupId, Ticket)>,
+    directory: &Directory,
+) -> Vec<(Ticket, Participant)> {
+    let mut participants = BTreeMap::new();
+    let named = doubts.filter_map(|(group, ticket)| {
+        let participant = participants.entry(group).or_insert_with(|| {
+            let (keyspace, index) = directory.partition_of(group)?;
+            let topic = keyspace.topic_name().unwrap_or_default().into();
+            Some(Participant { serial: keyspace.serial, index, topic })
+        });
+        Some((ticket, participant.clone()?))
+    });
+    named.collect()
 }

@@ -1,14 +1,24 @@
-//! Topics and coordinators in a node: their calls, and a client for the Kafka API.
+//! Topics and coordinators in a node.
 //!
-//! What must never live here: Kafka's wire format.
+//! | module | what it has |
+//! |---|---|
+//! | `calls.rs` | the calls to partitions and coordinators |
+//! | [`hosting`] | executes those calls in an event loop |
+//! | `client.rs` | sends them for the Kafka API, and changes topics |
+//! | [`verdicts`] | the duty that finishes transactions |
+//! | [`brokers`] | the duty that registers a node as a broker |
 //!
-//! Open first: `calls.rs`, `client.rs`.
+//! What must never live here: Kafka's wire format, or reading a clock, a socket, a file or randomness (`clippy.toml`).
+//!
+//! Open first: `calls.rs`, `client.rs`, `verdicts.rs`.
 
+pub mod brokers;
 mod calls;
 mod client;
-pub mod transactions;
+pub mod hosting;
+pub mod verdicts;
 
-pub use calls::{KafkaRequest, KafkaResponse};
+pub use calls::{AskCoordinator, AskPartitions, GetLeaders, GetUnfinished, Unfinished};
 pub use client::{Broker, Catalog, KafkaClient, Leader, Shard, Topic, TopicError, TopicId};
 pub use quorate_kafka_groups as groups;
 pub use quorate_kafka_log as log;

@@ -1,15 +1,113 @@
-//! Brings the verdicts of transactions to their participants. Any number of nodes may do that at once, for the same one too.
+//! Brings the verdicts of transactions to their participants. Several nodes may do that together, even for one transaction.
+//!
+//! The node that takes a client's EndTxn calls [`KafkaClient::finish_transaction`]. [The duty](start) finishes the other
+//! transactions: after a timeout, a crash or a restore. Their shards may be in several event loops, so no loop can do that.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::groups::transactions::{Ending, Hold, Participant, Ticket, Verdict};
-use crate::groups::{Command, Reply, Request};
-use crate::transactions::{Delivery, Unfinished};
-use crate::{KafkaRequest, KafkaResponse};
-use quorate_multiraft::directory::COORDINATORS;
+use futures_util::{FutureExt, StreamExt, stream};
+use quorate_core::GroupId;
+use quorate_duties::{BoxFuture, LocalNode};
+use quorate_multiraft::EventLoop;
+use quorate_multiraft::directory::{COORDINATORS, Directory};
+use quorate_root::error::Error;
+use tokio::sync::mpsc;
 
-use super::{Catalog, EventLoop, Failure};
-use crate::KafkaClient;
+use crate::groups::transactions::{
+    Census, DOUBT_AFTER_MS, Ending, Hold, Participant, Ticket, Verdict,
+};
+use crate::groups::{Command, Reply, Request};
+use crate::log::{self, Routed};
+use crate::{AskCoordinator, Failure, GetUnfinished, KafkaClient, Unfinished};
+
+const CHECK_FOR_COORDINATORS_EVERY: Duration = Duration::from_secs(1);
+const ASK_EVERY: Duration = Duration::from_millis(200);
+const DOUBT_EVERY: Duration = Duration::from_millis(DOUBT_AFTER_MS / 4);
+/// How many doubts are resolved at a time with one coordinator.
+const INQUIRIES_MAX: usize = 32;
+
+/// The counts of the coordinators that a node leads. The duty keeps them in [`LocalNode::state`].
+#[derive(Debug, Default)]
+pub struct TransactionCounts(Mutex<Census>);
+
+/// Work of the duty that is in flight at most once. If it fails, a leader gives it out again.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Job {
+    Finish(Ticket),
+    /// The doubts for one coordinator. A coordinator that does not answer holds up only its own transactions.
+    Resolve(u32),
+}
+
+/// Where a directory has a participant.
+#[derive(PartialEq)]
+enum Location {
+    Partition(EventLoop, GroupId),
+    Coordinator(EventLoop, u32),
+    Deleted,
+    /// The directory is too old, or the participant was lost in the recovery of a cluster.
+    Unknown,
+}
+
+impl TransactionCounts {
+    /// The newest counts.
+    pub fn get(&self) -> Census {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Starts the duty. A node without the Kafka API needs it too, because that node may lead a coordinator for a while.
+pub fn start(node: &LocalNode) {
+    node.spawn("Kafka verdicts", run(KafkaClient::new(node)));
+}
+
+async fn run(client: KafkaClient) -> Result<(), Error> {
+    while client.catalog(false).await?.coordinators.is_empty() {
+        client.sleep(CHECK_FOR_COORDINATORS_EVERY).await;
+    }
+    let (counts, mut doubt_at) = (client.state::<TransactionCounts>(), Duration::ZERO);
+    let (mut in_flight, (done, mut ended)) = (BTreeSet::new(), mpsc::unbounded_channel());
+    loop {
+        let with_doubts = doubt_at <= client.uptime();
+        let unfinished = client.unfinished(with_doubts).await?;
+        if with_doubts {
+            doubt_at = client.uptime() + DOUBT_EVERY;
+        }
+        *counts.0.lock().unwrap_or_else(PoisonError::into_inner) = unfinished.counts;
+        let mut begin = |job: Job, work: BoxFuture<'static, ()>| {
+            if in_flight.insert(job) {
+                let done = done.clone();
+                client.spawn("Kafka verdicts", work.map(move |()| done.send(job)));
+            }
+        };
+        for ending in unfinished.endings {
+            begin(Job::Finish(ending.verdict.ticket), finish(client.clone(), ending).boxed());
+        }
+        let mut by_coordinator = BTreeMap::<_, Vec<_>>::new();
+        for doubt in unfinished.doubts {
+            by_coordinator.entry(doubt.0.coordinator).or_default().push(doubt);
+        }
+        for (coordinator, doubts) in by_coordinator {
+            begin(Job::Resolve(coordinator), resolve(client.clone(), doubts).boxed());
+        }
+        client.sleep(ASK_EVERY).await;
+        while let Ok(job) = ended.try_recv() {
+            in_flight.remove(&job);
+        }
+    }
+}
+
+async fn finish(client: KafkaClient, ending: Ending) {
+    if let Ok(completion) = client.finish_transaction(&ending).await {
+        completion.await.ok();
+    }
+}
+
+async fn resolve(client: KafkaClient, doubts: Vec<(Ticket, Participant)>) {
+    let resolve = |(ticket, participant)| client.resolve_doubt(ticket, participant).map(drop);
+    stream::iter(doubts).for_each_concurrent(INQUIRIES_MAX, resolve).await;
+}
 
 impl KafkaClient {
     /// Delivers a verdict to all participants of its transaction, and then asks the coordinator to complete it.
@@ -43,23 +141,6 @@ impl KafkaClient {
         }
     }
 
-    /// What the leaders on this node want done; none if the node has stopped.
-    pub async fn unfinished_transactions(&self, with_doubts: bool) -> Option<Unfinished> {
-        let mut all = Unfinished::default();
-        for number in 0..self.loop_count() {
-            let request = KafkaRequest::Unfinished { with_doubts };
-            let some = match self.post_kafka(EventLoop(number), request).await {
-                Ok(KafkaResponse::Unfinished(some)) => some,
-                Err(Failure::Unknown) if number == 0 => return None,
-                _ => continue,
-            };
-            all.endings.extend(some.endings);
-            all.doubts.extend(some.doubts);
-            all.census += some.census;
-        }
-        Some(all)
-    }
-
     /// Makes all coordinators put off commits for a time, or ends that if it is zero. A holder's call replaces its earlier one.
     ///
     /// Returns a count that rises with each step of a commit. If two calls give the same, views of the coordinators and then of
@@ -78,6 +159,19 @@ impl KafkaClient {
         Ok(sum)
     }
 
+    /// The work of all event loops. It fails if the node has stopped.
+    async fn unfinished(&self, with_doubts: bool) -> Result<Unfinished, Error> {
+        let mut all = self.call(GetUnfinished { with_doubts }).await?;
+        for other in self.loops().skip(1) {
+            let more =
+                self.call_loop(other, GetUnfinished { with_doubts }).await.unwrap_or_default();
+            all.endings.extend(more.endings);
+            all.doubts.extend(more.doubts);
+            all.counts += more.counts;
+        }
+        Ok(all)
+    }
+
     /// Has a coordinator that has lost entries adopt the verdict that participants have got from those. Returns the ending to go
     /// on with; none below the feature level for that.
     async fn confirm(&self, ending: &Ending) -> Result<Option<Ending>, Failure> {
@@ -87,14 +181,12 @@ impl KafkaClient {
         }
         let (ticket, mut asked, mut answers) = (ending.verdict.ticket, Vec::new(), Vec::new());
         for participant in &ending.participants {
-            if let Delivery::Ask(event_loop, request) =
-                Delivery::of_recall(ticket, participant, catalog.directory(), self.steady_time())
-            {
-                asked.push(self.post_kafka(event_loop, *request));
+            if !self.mutants().has("confirms_without_asking_participants") {
+                asked.extend(self.recall(ticket, &locate(participant, catalog.directory())));
             }
         }
         for answer in asked {
-            answers.push(answer.await.ok().and_then(|it| it.recalled()));
+            answers.push(answer.await);
         }
         let verdict = ending.verdict_after(&answers).ok_or(Failure::Unavailable)?;
         match self.ask_coordinator(Request::new(&ending.id, Command::Confirm(verdict))).await? {
@@ -107,24 +199,76 @@ impl KafkaClient {
 
     /// Asks all participants together. One that fails does not keep the others waiting.
     async fn deliver(&self, verdict: Verdict, participants: &[Participant]) -> Result<(), Failure> {
-        let plan = |catalog: &Catalog| -> Vec<_> {
-            let (directory, at) = (catalog.directory(), self.steady_time());
-            participants.iter().map(|it| Delivery::of(verdict, it, directory, at)).collect()
-        };
-        let mut deliveries = plan(&self.cached_catalog());
-        // A participant that the newest directory lacks too was lost in the recovery of a cluster.
-        if deliveries.contains(&Delivery::NotYet) {
-            deliveries = plan(&*self.catalog(true).await.map_err(|_| Failure::Unavailable)?);
+        let mut catalog = self.cached_catalog();
+        if participants.iter().any(|it| locate(it, catalog.directory()) == Location::Unknown) {
+            catalog = self.catalog(true).await.map_err(|_| Failure::Unavailable)?;
         }
         let (mut answers, mut is_done) = (Vec::new(), true);
-        for delivery in deliveries {
-            if let Delivery::Ask(event_loop, request) = delivery {
-                answers.push(self.post_kafka(event_loop, *request));
-            }
+        for participant in participants {
+            answers.extend(self.settle(verdict, &locate(participant, catalog.directory())));
         }
         for answer in answers {
-            is_done &= answer.await.is_ok_and(|it| it.is_settled());
+            is_done &= answer.await;
         }
         is_done.then_some(()).ok_or(Failure::Unavailable)
+    }
+
+    /// Sends a verdict now, unless the participant is gone. The future says whether the participant has confirmed.
+    fn settle(&self, verdict: Verdict, to: &Location) -> Option<BoxFuture<'static, bool>> {
+        Some(match *to {
+            Location::Partition(event_loop, group) => {
+                let request = log::Request::Routed(group, Routed::Settle(verdict));
+                self.ask_partitions(event_loop, request)
+                    .map(|it| it == Ok(log::Reply::Settled))
+                    .boxed()
+            }
+            Location::Coordinator(event_loop, shard) => {
+                let call = AskCoordinator(Request::for_shard(shard, Command::Settle(verdict)));
+                self.call_shard(event_loop, call).map(|it| it == Ok(Reply::Done(()))).boxed()
+            }
+            Location::Deleted | Location::Unknown => return None,
+        })
+    }
+
+    /// Asks a participant for its stored outcome now, unless it is gone. The future gives an answer for `verdict_after`.
+    fn recall(
+        &self,
+        ticket: Ticket,
+        of: &Location,
+    ) -> Option<BoxFuture<'static, Option<Option<bool>>>> {
+        Some(match *of {
+            Location::Partition(event_loop, group) => {
+                let request = log::Request::Routed(group, Routed::Recall(ticket));
+                Box::pin(self.ask_partitions(event_loop, request).map(|reply| match reply {
+                    Ok(log::Reply::Recalled(outcome)) => Some(outcome),
+                    _ => None,
+                }))
+            }
+            Location::Coordinator(event_loop, shard) => {
+                let call = AskCoordinator(Request::for_shard(shard, Command::Recall(ticket)));
+                Box::pin(self.call_shard(event_loop, call).map(|reply| match reply {
+                    Ok(Reply::Verdict(verdict)) => Some(Some(verdict.commits)),
+                    Ok(Reply::Pending(())) => Some(None),
+                    _ => None,
+                }))
+            }
+            Location::Deleted | Location::Unknown => return None,
+        })
+    }
+}
+
+fn locate(participant: &Participant, directory: &Directory) -> Location {
+    let shards = match participant.is_partition() {
+        false => directory.coordinators(),
+        true => match directory.topics().find(|it| it.serial == participant.serial) {
+            Some(topic) => &topic.shards[..],
+            None if directory.topics_created() >= participant.serial => return Location::Deleted,
+            None => return Location::Unknown,
+        },
+    };
+    let Some(shard) = shards.get(participant.index as usize) else { return Location::Unknown };
+    match participant.is_partition() {
+        true => Location::Partition(directory.event_loop_of(shard), shard.group()),
+        false => Location::Coordinator(directory.event_loop_of(shard), participant.index),
     }
 }

@@ -12,7 +12,6 @@ mod config;
 mod durable;
 pub mod eventual;
 pub mod exports;
-pub mod kafka;
 mod node;
 mod requests;
 

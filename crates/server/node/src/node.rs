@@ -17,12 +17,14 @@ use quorate_engine::{AnyEngine, EngineError};
 use quorate_etcd_keyspace::client::AwaitParcel;
 use quorate_etcd_keyspace::{Progress, RangeShard, Ranges, RangesRequest};
 use quorate_kafka_groups::{self as groups, Coordinators};
-use quorate_kafka_log::{Partitions, Volume};
+use quorate_kafka_keyspace::hosting as kafka;
+use quorate_kafka_log::{Partition, Partitions, Volume};
 use quorate_kv::request::Level;
 use quorate_multiraft::activity::Observer;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::{
-    Context, EVENTUAL, Envelope, Groups, Host, Notice, ROOT, Record, Timer, Volumes, care, member,
+    Context, EVENTUAL, Envelope, Groups, Host, Notice, ROOT, Record, Replica, Timer, Volumes, care,
+    member,
 };
 use quorate_raft::Raft;
 use quorate_redis_duties::SlotCommand;
@@ -94,6 +96,26 @@ impl Node {
     /// All replicas of etcd shards.
     pub fn range_shards(&self) -> impl Iterator<Item = (GroupId, &RangeShard)> {
         self.models.ranges.shards.iter()
+    }
+
+    /// The replica of a partition.
+    pub fn partition(&self, group: GroupId) -> Option<&Replica<Partition>> {
+        self.models.partitions.shards.get(group)
+    }
+
+    /// All replicas of partitions.
+    pub fn partitions(&self) -> impl Iterator<Item = (GroupId, &Replica<Partition>)> {
+        self.models.partitions.shards.iter()
+    }
+
+    /// The replica of a coordinator.
+    pub fn coordinator(&self, group: GroupId) -> Option<&groups::GroupShard> {
+        self.models.coordinators.shards.get(group)
+    }
+
+    /// All replicas of coordinators.
+    pub fn coordinators(&self) -> impl Iterator<Item = (GroupId, &groups::GroupShard)> {
+        self.models.coordinators.shards.iter()
     }
 
     /// The Raft members of all replicas.
@@ -236,7 +258,7 @@ impl Models {
             Timer::Tick => {
                 self.run(cx);
                 self.slots.tick(cx);
-                self.tick_kafka(cx);
+                kafka::tick(&mut self.partitions, cx);
                 self.ranges.tick(self.roots.0.get(&ROOT), cx);
                 self.eventual.tick(cx);
             }
@@ -289,7 +311,7 @@ impl Models {
             let Some((id, questions)) = self.slots.begin_census(cx) else { break };
             self.answers.push((id, AwaitQuestions::answer(questions)));
         }
-        self.run_kafka(cx);
+        kafka::run(&mut self.partitions, &mut self.coordinators, &mut self.answers, cx);
         self.run_eventual(cx);
     }
 }

@@ -4,6 +4,7 @@ use quorate_core::{GroupId, RequestId};
 use quorate_duties::call::{Dispatch, Payload};
 use quorate_etcd_keyspace::RangesRequest;
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
+use quorate_kafka_keyspace::hosting as kafka;
 use quorate_kv::request::Command;
 use quorate_multiraft::EVENTUAL;
 use quorate_multiraft::directory::Directory;
@@ -119,7 +120,7 @@ impl Models {
         }
         let mut call = Dispatch::Open(call);
         self.call_slots(id, &mut call, cx);
-        call.on(|request| self.ask_kafka(id, request, cx));
+        kafka::call(&mut self.partitions, &mut self.coordinators, id, &mut call, cx);
         call.on(|request| self.ask_eventual(id, request, cx));
         self.call_ranges(id, &mut call, cx);
         self.call_loop(id, &mut call, cx);

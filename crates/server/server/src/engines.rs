@@ -17,8 +17,8 @@ use quorate_core::GroupId;
 use quorate_engine::{
     AnyEngine, Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine,
 };
+use quorate_kafka_keyspace::log::{Folders, Volume};
 use quorate_node::directory::{Kind, RANGE_GROUPS};
-use quorate_node::kafka::log::{Folders, Volume};
 use quorate_node::{DEFAULT_GROUP, Fill, Node, VolumeFactory};
 use quorate_runtime::Metrics;
 use quorate_runtime::tasks;

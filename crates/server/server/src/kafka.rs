@@ -15,14 +15,15 @@ use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
 use quorate_frontend::vitals::Vitals;
-use quorate_kafka_keyspace::KafkaClient;
+use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
+use quorate_kafka_keyspace::{KafkaClient, verdicts};
 use quorate_kv::store::AuthTable;
 use quorate_node::error::Error;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::auth_cache::AuthCache;
-use crate::config::Config;
+use crate::config::{Config, HttpUrl};
 use crate::console::KafkaView;
 use crate::node_users::NodeUsers;
 
@@ -108,4 +109,15 @@ fn log(Audited { method, user, object, outcome }: &Audited) {
         Some(_) => change.log_executed(audit::Outcome::default()),
         None => change.log_refused("UNCERTAIN", &"the change may have happened"),
     }
+}
+
+/// Starts the duties that every node has for Kafka. The result says whether the node has yet to register as a broker.
+pub(crate) fn start_duties(config: &Config, node: &NodeClient) -> impl Fn() -> bool + use<> {
+    let address =
+        config.kafka.as_ref().and_then(|it| format!("http://{}", it.advertised).parse().ok());
+    let (event_loops, has_zone) = (config.event_loops, !config.zone.is_empty());
+    let settings =
+        |HttpUrl { host, port, .. }| BrokerSettings { host, port, event_loops, has_zone };
+    verdicts::start(node);
+    brokers::start(node, address.map(settings))
 }

@@ -324,7 +324,7 @@ async fn run(
     tasks::spawn("clock", clocks::run(client.local(), vitals.clone()));
     let (local, mut peer_services) = (client.local(), PeerServices::default());
     quorate_duties::tickets::serve(&client, &mut peer_services);
-    let awaits_broker = crate::brokers::start(&config, &client, node_identity.node());
+    let awaits_broker = kafka::start_duties(&config, &client);
     readiness::start(client.local(), vitals.clone(), !ports.redis.is_empty(), awaits_broker);
     tasks::spawn(
         "ready message",
@@ -389,12 +389,13 @@ async fn run(
         ranges::keep(client.clone(), config.shards, config.event_loops, !config.zone.is_empty()),
     );
     tasks::spawn("zone risks", zones::log_risks(client.clone(), !config.zone.is_empty()));
-    let feeds: Arc<dyn ApiMetrics> = Arc::new(quorate_feed::start(&client, me, of_feeds));
+    let feeds: Arc<dyn ApiMetrics> = Arc::new(quorate_feed::start(&client, of_feeds));
     let agent = Agent::start(&client, me, config.consul);
     let (face, services) =
         crate::consul::attach(face, &config, (agent.clone(), cluster), &auth, &stopped);
     let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, vitals.clone()));
-    let transactions = Some(crate::kafka_transactions::start(&client) as _);
+    let transactions =
+        Some(client.state::<quorate_kafka_keyspace::verdicts::TransactionCounts>() as _);
     let face = face.with_api_metrics(transactions.filter(|_| config.kafka.is_some()));
     let kafka =
         kafka::serve(ports.kafka, &config, connections_max, node, users, &stopped, &mut faces);

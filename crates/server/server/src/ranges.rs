@@ -14,8 +14,6 @@ use quorate_node::service::Role;
 use quorate_tls::LogThrottle;
 use tracing::{info, warn};
 
-use crate::zones;
-
 /// How often the shards are looked at, and how often a node that waits for them looks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const WAIT_EVERY: Duration = Duration::from_millis(100);
@@ -38,7 +36,7 @@ pub(crate) async fn keep(client: NodeClient, wanted: u32, event_loops: u32, has_
             Some(shards) if !shards.is_empty() => tell(&mut known, shards, &throttle),
             Some(_) if is_waiting => {
                 if has_zone {
-                    zones::await_all(&client).await;
+                    client.await_zones().await;
                 }
                 begin(&client, wanted, level, looks == PATIENCE).await;
             }

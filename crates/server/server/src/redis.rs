@@ -38,7 +38,7 @@ use crate::console::RedisView;
 use crate::redis_leaderships::Leaderships;
 use crate::shard_log::ShardLog;
 use crate::standalone::Standalone;
-use crate::{redis_audit, redis_start, redis_users, zones};
+use crate::{redis_audit, redis_start, redis_users};
 
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -188,7 +188,7 @@ impl NodeKeyspace {
         let mut shards = SlotsClient(&self.client).shards().await?;
         if shards.is_empty() {
             if self.has_zone {
-                zones::await_all(&self.client).await;
+                self.client.await_zones().await;
             }
             // Another node may be faster, or the cluster may have no leader yet. It is tried again.
             if let Err(error) = SlotsClient(&self.client).create(self.first_shards, 0).await {

@@ -1,30 +1,14 @@
-//! Waits for the zones of a new cluster, and logs the zones that the cluster cannot afford to lose.
+//! Logs the zones that the cluster cannot afford to lose.
 
 use std::time::Duration;
 
 use quorate_frontend::node_client::NodeClient;
 use quorate_node::levels::KEYSPACES;
 use quorate_node::topology::{MemberLoad, ZoneRisk};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::{info, warn};
 
-/// How long the first shards wait for the zones. Some members may have none, and the balancer corrects a poor start.
-const ZONES_WITHIN: Duration = Duration::from_secs(2);
-const POLL_EVERY: Duration = Duration::from_millis(50);
 const CHECK_EVERY: Duration = Duration::from_secs(10);
-
-/// Gives all members a moment to record their zones, which they can only do once the cluster has reached the level.
-pub(crate) async fn await_all(client: &NodeClient) {
-    let all_known = async {
-        while client.status().await.is_ok_and(|status| status.level >= KEYSPACES)
-            && let Ok(known) = client.members(false).await
-            && known.members.iter().any(|member| member.info.zone.is_empty())
-        {
-            sleep(POLL_EVERY).await;
-        }
-    };
-    let _ = timeout(ZONES_WITHIN, all_known).await;
-}
 
 /// Runs until the node stops. Risks are logged once two checks in a row agree, so not while the balancer removes them.
 pub(crate) async fn log_risks(client: NodeClient, has_zone: bool) {

@@ -243,8 +243,14 @@ pub(crate) fn run(
         Addition::Eventual => {
             parts.with(EventualClients::new(plan, Default::default(), false).after_shards())
         }
-        Addition::Feeds => kafka::Setting::of_feeds(harm_max(seed).min(Harm::Errors))
-            .install(&mut testbed, parts.with(Feeds::new(plan, machines, mutants))),
+        Addition::Feeds => {
+            let harm = harm_max(seed).min(Harm::Errors);
+            let topics = match seed % 4 {
+                1 => kafka::Setting::complete(seed, harm),
+                _ => kafka::Setting::of_feeds(harm),
+            };
+            topics.install(&mut testbed, parts.with(Feeds::new(plan, mutants)))
+        }
         Addition::None | Addition::Tasks => parts,
     };
     testbed.run(parts, &|config| {

@@ -74,6 +74,8 @@ pub enum Focus {
     Death,
     /// Transactions over two partitions and a group's offsets, on disks that fail.
     Transactions,
+    /// One transaction whose coordinator is recovered from a replica without the commit, without other faults.
+    LostVerdict,
 }
 
 impl Setting {
@@ -96,6 +98,14 @@ impl Setting {
             group: Some(if harm_max == Harm::None { Scenario::Steady } else { Scenario::Churn }),
             sends_chunks_singly: rng.below(2) == 0,
         }
+    }
+
+    /// As [`Setting::draw`], but always with topics, a group and transactions. Feeds may run beside them without [`Harm::Rot`].
+    pub(crate) fn complete(seed: u64, harm_max: Harm) -> Self {
+        let mut setting = Setting::draw(seed, harm_max);
+        setting.policies.retain(Policy::is_plain);
+        setting.policies.extend(Policy::TRANSACTED);
+        setting
     }
 
     /// For a run whose only topics are those of change feeds.
@@ -182,18 +192,24 @@ impl Focus {
         let is_calm = match self {
             Focus::Partitions | Focus::LargePartitions => false,
             Focus::Churn | Focus::Transactions => seed % 4 == 3,
-            Focus::Failovers | Focus::Death => true,
+            Focus::Failovers | Focus::Death | Focus::LostVerdict => true,
         };
         let calm = Plan { replay: plan.replay.clone(), ..Plan::calm(seed, &plan.bounds) };
         let mut testbed = Testbed::new(if is_calm { &calm } else { plan }, 1, LEVEL);
-        let parts = setting.install(&mut testbed, Ensemble::default());
+        let parts = if self == Focus::LostVerdict {
+            let scenario = Transactions::of_lost_verdict(testbed.machines, mutants);
+            setting.install_without_clients(&mut testbed, Ensemble::of(scenario), false)
+        } else {
+            setting.install(&mut testbed, Ensemble::default())
+        };
         testbed.run(parts, &|config| {
             let raft = &mut config.raft;
             raft.election_timeout = Duration::from_millis([500, 200][(seed % 2) as usize]);
             raft.heartbeat_interval = raft.election_timeout / 5;
             raft.entries_kept = [0, 3, 30][(seed % 3) as usize];
             raft.mutants = mutants;
-            config.slot_shards_sleep_after = (seed % 5 < 2).then_some(1);
+            config.slot_shards_sleep_after =
+                (seed % 5 < 2 && self != Focus::LostVerdict).then_some(1);
             config.flush_entries = 1 + seed % 7;
             config.log_bytes_max = (32 << 10) * setting.scale as u64;
             setting.configure(config);
@@ -211,8 +227,9 @@ impl Focus {
             Focus::Failovers => group(Scenario::Failovers),
             Focus::Death => group(Scenario::Death),
             Focus::Transactions => (Policy::TRANSACTED.into(), 1, Harm::Errors, None),
+            Focus::LostVerdict => (Policy::TRANSACTED.into(), 1, Harm::None, None),
         };
-        let coordinators = if self == Focus::Transactions { 2 } else { 1 };
+        let coordinators = if policies.contains(&Policy::Transacted) { 2 } else { 1 };
         Setting { policies, scale, harm, coordinators, group, sends_chunks_singly: true }
     }
 }

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use quorate_core::GroupId;
+use quorate_kafka_keyspace::{AskCoordinator, AskPartitions, log};
 use quorate_kafka_wire::batch::BatchHeader;
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyRange, Operation, PutRequest, Query, RangeEnd, Response,
     TxnRequest,
 };
 use quorate_kv::wire;
-use quorate_node::kafka::{KafkaRequest, log};
 use quorate_node::service::{
     Member, MemberChange, Members, NodeRequest, NodeResponse, RequestBody,
 };
@@ -122,7 +122,10 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
             (Some(SlotCommand { slot, command, .. }), _) => {
                 format!("slot {slot}: {command:?}").into()
             }
-            (_, Some(request)) => kafka(request).into(),
+            (_, Some(AskPartitions { request, .. })) => partitions(request).into(),
+            _ if let Some(AskCoordinator(request)) = call.get() => {
+                format!("{}: {:?}", request.group, request.command).into()
+            }
             _ => abridged(call),
         },
         RequestBody::SetReplicas { keyspace, replicas } => {
@@ -140,9 +143,9 @@ fn abridged(payload: &quorate_duties::call::Payload) -> Label {
     format!("{payload:?}").chars().take(400).collect::<String>().into()
 }
 
-fn kafka(request: &KafkaRequest) -> String {
+fn partitions(request: &log::Request) -> String {
     match request {
-        KafkaRequest::Partition { request: log::Request::Partition(group, command), .. } => {
+        log::Request::Partition(group, command) => {
             let log::Command::Append(batch) = command else {
                 return format!("{group} {command:?}");
             };
@@ -162,9 +165,7 @@ fn kafka(request: &KafkaRequest) -> String {
                 Err(_) => format!("{group} append of {} bytes", batch.len()),
             }
         }
-        KafkaRequest::Partition { request, .. } => format!("{request:?}"),
-        KafkaRequest::Coordinator(request) => format!("{}: {:?}", request.group, request.command),
-        KafkaRequest::Leaders(_) | KafkaRequest::Unfinished { .. } => {
+        _ => {
             format!("{request:?}")
         }
     }

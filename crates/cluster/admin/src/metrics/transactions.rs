@@ -1,29 +1,17 @@
 //! The metrics of Kafka's transactions. Each node counts those of the coordinators that it leads, so they add up.
 
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 
 use prometheus_client::encoding::DescriptorEncoder;
-use quorate_kafka_groups::transactions::Census;
+use quorate_kafka_keyspace::verdicts::TransactionCounts;
 
 use super::ApiMetrics;
 use super::encode::{counter, gauge};
 
-/// The families `quorate_kafka_transaction…`.
-#[derive(Debug, Default)]
-pub struct TransactionMetrics(Mutex<Census>);
-
-impl TransactionMetrics {
-    /// Replaces the values.
-    pub fn set(&self, census: Census) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = census;
-    }
-}
-
-impl ApiMetrics for TransactionMetrics {
+impl ApiMetrics for TransactionCounts {
     #[rustfmt::skip]
     fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let it = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let it = self.get();
         for (name, value, help) in [
             ("quorate_kafka_transactional_ids", it.ids, "Transactional ids of the coordinators that this node leads"),
             ("quorate_kafka_transactions_ongoing", it.ongoing, "Transactions that are not decided"),

@@ -11,6 +11,7 @@ use quorate_kv::error::Error as StoreError;
 use quorate_multiraft::RootState;
 use quorate_multiraft::directory::{Directory, Placement, PlacementChange};
 use quorate_root::error::Error;
+use quorate_root::levels::KEYSPACES;
 use quorate_root::topology::Topology;
 
 use crate::LocalNode;
@@ -23,6 +24,9 @@ const PAUSE_MS_MAX: u64 = 20;
 /// How long a linearizable read waits for a replica of root that is slow to apply its log, and how often it checks.
 const APPLIED_WITHIN: Duration = Duration::from_secs(5);
 const APPLIED_CHECK_EVERY: Duration = Duration::from_millis(5);
+/// How long the first shards wait for the zones. Some members may have none, and the balancer corrects a poor start.
+const ZONES_WITHIN: Duration = Duration::from_secs(2);
+const ZONES_CHECK_EVERY: Duration = Duration::from_millis(50);
 
 impl LocalNode {
     /// The directory, members and level: with every change that was acknowledged before, or as far as this node knows.
@@ -48,6 +52,19 @@ impl LocalNode {
     /// The members' zones and loads and the keyspaces, as far as the node knows.
     pub async fn topology(&self) -> Result<Topology, Error> {
         self.cluster(false).await.map(|it| Topology::of(&it.members, &it.directory))
+    }
+
+    /// Gives all members a moment to record their zones, which they can only do once the cluster has reached the level.
+    pub async fn await_zones(&self) {
+        let all_known = async {
+            while self.status().await.is_ok_and(|status| status.level >= KEYSPACES)
+                && let Ok(known) = self.members(false).await
+                && known.members.iter().any(|member| member.info.zone.is_empty())
+            {
+                self.sleep(ZONES_CHECK_EVERY).await;
+            }
+        };
+        self.timeout(ZONES_WITHIN, all_known).await;
     }
 
     /// Has a replica of a shard move from one node to another.

@@ -125,7 +125,7 @@ async fn list(cx: &Context, request: &ListGroupsRequest) -> Result<Vec<ListedGro
 
 /// Whether this broker gives whole lists. It fails while a client may have asked the former one.
 pub(crate) fn is_lister(cx: &Context, catalog: &Catalog) -> Result<bool, ErrorCode> {
-    match catalog.has_new_lister(LISTING_WITHIN) {
+    match catalog.has_new_lister(cx.node().uptime(), LISTING_WITHIN) {
         true => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
         false => Ok(catalog.lister == Some(cx.config().me)),
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_duties::event_loops::ClusterView;
@@ -20,7 +20,7 @@ pub struct Catalog {
     pub brokers: Vec<Broker>,
     /// The broker that answers ListGroups.
     pub lister: Option<NodeId>,
-    lister_changed_at: Option<Instant>,
+    lister_changed_at: Option<Duration>,
     /// The topics, by name.
     pub topics: BTreeMap<String, Arc<Topic>>,
     /// The coordinator shards; none until they are created.
@@ -84,7 +84,7 @@ pub struct Shard {
 }
 
 impl Catalog {
-    pub(super) fn of(cluster: ClusterView, previous: &Catalog) -> Self {
+    pub(super) fn of(cluster: ClusterView, previous: &Catalog, uptime: Duration) -> Self {
         let ClusterView { directory, members, .. } = &cluster;
         let broker = |broker: &directory::Broker| {
             let node = NodeId(broker.node);
@@ -110,7 +110,7 @@ impl Catalog {
         Catalog {
             brokers,
             lister,
-            lister_changed_at: has_changed.then(Instant::now).or(previous.lister_changed_at),
+            lister_changed_at: has_changed.then_some(uptime).or(previous.lister_changed_at),
             coordinators: directory
                 .coordinators()
                 .iter()
@@ -137,19 +137,14 @@ impl Catalog {
         self.brokers.iter().find(|broker| broker.node == node)
     }
 
-    /// Whether this node has seen another [lister](Catalog::lister) within some time.
-    pub fn has_new_lister(&self, within: Duration) -> bool {
-        self.lister_changed_at.is_some_and(|at| at.elapsed() < within)
+    /// Whether this node has seen another [lister](Catalog::lister) within some time before its present `uptime`.
+    pub fn has_new_lister(&self, uptime: Duration, within: Duration) -> bool {
+        self.lister_changed_at.is_some_and(|at| uptime.saturating_sub(at) < within)
     }
 
     /// The directory that it was made from.
     pub fn directory(&self) -> &Directory {
         &self.cluster.directory
-    }
-
-    /// The same, to keep.
-    pub fn shared_directory(&self) -> Arc<Directory> {
-        self.cluster.directory.clone()
     }
 
     /// Whether the cluster's feature level allows transactions, feeds and followed topics.
@@ -158,7 +153,7 @@ impl Catalog {
     }
 
     /// Whether it lets the participants of transactions store their verdicts.
-    pub(super) fn stores_verdicts(&self) -> bool {
+    pub(crate) fn stores_verdicts(&self) -> bool {
         self.cluster.level >= quorate_root::levels::KAFKA_VERDICTS.0
     }
 

@@ -10,7 +10,6 @@ use quorate_duties::event_loops::ClusterView;
 use quorate_multiraft::directory::{Directory, NewTopic, TopicRefusal};
 use quorate_root::error::Error;
 use quorate_root::levels::{KAFKA, REPLICA_COUNTS};
-use tokio::time::Instant;
 
 use super::{Topic, TopicId};
 use crate::KafkaClient;
@@ -42,7 +41,7 @@ impl From<TopicRefusal> for TopicError {
 #[derive(Debug)]
 pub(super) struct Block {
     ids: Range<u64>,
-    taken_at: Instant,
+    taken_at: Duration,
 }
 
 impl KafkaClient {
@@ -127,14 +126,14 @@ impl KafkaClient {
         // A new topic is lenient with the ids up to the floor, because they may have written to a deleted one.
         let floor = self.catalog(false).await?.cluster.directory.producer_id_floor();
         let usable = block.as_mut().filter(|it| it.ids.start > floor);
-        let usable = usable.filter(|it| it.taken_at.elapsed() < BLOCK_LIFE);
+        let usable = usable.filter(|it| self.uptime() - it.taken_at < BLOCK_LIFE);
         let id = match usable.and_then(|it| it.ids.next()) {
             Some(id) => Some(id),
             None => {
                 let take =
                     |it: &ClusterView| Ok(it.directory.take_producer_ids(self.cluster_time().0));
                 let ids = self.change_topics(false, take).await?;
-                block.insert(Block { ids, taken_at: Instant::now() }).ids.next()
+                block.insert(Block { ids, taken_at: self.uptime() }).ids.next()
             }
         };
         let used_up = Error::Unsupported("more producers; their ids are used up");
@@ -145,7 +144,7 @@ impl KafkaClient {
     ///
     /// # Errors
     /// See [`TopicError`].
-    pub async fn create_coordinators(&self, event_loops: u32) -> Result<(), TopicError> {
+    pub(crate) async fn create_coordinators(&self, event_loops: u32) -> Result<(), TopicError> {
         self.change(|ClusterView { directory, members, level }| {
             if *level < KAFKA.0 {
                 return Err(TopicError::NotReady);
@@ -165,7 +164,7 @@ impl KafkaClient {
     ///
     /// # Errors
     /// See [`TopicError`].
-    pub async fn register_broker(
+    pub(crate) async fn register_broker(
         &self,
         node: NodeId,
         address: (&str, u16),
@@ -180,7 +179,7 @@ impl KafkaClient {
     ///
     /// # Errors
     /// See [`TopicError`].
-    pub async fn close_broker(&self, node: NodeId) -> Result<(), TopicError> {
+    pub(crate) async fn close_broker(&self, node: NodeId) -> Result<(), TopicError> {
         self.change(|cluster| Ok((cluster.directory.close_broker(node), ()))).await
     }
 

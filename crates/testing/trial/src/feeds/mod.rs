@@ -1,4 +1,4 @@
-//! Change feeds: the relays and duties of `quorate-feed-relay`, on the machines of a simulated cluster.
+//! Change feeds: the supervisor, relays and duties of `quorate-feed`, on the machines of a simulated cluster.
 //!
 //! Each keyspace has a feed that must never stop, and one with a tight bound. Relays are dropped at any moment, run twice, and
 //! pause, so that backlogs meet splits and compactions. [`judge`] adds them to the run of [`database`] with the same seed, in
@@ -9,10 +9,8 @@
 //! | `workload.rs` | the feeds, their tasks, and the clients |
 //! | `ending.rs` | the checks of the cluster, and the stages after healing |
 //! | `rules.rs` | what a topic must hold |
-//! | `host.rs` | runs the tasks |
 
 mod ending;
-mod host;
 mod rules;
 mod workload;
 
@@ -48,7 +46,7 @@ pub fn judge_alone(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     let mut testbed = Testbed::new(plan, 1, LEVEL);
     let machines = testbed.machines;
     let parts = Ensemble::of(SlotTrial::new(20, 3, None, machines))
-        .with(Feeds::new(plan, machines, mutants).alone(is_calm));
+        .with(Feeds::new(plan, mutants).alone(is_calm));
     let topics = kafka::Setting::of_feeds(if is_calm { Harm::None } else { Harm::Errors });
     let parts = topics.install(&mut testbed, parts);
     testbed.run(parts, &|config| {

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use quorate_kafka_keyspace::log::Partition;
 use quorate_kafka_wire::batch::{self, Records};
-use quorate_node::kafka::log::Partition;
 use serde_json::Value;
 
 /// What the names of the counters begin with.

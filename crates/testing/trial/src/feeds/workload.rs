@@ -1,10 +1,12 @@
 //! Creates the feeds, runs their tasks, and writes to their keys.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use quorate_core::{GroupId, Mutants, NodeId, RequestId, UnixMillis};
-use quorate_feed_relay::{Host, duties, relay};
+use quorate_core::{Mutants, NodeId, RequestId, UnixMillis};
+use quorate_duties::LocalNode;
+use quorate_kafka_keyspace::{AskPartitions, KafkaClient};
 use quorate_kv::request::{
     Command, CompactRequest, LeaseId, Operation, PutRequest, Response, TxnRequest,
 };
@@ -14,34 +16,34 @@ use quorate_node::levels::KAFKA_TRANSACTIONS;
 use quorate_node::ranges::RangesRequest;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
-use quorate_raft::{Membership, Raft};
 use quorate_redis::command::{Expiry, Set, SetCondition};
 use quorate_redis::{Reply, Slot};
 use quorate_redis_duties::SlotCommand;
 use quorate_redis_duties::SplitSlots;
-use quorate_sim::{Clients, Cluster, Machines, Plan, Rng, Workload};
+use quorate_sim::{Clients, Cluster, Plan, Rng, Workload};
 
 use super::ending::Stage;
-use super::host::{Executor, Machine};
 use super::rules::{Acknowledged, COUNTERS};
+use crate::duties::{Duties, lock};
 use crate::ensemble::Part;
 use crate::{members, slots};
 
 /// Separates these draws from all others of the seed.
 const PURPOSE: u64 = 0x0066_6565_6473;
-/// The tokens of the wake-ups. The executor has all others.
+/// The tokens of the wake-ups. The duties have all others.
 const LOOK: u64 = 0;
 const WRITE: u64 = 1;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// No Redis shard is split here once there are so many.
 const SHARDS_MAX: usize = 6;
+/// A node gives a request up only after seconds of faults. So one in so many requests to shards fails immediately.
+const REQUESTS_PER_FAILURE: u64 = 20;
 const PREFIX: &str = "feed:";
 /// The hash tags of the keys. Shards are often split at these.
 pub(super) const TAGS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 /// See the module.
 pub(crate) struct Feeds {
-    machines: Machines,
     pub(super) feeds: Vec<Planned>,
     pub(super) stage: Stage,
     /// Whether no other part keeps shards awake, or makes their stores fail.
@@ -53,11 +55,23 @@ pub(crate) struct Feeds {
     pub(super) unsettled: Option<String>,
     /// The newest that any node has had.
     pub(super) directory: Directory,
-    tasks: Executor<Job>,
+    duties: Duties,
+    placement: Arc<Mutex<TaskPlacement>>,
+    /// The operator's tasks on each machine. A task holds the strong reference until it ends.
+    jobs: BTreeMap<(NodeId, Job), Weak<()>>,
     /// When etcd's keys are put into shards, if ever.
     sharded_at: Option<Duration>,
     /// The unanswered writes: their keys, and the feeds that had started before.
     pub(super) writes: BTreeMap<RequestId, (String, Vec<bool>)>,
+}
+
+/// Decides where the supervisors run their tasks. A task is named by its topic, and the duties of root's leader by none.
+#[derive(Default)]
+struct TaskPlacement {
+    is_healed: bool,
+    /// The topics that have no relay now.
+    paused: BTreeSet<&'static str>,
+    machines: BTreeMap<Option<String>, BTreeSet<NodeId>>,
     second_relays: u64,
 }
 
@@ -80,9 +94,26 @@ pub(super) struct Planned {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
     Create(usize),
-    Relay(usize),
-    Duties,
+
     Compact,
+}
+
+impl TaskPlacement {
+    /// Runs each task where production does. While faults strike, tasks also linger, run elsewhere, and are dropped.
+    fn runs_on(&mut self, node: &LocalNode, topic: Option<&str>, is_leader: bool) -> bool {
+        let machines = self.machines.entry(topic.map(Into::into)).or_default();
+        let was_running = machines.remove(&node.me());
+        let runs = match node.random() % 40 {
+            _ if topic.is_some_and(|it| self.paused.contains(it)) => false,
+            _ if self.is_healed => is_leader,
+            0 => !is_leader,
+            1..12 => is_leader,
+            _ => is_leader || was_running,
+        };
+        machines.extend(runs.then(|| node.me()));
+        self.second_relays += u64::from(topic.is_some() && runs && machines.len() > 1);
+        runs
+    }
 }
 
 impl Planned {
@@ -93,7 +124,7 @@ impl Planned {
 }
 
 impl Feeds {
-    pub(crate) fn new(plan: &Plan, machines: Machines, mutants: Mutants) -> Self {
+    pub(crate) fn new(plan: &Plan, mutants: Mutants) -> Self {
         let (mut rng, faults_end) =
             (Rng::for_purpose(plan.replay.seed, PURPOSE), plan.bounds.safety);
         let kinds = [
@@ -120,8 +151,8 @@ impl Feeds {
             acknowledged: Acknowledged::default(),
             records: 0,
         });
+        let placement = Arc::<Mutex<TaskPlacement>>::default();
         Feeds {
-            machines,
             feeds: feeds.into(),
             stage: Stage::Loaded,
             is_alone: false,
@@ -129,11 +160,12 @@ impl Feeds {
             violation: None,
             unsettled: Some("no feed is created".into()),
             directory: Directory::default(),
-            tasks: Executor::new(machines, mutants),
+            duties: supervisors(mutants, placement.clone()),
+            placement,
+            jobs: BTreeMap::new(),
             sharded_at: (rng.below(2) == 0)
                 .then(|| rng.duration(&(Duration::ZERO..faults_end / 2))),
             writes: BTreeMap::new(),
-            second_relays: 0,
         }
     }
 
@@ -193,18 +225,14 @@ impl Feeds {
     fn operate(&mut self, clients: &mut Clients<'_, Node>) {
         let (machine, now) = (clients.any_machine(), clients.now().since_start());
         let node = clients.cluster().state(machine).filter(|it| it.level() >= KAFKA_TRANSACTIONS);
-        let Some(root) = node.and_then(|it| it.shard(DEFAULT_GROUP)) else { return };
-        let members = root.raft().committed_membership().clone();
-        if self.directory.is_empty() || self.directory.coordinators().is_empty() {
+        if node.is_none() || self.directory.is_empty() || self.directory.coordinators().is_empty() {
             return;
         }
-        for (place, planned) in self.feeds.iter().enumerate() {
+        for place in 0..self.feeds.len() {
+            let planned = &self.feeds[place];
             if now >= planned.created_at && planned.in_directory(&self.directory).is_none() {
-                let (topic, feed, members) =
-                    (planned.topic, planned.feed.clone(), (*members).clone());
-                self.tasks.start(machine, Job::Create(place), |host| {
-                    create(host, (topic, place), feed, members)
-                });
+                let (topic, feed) = (planned.topic, planned.feed.clone());
+                self.begin(machine, Job::Create(place), |node| create(node, topic, feed));
             }
         }
         if clients.is_healed() {
@@ -225,11 +253,7 @@ impl Feeds {
             }
         }
         let request = match clients.rng().below(20) {
-            0..4 => {
-                return self.tasks.start(machine, Job::Compact, |host| async move {
-                    compact(&host).await.unwrap_or(())
-                });
-            }
+            0..4 => return self.begin(machine, Job::Compact, compact),
             _ if self.sharded_at.is_none_or(|at| now < at) => return,
             _ if self.directory.ranges().is_empty() => {
                 RangesRequest::Begin { shards: 1, replicas: TOPIC_REPLICAS }
@@ -242,60 +266,34 @@ impl Feeds {
         ask(machine, request.into(), clients);
     }
 
-    /// Runs each task where production does. While faults strike, tasks also linger, run elsewhere, and are dropped.
-    fn supervise(&mut self, clients: &mut Clients<'_, Node>) {
+    /// Starts a task of the operator, unless the machine has that task in flight.
+    fn begin<F: Future + Send + 'static>(
+        &mut self,
+        machine: NodeId,
+        job: Job,
+        work: impl FnOnce(KafkaClient) -> F,
+    ) {
+        let running = self.jobs.entry((machine, job)).or_default();
+        if let Some(node) = self.duties.node(machine).filter(|_| running.strong_count() == 0) {
+            let (work, alive) = (work(KafkaClient::new(node)), Arc::new(()));
+            *running = Arc::downgrade(&alive);
+            node.spawn("feed operator", async move { (work.await, alive) });
+        }
+    }
+
+    fn pause_relays(&mut self, clients: &mut Clients<'_, Node>) {
         let (now, is_healed) = (clients.now().since_start(), clients.is_healed());
         for planned in &mut self.feeds {
             if clients.rng().below(20) == 0 {
                 planned.paused_until = now + clients.rng().duration(&(LOOK_EVERY..20 * LOOK_EVERY));
             }
         }
-        for machine in clients.machines() {
-            let mut jobs = vec![(
-                Job::Duties,
-                None,
-                leads(DEFAULT_GROUP, machine, self.machines, &clients.cluster()),
-            )];
-            let Some(directory) = clients.cluster().state(machine).map(Node::directory) else {
-                continue;
-            };
-            for (place, planned) in self.feeds.iter().enumerate() {
-                let is_paused = (now < planned.paused_until && !is_healed)
-                    || planned.abandoned_at.is_some_and(|at| now > at);
-                let feed = planned
-                    .in_directory(directory)
-                    .filter(|it| it.is_live() && it.start.is_some() && !is_paused);
-                let first = directory.topic(planned.topic).and_then(|it| it.shards.first());
-                match feed.zip(first) {
-                    Some((feed, first)) => {
-                        let is_here =
-                            leads(first.group(), machine, self.machines, &clients.cluster());
-                        jobs.push((Job::Relay(place), Some(feed.clone()), is_here));
-                    }
-                    None => self.tasks.end(machine, Job::Relay(place)),
-                }
-            }
-            for (job, feed, is_here) in jobs {
-                let is_wanted = match clients.rng().below(40) {
-                    _ if is_healed => is_here,
-                    0 => !is_here,
-                    1..12 => is_here,
-                    _ if is_here => true,
-                    _ => continue,
-                };
-                match feed {
-                    _ if !is_wanted => self.tasks.end(machine, job),
-                    Some(feed) => self
-                        .tasks
-                        .start(machine, job, |host| async move { relay(&host, &feed).await }),
-                    None => self
-                        .tasks
-                        .start(machine, job, |host| async move { duties::run(&host).await }),
-                }
-            }
-        }
-        self.second_relays +=
-            (0..self.feeds.len()).filter(|it| self.tasks.count(Job::Relay(*it)) > 1).count() as u64;
+        let is_paused = |it: &&Planned| {
+            (now < it.paused_until && !is_healed) || it.abandoned_at.is_some_and(|at| now > at)
+        };
+        let mut placement = lock(&self.placement);
+        placement.paused = self.feeds.iter().filter(is_paused).map(|it| it.topic).collect();
+        placement.is_healed = is_healed;
     }
 }
 
@@ -324,8 +322,7 @@ impl Part for Feeds {
                 "runs in which a feed put a compaction off",
                 u64::from(self.directory.deferred_compaction() > 0),
             ),
-            ("retries of relays", self.tasks.retries()),
-            ("moments with two relays of a feed", self.second_relays),
+            ("moments with two relays of a feed", lock(&self.placement).second_relays),
         ]
     }
 }
@@ -334,6 +331,11 @@ impl Workload<Node> for Feeds {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
         clients.wake_after(LOOK_EVERY, LOOK);
         clients.wake_after(LOOK_EVERY, WRITE);
+        self.duties.start(clients);
+    }
+
+    fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
+        self.duties.booted(node, clients);
     }
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
@@ -344,7 +346,7 @@ impl Workload<Node> for Feeds {
                     self.directory = directory;
                 }
                 self.operate(clients);
-                self.supervise(clients);
+                self.pause_relays(clients);
                 match self.check(clients) {
                     Ok(unsettled) => self.unsettled = unsettled,
                     Err(violation) => self.violation = Some(violation),
@@ -356,21 +358,20 @@ impl Workload<Node> for Feeds {
                 let pause = Duration::from_micros(clients.rng().below(50_000));
                 clients.wake_after(pause, WRITE);
             }
-            token => self.tasks.on_timer(token),
+            token => self.duties.wake(token, clients),
         }
-        self.tasks.run(clients);
+        self.duties.run(clients);
     }
 
     fn reply(
         &mut self,
-        _: NodeId,
+        node: NodeId,
         id: RequestId,
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
         let Some((key, started)) = self.writes.remove(&id) else {
-            self.tasks.on_reply(id, response);
-            return self.tasks.run(clients);
+            return self.duties.reply(node, id, response, clients);
         };
         let (is_redis, count) = match response {
             _ if let Some(Ok(Reply::Integer(count))) = response.reply::<SlotCommand>() => {
@@ -388,9 +389,15 @@ impl Workload<Node> for Feeds {
         }
     }
 
-    fn crashed(&mut self, node: NodeId, orphans: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {
+    fn crashed(
+        &mut self,
+        node: NodeId,
+        orphans: &BTreeSet<RequestId>,
+        clients: &mut Clients<'_, Node>,
+    ) {
         self.writes.retain(|id, _| !orphans.contains(id));
-        self.tasks.on_crash(node, orphans);
+        self.duties.crashed(node, orphans, clients);
+        lock(&self.placement).machines.values_mut().for_each(|all| all.retain(|it| *it != node));
     }
 
     fn invariant(&mut self, _: NodeId, _: &Cluster<'_, Node>) -> Result<(), String> {
@@ -407,8 +414,24 @@ impl Workload<Node> for Feeds {
     }
 }
 
+fn supervisors(mutants: Mutants, placement: Arc<Mutex<TaskPlacement>>) -> Duties {
+    let mut duties = Duties::new(mutants, move |node, _| {
+        let (placement, here) = (placement.clone(), node.clone());
+        quorate_feed::supervise(node, Arc::new(|_, _| true), move |topic, is_leader| {
+            lock(&placement).runs_on(&here, topic, is_leader)
+        });
+    });
+    duties.requests_per_failure = |body| {
+        let is_to_a_shard = body.call::<AskPartitions>().is_some()
+            || body.call::<SlotCommand>().is_some()
+            || body.call::<RangesRequest>().is_some();
+        is_to_a_shard.then_some(REQUESTS_PER_FAILURE)
+    };
+    duties
+}
+
 /// As `quorate feed create`. Root's leader starts the feed if this fails to.
-async fn create(host: Machine, (name, place): (&str, usize), feed: Feed, members: Membership) {
+async fn create(node: KafkaClient, name: &'static str, feed: Feed) {
     let settings = [("retention.ms".into(), "-1".into())].into();
     let topic = NewTopic {
         name: name.into(),
@@ -416,32 +439,16 @@ async fn create(host: Machine, (name, place): (&str, usize), feed: Feed, members
         replicas: TOPIC_REPLICAS,
         settings,
     };
-    let add = |directory: &Directory| {
-        let next = directory.create_topic(&topic, [place as u8 + 1; 16], &members).ok()?;
-        Some(next.with_feed(name, &feed).ok()?.0)
-    };
-    if host.change_directory(&add).await == Ok(true)
-        && let Ok(directory) = host.directory(false).await
-        && let Some((_, feed)) = directory.feeds().find(|(topic, _)| *topic == name)
-    {
-        duties::start(&host, feed.id).await.ok();
+    if let Ok(Ok(id)) = node.add_feed(name, &feed, Some(&topic)).await {
+        quorate_feed::start_feed(&node, id).await.ok();
     }
 }
 
 /// Compacts all history, as the etcd API does.
-async fn compact(host: &Machine) -> Result<(), Error> {
-    let revision = host.status().await?.revision;
-    host.command(Command::Compact(CompactRequest { revision, physical: false })).await?;
-    if host.status().await?.compact_revision < revision {
-        host.change_directory(&|directory| directory.defer_compaction(revision.0)).await?;
-    }
-    Ok(())
-}
-
-fn leads(group: GroupId, machine: NodeId, machines: Machines, cluster: &Cluster<'_, Node>) -> bool {
-    (0..machines.loops).any(|it| {
-        members::raft(group, machines.node(machine, it), cluster).is_some_and(Raft::is_leader)
-    })
+async fn compact(node: KafkaClient) -> Result<bool, Error> {
+    let revision = node.status().await?.revision;
+    node.command(Command::Compact(CompactRequest { revision, physical: false })).await?;
+    node.follow_compaction(revision, Duration::ZERO).await
 }
 
 fn ask(machine: NodeId, body: RequestBody, clients: &mut Clients<'_, Node>) -> Option<RequestId> {

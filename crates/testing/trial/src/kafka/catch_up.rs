@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId, UnixMillis};
+use quorate_kafka_keyspace::AskPartitions;
+use quorate_kafka_keyspace::log::{Command, Request};
 use quorate_kafka_wire::batch::{Builder, Compression};
-use quorate_node::kafka::KafkaRequest;
-use quorate_node::kafka::log::{Command, Request};
 use quorate_node::levels::LEVEL;
 use quorate_node::service::NodeResponse;
 use quorate_node::{Envelope, Node};
@@ -100,7 +100,7 @@ impl CatchUp {
         let request =
             Request::Partition(group, Command::Append(builder.finish(Compression::None).into()));
         let at = UnixMillis(clients.now().0 / 1_000_000);
-        ask(leader, KafkaRequest::Partition { request, at }, clients);
+        ask(leader, AskPartitions { request, at }, clients);
         if self.received_bytes / INTERRUPTED_AFTER_BYTES > self.interruptions {
             self.interruptions += 1;
             match self.obstacle {

@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::GroupId;
+use quorate_kafka_keyspace::log::{Command, Found, Refusal, Reply, Request, Target};
 use quorate_node::Failure;
-use quorate_node::kafka::log::{Command, Found, Refusal, Reply, Request, Target};
 use quorate_sim::Rng;
 
 use super::history::{History, Sequence, records_in};

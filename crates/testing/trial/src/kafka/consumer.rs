@@ -1,7 +1,7 @@
 //! A consumer together with the API's handlers: it joins, syncs, sends heartbeats and commits.
 
 use bytes::Bytes;
-use quorate_node::kafka::groups::{
+use quorate_kafka_keyspace::groups::{
     Assignment, Command, Commit, Identity, Join, Leave, Membership, Offset, Partition, Protocol,
     Refusal, Reply, Sync,
 };

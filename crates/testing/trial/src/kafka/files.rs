@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId};
-use quorate_node::kafka::log::Folders;
+use quorate_kafka_keyspace::log::Folders;
 use quorate_node::service::NodeResponse;
 use quorate_node::{Durable, EngineError, Failure, Node};
 use quorate_sim::{Clients, Cluster, Fault, Machines, Rng, Workload};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
-use quorate_node::kafka::groups::{
+use quorate_kafka_keyspace::AskCoordinator;
+use quorate_kafka_keyspace::groups::{
     Command, Description, Fetch, GroupShard, Membership, Offset, Phase, Reply, Request,
 };
-use quorate_node::kafka::{KafkaRequest, KafkaResponse};
 use quorate_node::service::NodeResponse;
 use quorate_node::{Failure, Node};
 use quorate_raft::Index;
@@ -190,8 +190,7 @@ impl Group {
         let node = cluster.state(machine).map(Node::directory).and_then(|directory| {
             Some(loop_for(directory.coordinators().first()?, directory, self.machines, machine))
         });
-        let id =
-            node.and_then(|node| ask(node, KafkaRequest::Coordinator(request(command)), clients));
+        let id = node.and_then(|node| ask(node, AskCoordinator(request(command)), clients));
         self.open.extend(id.zip(open));
         id.is_some()
     }
@@ -354,13 +353,10 @@ impl Workload<Node> for Group {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let (Some(response), Some(open)) =
-            (response.reply::<KafkaRequest>().cloned(), self.open.remove(&id))
+        let (Some(result), Some(open)) =
+            (response.reply::<AskCoordinator>().cloned(), self.open.remove(&id))
         else {
             return;
-        };
-        let KafkaResponse::Coordinator(result) = response else {
-            panic!("a coordinator answers {response:?}")
         };
         if let Err(violation) = self.on_reply(&open, result) {
             self.violation.get_or_insert(violation);

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_duties::event_loops::Propose;
+use quorate_kafka_keyspace::GetLeaders;
+use quorate_multiraft::host::Leader;
 use quorate_node::directory::{
     COORDINATOR_KEYSPACE, COORDINATORS, Directory, Kind, ShardEntry, TOPIC_REPLICAS,
 };
-use quorate_node::kafka::{KafkaRequest, KafkaResponse, Leader};
 use quorate_node::levels::KAFKA;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
@@ -52,7 +53,7 @@ pub(super) struct Operator {
 /// Sends a request to an event loop, unless that is down.
 pub(super) fn ask(
     node: NodeId,
-    request: KafkaRequest,
+    request: impl Into<RequestBody>,
     clients: &mut Clients<'_, Node>,
 ) -> Option<RequestId> {
     clients.ask(node, NodeRequest::new(DEFAULT_GROUP, request.into()))
@@ -235,7 +236,7 @@ impl Workload<Node> for Operator {
         }
         if clients.is_healed() {
             for node in clients.cluster().nodes() {
-                ask(node, KafkaRequest::Leaders(self.groups_in(node)), clients);
+                ask(node, GetLeaders(self.groups_in(node)), clients);
             }
         }
         self.unsettled = self.unsettled(clients);
@@ -249,8 +250,7 @@ impl Workload<Node> for Operator {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let Some(response) = response.reply::<KafkaRequest>().cloned() else { return };
-        let KafkaResponse::Leaders(leaders) = response else { return };
+        let Some(leaders) = response.reply::<GetLeaders>() else { return };
         let cluster = clients.cluster();
         let is_known =
             |group| leaders.get(&group).is_some_and(|it| self.is_leader(group, *it, &cluster));

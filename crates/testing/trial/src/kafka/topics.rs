@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
+use quorate_kafka_keyspace::AskPartitions;
+use quorate_kafka_keyspace::log::Partition;
 use quorate_kafka_wire::batch;
 use quorate_multiraft::model::Storage as _;
 use quorate_node::Node;
 use quorate_node::directory::{Directory, ShardEntry};
-use quorate_node::kafka::log::Partition;
-use quorate_node::kafka::{KafkaRequest, KafkaResponse};
 use quorate_node::service::NodeResponse;
 use quorate_raft::Index;
 use quorate_sim::{Clients, Cluster, Machines, Workload};
@@ -106,7 +106,7 @@ impl Topics {
         let watched = self.partitions.get_mut(&shard.group()).expect("it is in the directory");
         let is_ending = matches!(watched.stage, Stage::Ending(_));
         for (request, asked) in watched.clients.next(clients.rng(), is_ending) {
-            let id = ask(node, KafkaRequest::Partition { request, at }, clients);
+            let id = ask(node, AskPartitions { request, at }, clients);
             self.open.extend(id.map(|id| (id, (shard.group(), asked))));
         }
     }
@@ -233,10 +233,7 @@ impl Workload<Node> for Topics {
         _: &mut Clients<'_, Node>,
     ) {
         let (group, asked) = self.open.remove(&id).expect("a request is answered once");
-        let Some(response) = response.reply::<KafkaRequest>().cloned() else {
-            panic!("{group} answers {response:?}")
-        };
-        let KafkaResponse::Partition(answer) = response else {
+        let Some(answer) = response.reply::<AskPartitions>().cloned() else {
             panic!("{group} answers {response:?}")
         };
         let watched = self.partitions.get_mut(&group).expect("it was asked");

@@ -2,38 +2,47 @@
 //!
 //! | file | what it has |
 //! |---|---|
-//! | `producer.rs` | producers together with the API's handlers, and each process's task that finishes transactions |
+//! | `producer.rs` | producers together with the API's handlers |
+//! | `lost_verdict.rs` | a scenario with the recovery of a coordinator |
 //! | `ledger.rs` | what they were told, and whether consumers agree with it |
 //! | `world.rs` | runs them as tasks in virtual time |
+//!
+//! The server's duties register the brokers and deliver the verdicts.
 //!
 //! Consumers read the replicas directly, followers too: each has a state that some leader has served.
 
 mod ledger;
+mod lost_verdict;
 mod producer;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_duties::LocalNode;
+use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
+use quorate_kafka_keyspace::groups::transactions::State;
+use quorate_kafka_keyspace::groups::{Command, Reply, Request};
+use quorate_kafka_keyspace::{AskCoordinator, AskPartitions, GetUnfinished, verdicts};
 use quorate_node::Node;
-use quorate_node::kafka::KafkaRequest;
-use quorate_node::kafka::groups::transactions::State;
-use quorate_node::kafka::groups::{Command, Reply, Request};
 use quorate_node::levels::KAFKA_TRANSACTIONS;
 use quorate_node::service::NodeResponse;
 use quorate_sim::{Clients, Cluster, Machines, Rng, Workload};
 
 use super::operator::ask;
 use super::policy::Policy;
+use crate::duties::{Duties, FIRST_TOKEN};
 use crate::ensemble::Part;
 use crate::members;
 use producer::Style;
-use world::{Call, Target, Tasks, World};
+use world::{Effect, Target, Tasks, World};
 
 /// The token of the regular look. The others are those of sleeping tasks.
 const LOOK: u64 = 0;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// One in so many requests of the duties to shards fails immediately.
+const REQUESTS_PER_FAILURE: u64 = 20;
 /// One for each task. Two tasks with the same style share a transactional id, and fence each other.
 const STYLES: [Style; 5] = [Style::New, Style::New, Style::Old, Style::Old, Style::Vanishing];
 
@@ -42,6 +51,11 @@ pub(super) struct Transactions {
     machines: Machines,
     world: World,
     tasks: Tasks,
+    duties: Duties,
+    /// Whether the scenario of [`lost_verdict`] runs in place of the producers.
+    loses_verdict: bool,
+    /// How often a recovered coordinator has given out an abort that participants had yet to confirm.
+    tentative_aborts: u64,
     has_started: bool,
     /// The requests in flight, with their numbers in the world.
     open: BTreeMap<RequestId, u64>,
@@ -53,7 +67,35 @@ impl Transactions {
     pub(super) fn new(machines: Machines) -> Self {
         let unsettled = Some("transactions cannot begin".into());
         let (world, tasks, open) = (World::new(), Tasks::default(), BTreeMap::new());
-        Transactions { machines, world, tasks, has_started: false, open, unsettled }
+        let mut duties = Duties::new(Mutants::NONE, |node, _| {
+            node.spawn("broker", become_broker(node.clone()));
+            verdicts::start(node);
+        });
+        duties.requests_per_failure = |body| {
+            let is_to_a_shard =
+                body.call::<AskPartitions>().is_some() || body.call::<AskCoordinator>().is_some();
+            is_to_a_shard.then_some(REQUESTS_PER_FAILURE)
+        };
+        Transactions {
+            machines,
+            world,
+            tasks,
+            duties,
+            loses_verdict: false,
+            tentative_aborts: 0,
+            has_started: false,
+            open,
+            unsettled,
+        }
+    }
+
+    /// The scenario starts the delivery of verdicts itself.
+    pub(super) fn of_lost_verdict(machines: Machines, mutants: Mutants) -> Self {
+        let mut part = Transactions::new(machines);
+        part.duties =
+            Duties::new(mutants, |node, _| node.spawn("broker", become_broker(node.clone())));
+        part.loses_verdict = true;
+        part
     }
 
     fn look(&mut self, clients: &mut Clients<'_, Node>) {
@@ -65,14 +107,14 @@ impl Transactions {
         }
         if is_ready && !std::mem::replace(&mut self.has_started, true) {
             self.world.state().rng = Rng::new(clients.rng().bits());
-            for (place, style) in STYLES.into_iter().enumerate() {
-                let is_second = STYLES[..place].contains(&style);
-                self.world.spawn(producer::run(self.world.clone(), style, is_second));
+            if self.loses_verdict {
+                self.world.spawn(lost_verdict::run(self.world.clone()));
+            } else {
+                for (place, style) in STYLES.into_iter().enumerate() {
+                    let is_second = STYLES[..place].contains(&style);
+                    self.world.spawn(producer::run(self.world.clone(), style, is_second));
+                }
             }
-            clients
-                .cluster()
-                .nodes()
-                .for_each(|it| self.world.spawn(producer::finish(self.world.clone(), it)));
             self.world.spawn(producer::read_offsets(self.world.clone()));
         }
         if self.has_started {
@@ -143,17 +185,23 @@ impl Transactions {
 
     /// Lets the tasks go on until they all wait.
     fn run(&mut self, clients: &mut Clients<'_, Node>) {
+        let nodes = clients.machines().into_iter().filter_map(|it| self.duties.node(it).cloned());
+        self.world.state().nodes = nodes.collect();
         loop {
             (self.world.state().now, self.world.state().is_healed) =
                 (clients.now(), clients.is_healed());
             let (calls, mut has_failed) = (self.tasks.run(&self.world), false);
             for (number, call) in calls {
                 let (target, request) = match call {
-                    Call::Sleep(time) => {
+                    Effect::Sleep(time) => {
                         clients.wake_after(time, number);
                         continue;
                     }
-                    Call::Ask(target, request) => (target, request),
+                    Effect::Inflict(fault) => {
+                        clients.inflict(fault);
+                        continue;
+                    }
+                    Effect::Ask(target, request) => (target, request),
                 };
                 match ask(self.node_for(target, clients), *request, clients) {
                     Some(id) => drop(self.open.insert(id, number)),
@@ -164,7 +212,7 @@ impl Transactions {
                 }
             }
             if !has_failed {
-                return;
+                return self.duties.run(clients);
             }
         }
     }
@@ -185,21 +233,42 @@ impl Transactions {
     }
 }
 
+/// Waits for the operator's coordinators first, because a broker would create many more of them.
+async fn become_broker(node: LocalNode) {
+    while node.cluster(false).await.is_ok_and(|it| it.directory.coordinators().is_empty()) {
+        node.sleep(LOOK_EVERY).await;
+    }
+    let (host, event_loops) = ("localhost".into(), node.loop_count());
+    drop(brokers::start(
+        &node,
+        Some(BrokerSettings { host, port: 9092, event_loops, has_zone: false }),
+    ));
+}
+
 impl Part for Transactions {
     fn tally(&self) -> Vec<(&'static str, u64)> {
-        self.world.state().ledger.tally()
+        let mut tally = self.world.state().ledger.tally();
+        tally.extend(self.loses_verdict.then_some(("tentative aborts", self.tentative_aborts)));
+        tally
     }
 }
 
 impl Workload<Node> for Transactions {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
         clients.wake_after(LOOK_EVERY, LOOK);
+        self.duties.start(clients);
+    }
+
+    fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
+        self.duties.booted(node, clients);
     }
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
         if token == LOOK {
             self.look(clients);
             clients.wake_after(LOOK_EVERY, LOOK);
+        } else if token >= FIRST_TOKEN {
+            self.duties.wake(token, clients);
         } else {
             self.world.answer(token, None);
         }
@@ -208,20 +277,29 @@ impl Workload<Node> for Transactions {
 
     fn reply(
         &mut self,
-        _: NodeId,
+        node: NodeId,
         id: RequestId,
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let Some(response) = response.reply::<KafkaRequest>().cloned() else {
-            panic!("Kafka answers {response:?}")
-        };
-        self.world
-            .answer(self.open.remove(&id).expect("a request is answered once"), Some(response));
+        for ending in response.reply::<GetUnfinished>().into_iter().flat_map(|it| &it.endings) {
+            self.world.state().ledger.count("Kafka transactions finished by a coordinator's node");
+            self.tentative_aborts += u64::from(ending.is_tentative && !ending.verdict.commits);
+        }
+        match self.open.remove(&id) {
+            Some(number) => self.world.answer(number, Some(response)),
+            None => self.duties.reply(node, id, response, clients),
+        }
         self.run(clients);
     }
 
-    fn crashed(&mut self, _: NodeId, orphans: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {
+    fn crashed(
+        &mut self,
+        node: NodeId,
+        orphans: &BTreeSet<RequestId>,
+        clients: &mut Clients<'_, Node>,
+    ) {
+        self.duties.crashed(node, orphans, clients);
         let lost = self.open.extract_if(.., |id, _| orphans.contains(id));
         lost.for_each(|(_, number)| self.world.answer(number, None));
     }

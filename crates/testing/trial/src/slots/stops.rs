@@ -9,11 +9,10 @@ use std::time::Duration;
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_duties::event_loops::Drain;
 use quorate_duties::event_loops::GetVotes;
+use quorate_kafka_keyspace::AskCoordinator;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, LeaseId, PutRequest};
 use quorate_node::error::Error;
-use quorate_node::kafka::KafkaRequest;
-use quorate_node::kafka::KafkaResponse;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, DEFAULT_GROUP, Failure, Node};
 use quorate_raft::Raft;
@@ -212,9 +211,9 @@ impl Part for PlannedStops {
             _ if let Some(Err(error)) = response.reply::<SlotCommand>() => {
                 self.complain(format!("a Redis client of {node} is told: {error}"))
             }
-            _ if let Some(response) = response.reply::<KafkaRequest>() => {
+            _ if let Some(response) = response.reply::<AskCoordinator>() => {
                 // An event loop may have yet to hear of new coordinators. Clients repeat such a request, as they do with Kafka.
-                if let KafkaResponse::Coordinator(Err(failure)) = response
+                if let Err(failure) = response
                     && *failure != Failure::NoShard
                 {
                     self.complain(format!("a group's member at {node} is told: {failure:?}"));

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf as _, Bytes};
+use quorate_kafka_keyspace::groups::transactions::{Participant, Producer, Ticket};
+use quorate_kafka_keyspace::log::Partition;
 use quorate_kafka_wire::batch::{self, Builder, Compression, Marker, Records};
-use quorate_node::kafka::groups::transactions::{Participant, Producer, Ticket};
-use quorate_node::kafka::log::Partition;
 
 use crate::kafka::policy::Policy;
 

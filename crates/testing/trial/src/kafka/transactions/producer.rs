@@ -1,14 +1,14 @@
 //! Transactional producers together with the API's handlers. They die at any point, and their old connections deliver late.
 
-use quorate_core::NodeId;
-use quorate_node::kafka::groups::transactions::{
-    End, Ending, Enlist, Init, Participant, Producer, Stage, Ticket, Verdict,
+use quorate_core::UnixMillis;
+use quorate_duties::Call;
+use quorate_kafka_keyspace::groups::transactions::{
+    End, Ending, Enlist, Init, Participant, Producer, Stage, Ticket,
 };
-use quorate_node::kafka::groups::{
+use quorate_kafka_keyspace::groups::{
     Command, Commit, Fetch, Membership, Offset, Partition, Refusal, Reply, Request, shard_of,
 };
-use quorate_node::kafka::transactions::Delivery;
-use quorate_node::kafka::{KafkaRequest, KafkaResponse, log};
+use quorate_kafka_keyspace::{AskCoordinator, AskPartitions, log};
 
 use super::world::{Target, World};
 
@@ -52,7 +52,7 @@ pub(super) async fn run(world: World, style: Style, is_second: bool) {
             (name_in(round % 2 * u32::from(style == Style::Vanishing), &name), Producer::default());
         let mut client = Client { world: world.clone(), style, id, producer, sequences: [0; 2] };
         world.pause(if is_second { 4_000 } else { 100 }).await;
-        let mut goes_on = client.init().await.is_some();
+        let mut goes_on = client.init(TIMEOUT_MS).await.is_some();
         while goes_on && !(world.is_healed() && has_committed) {
             let was_healed = world.is_healed();
             let outcome = client.transact().await;
@@ -63,21 +63,17 @@ pub(super) async fn run(world: World, style: Style, is_second: bool) {
     world.state().stopped += 1;
 }
 
-/// What each process does for the transactions of its leaders.
-pub(super) async fn finish(world: World, node: NodeId) {
-    loop {
-        world.pause(400).await;
-        let answer =
-            world.ask(Target::Node(node), KafkaRequest::Unfinished { with_doubts: true }).await;
-        let Some(KafkaResponse::Unfinished(unfinished)) = answer else { continue };
-        for ending in unfinished.endings {
-            world.state().ledger.count("Kafka transactions finished by a coordinator's node");
-            world.spawn(complete(world.clone(), ending));
-        }
-        for (ticket, participant) in unfinished.doubts {
-            world.spawn(inquire(world.clone(), ticket, participant));
-        }
-    }
+/// Begins a transaction with a record in each partition. Returns its name, and the request to coordinator 0 that commits it.
+pub(super) async fn prepare(world: &World, timeout_ms: u32) -> Option<(usize, Request)> {
+    let (id, producer) = (name_in(0, "prepared"), Producer::default());
+    let mut client =
+        Client { world: world.clone(), style: Style::New, id, producer, sequences: [0; 2] };
+    client.init(timeout_ms).await?;
+    let name = world.state().ledger.begin();
+    client.produce(name, 0).await?;
+    client.produce(name, 1).await?;
+    let end = End { producer: client.producer, commits: true, raises_epoch: true, spare_id: None };
+    Some((name, Request::new(&client.id, Command::End(end))))
 }
 
 /// Reads the group's stable offsets again and again. None may be from before a transaction that was known to have committed.
@@ -113,14 +109,11 @@ pub(super) async fn read_offsets(world: World) {
 }
 
 impl Client {
-    async fn init(&mut self) -> Option<()> {
+    async fn init(&mut self, timeout_ms: u32) -> Option<()> {
         // Far above the ids of the other producers in a run, and never the same twice.
         let spare_id = (1 << 32) + self.world.state().ledger.begin() as i64;
         loop {
-            match self
-                .insist(Command::Init(Init { timeout_ms: TIMEOUT_MS, expected: None, spare_id }))
-                .await?
-                .0
+            match self.insist(Command::Init(Init { timeout_ms, expected: None, spare_id })).await?.0
             {
                 Reply::Ending(ending) => complete(self.world.clone(), ending).await,
                 Reply::Producer(producer) => {
@@ -166,12 +159,10 @@ impl Client {
                 Target::Leader(event_loop, group),
                 log::Request::Tickets(vec![(group, self.producer)]),
             );
-            let known =
-                match world.ask(leader, KafkaRequest::Partition { request, at: world.now() }).await
-                {
-                    Some(KafkaResponse::Partition(Ok(log::Reply::Tickets(tickets)))) => tickets[0],
-                    _ => None,
-                };
+            let known = match world.ask(leader, AskPartitions { request, at: world.now() }).await {
+                Some(Ok(log::Reply::Tickets(tickets))) => tickets[0],
+                _ => None,
+            };
             let ticket = match known {
                 Some(ticket) => ticket,
                 None => self.enlist(&participant).await?,
@@ -181,21 +172,15 @@ impl Client {
                 ticket,
                 begins_at_zero: false,
             };
-            let request = KafkaRequest::Partition {
-                request: log::Request::Partition(group, command),
-                at: world.now(),
-            };
-            match send(&world, leader, request, true).await {
-                Some(KafkaResponse::Partition(Ok(log::Reply::Appended {
-                    base_offset, ..
-                }))) => {
+            let request = log::Request::Partition(group, command);
+            let call = move |at| AskPartitions { request: request.clone(), at };
+            match send(&world, leader, call, true).await {
+                Some(Ok(log::Reply::Appended { base_offset, .. })) => {
                     world.state().ledger.written(place, base_offset, id);
                     self.sequences[place] += 1;
                     return Some(());
                 }
-                Some(KafkaResponse::Partition(Ok(log::Reply::Refused(why))))
-                    if why != log::Refusal::StaleTicket =>
-                {
+                Some(Ok(log::Reply::Refused(why))) if why != log::Refusal::StaleTicket => {
                     let is_lost = why == log::Refusal::OutOfOrderSequenceNumber;
                     world.state().ledger.note(if is_lost {
                         Err("a producer's next batch is refused".into())
@@ -225,13 +210,10 @@ impl Client {
                 [&participant, &of_group].map(|it| world.state().ledger.is_settled(it, ticket));
             let command =
                 log::Command::AppendInTransaction { batch, ticket, begins_at_zero: false };
-            let request = KafkaRequest::Partition {
-                request: log::Request::Partition(group, command),
-                at: world.now(),
-            };
+            let request =
+                AskPartitions { request: log::Request::Partition(group, command), at: world.now() };
             let appended = world.ask(Target::Leader(event_loop, group), request).await;
-            let is_appended =
-                matches!(appended, Some(KafkaResponse::Partition(Ok(log::Reply::Appended { .. }))));
+            let is_appended = matches!(appended, Some(Ok(log::Reply::Appended { .. })));
             let is_staged = ask(&world, stage).await == Some(Reply::Done(()));
             let ledger = &mut world.state().ledger;
             if was_settled[0] {
@@ -249,8 +231,8 @@ impl Client {
         loop {
             let ticket = self.enlist(&Participant::of_group(&group())).await?;
             let (target, request) = to_coordinator(&self.world, self.staging(name, ticket));
-            if let Some(KafkaResponse::Coordinator(Ok(Reply::Done(())))) =
-                send(&self.world, target, request, true).await
+            if let Some(Ok(Reply::Done(()))) =
+                send(&self.world, target, move |_| request.clone(), true).await
             {
                 self.world.state().ledger.staged(name, self.style as i32);
                 return Some(());
@@ -332,15 +314,13 @@ impl Client {
         let (request, mut is_certain) = (Request::new(&self.id, command), true);
         loop {
             let (target, request) = to_coordinator(&self.world, request.clone());
-            match send(&self.world, target, request, may_come_late).await {
-                Some(KafkaResponse::Coordinator(Ok(Reply::Refused(
-                    Refusal::CONCURRENT_TRANSACTIONS,
-                )))) => {}
-                Some(KafkaResponse::Coordinator(Ok(Reply::Refused(_)))) => {
+            match send(&self.world, target, move |_| request.clone(), may_come_late).await {
+                Some(Ok(Reply::Refused(Refusal::CONCURRENT_TRANSACTIONS))) => {}
+                Some(Ok(Reply::Refused(_))) => {
                     self.world.state().ledger.count("Kafka transactions fenced");
                     return None;
                 }
-                Some(KafkaResponse::Coordinator(Ok(reply))) => return Some((reply, is_certain)),
+                Some(Ok(reply)) => return Some((reply, is_certain)),
                 _ => is_certain = false,
             }
             self.world.pause(RETRY_MS_MAX).await;
@@ -348,71 +328,58 @@ impl Client {
     }
 }
 
-/// Delivers a verdict to all participants, and then completes its transaction.
-async fn complete(world: World, Ending { id, verdict, participants, .. }: Ending) {
-    let mut is_done = true;
-    for participant in &participants {
-        is_done &= deliver(&world, verdict, participant).await;
-    }
-    if is_done {
-        let (target, request) =
-            to_coordinator(&world, Request::new(id, Command::Complete(verdict.ticket)));
-        send(&world, target, request, true).await;
-    }
-}
-
-async fn inquire(world: World, ticket: Ticket, participant: Participant) {
-    let inquiry = Request::for_shard(ticket.coordinator, Command::Inquire(ticket));
-    if let Some(Reply::Verdict(verdict)) = ask(&world, inquiry).await {
-        deliver(&world, verdict, &participant).await;
-    }
-}
-
-async fn deliver(world: &World, verdict: Verdict, participant: &Participant) -> bool {
-    let at = world.now();
-    let delivery = Delivery::of(verdict, participant, &world.state().directory, at);
-    let Delivery::Ask(event_loop, request) = delivery else {
-        return delivery == Delivery::Needless;
-    };
-    let is_settled = send(world, Target::Any(event_loop), *request, true)
-        .await
-        .is_some_and(|it| it.is_settled());
-    if is_settled {
-        world.state().ledger.settled(participant, verdict.ticket);
-    }
-    is_settled
-}
-
-/// Sends a request. A copy may follow much later.
-async fn send(
-    world: &World,
-    target: Target,
-    request: KafkaRequest,
-    may_come_late: bool,
-) -> Option<KafkaResponse> {
-    if may_come_late && world.misbehaves(6) {
-        let (later, mut copy) = (world.clone(), request.clone());
+/// Finishes a transaction as the API does. Another node may repeat that much later.
+async fn complete(world: World, ending: Ending) {
+    if world.misbehaves(3) {
+        let (later, ending) = (world.clone(), ending.clone());
         world.spawn(async move {
             later.pause(LATE_MS_MAX).await;
-            if let KafkaRequest::Partition { at, .. } = &mut copy {
-                *at = later.now();
-            }
-            later.ask(target, copy).await;
+            finish(&later, ending).await;
         });
     }
-    world.ask(target, request).await
+    finish(&world, ending).await;
+}
+
+async fn finish(world: &World, ending: Ending) {
+    let (ticket, participants) = (ending.verdict.ticket, ending.participants.clone());
+    let is_settled =
+        world.on_any_node(|node| async move { node.finish_transaction(&ending).await.is_ok() });
+    if is_settled.await == Some(true) {
+        participants.iter().for_each(|it| world.state().ledger.settled(it, ticket));
+    }
+}
+
+async fn inquire(world: World, ticket: Ticket, of: Participant) {
+    world.on_any_node(|node| async move { node.resolve_doubt(ticket, of).await }).await;
+}
+
+/// Sends the call that `make` gives for the present time. A copy may follow much later.
+async fn send<C: Call>(
+    world: &World,
+    target: Target,
+    make: impl Fn(UnixMillis) -> C + 'static,
+    may_come_late: bool,
+) -> Option<C::Reply> {
+    let call = make(world.now());
+    if may_come_late && world.misbehaves(6) {
+        let later = world.clone();
+        world.spawn(async move {
+            later.pause(LATE_MS_MAX).await;
+            later.ask(target, make(later.now())).await;
+        });
+    }
+    world.ask(target, call).await
 }
 
 async fn ask(world: &World, request: Request) -> Option<Reply> {
     let (target, request) = to_coordinator(world, request);
-    let KafkaResponse::Coordinator(reply) = world.ask(target, request).await? else { return None };
-    reply.ok()
+    world.ask(target, request).await?.ok()
 }
 
-fn to_coordinator(world: &World, request: Request) -> (Target, KafkaRequest) {
+fn to_coordinator(world: &World, request: Request) -> (Target, AskCoordinator) {
     let directory = &world.state().directory;
     let event_loop = directory.event_loop_of(&directory.coordinators()[request.shard as usize]);
-    (Target::Any(event_loop), KafkaRequest::Coordinator(request))
+    (Target::Any(event_loop), AskCoordinator(request))
 }
 
 fn group() -> String {

@@ -9,11 +9,14 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, UnixMillis};
+use quorate_duties::service::{NodeResponse, RequestBody};
+use quorate_duties::{Call, LocalNode};
+use quorate_kafka_keyspace::KafkaClient;
+use quorate_kafka_keyspace::groups::transactions::Participant;
 use quorate_node::directory::Directory;
 use quorate_node::event_loops::EventLoop;
-use quorate_node::kafka::groups::transactions::Participant;
-use quorate_node::kafka::{KafkaRequest, KafkaResponse};
-use quorate_sim::{Rng, Time};
+use quorate_sim::{Fault, Rng, Time};
+use tokio::sync::oneshot;
 
 use super::ledger::Ledger;
 use crate::kafka::policy::Policy;
@@ -29,6 +32,8 @@ pub(super) struct State {
     pub(super) is_healed: bool,
     /// The newest that any node has had.
     pub(super) directory: Directory,
+    /// The machines that are up.
+    pub(super) nodes: Vec<LocalNode>,
     pub(super) ledger: Ledger,
     /// How many producers have made their last transaction.
     pub(super) stopped: usize,
@@ -36,15 +41,16 @@ pub(super) struct State {
     pub(super) is_quiet: bool,
     pub(super) has_read_quiet: bool,
     pub(super) spawned: Vec<Task>,
-    calls: Vec<(u64, Call)>,
+    calls: Vec<(u64, Effect)>,
     last_call: u64,
-    answers: BTreeMap<u64, Option<KafkaResponse>>,
+    answers: BTreeMap<u64, Option<NodeResponse>>,
 }
 
-/// What a task waits for.
-pub(super) enum Call {
-    Ask(Target, Box<KafkaRequest>),
+/// What a task asks of the simulator.
+pub(super) enum Effect {
+    Ask(Target, Box<RequestBody>),
     Sleep(Duration),
+    Inflict(Fault),
 }
 
 #[derive(Clone, Copy)]
@@ -66,6 +72,7 @@ impl World {
             now: Time::ZERO,
             is_healed: false,
             directory: Directory::default(),
+            nodes: Vec::new(),
             ledger: Ledger::default(),
             stopped: 0,
             is_quiet: false,
@@ -111,25 +118,46 @@ impl World {
     }
 
     /// Sends a request now. The answer is none if the node is down, or crashes.
-    pub(super) fn ask(
+    pub(super) fn ask<C: Call>(
         &self,
         target: Target,
-        request: KafkaRequest,
-    ) -> impl Future<Output = Option<KafkaResponse>> + use<> {
-        self.call(Call::Ask(target, Box::new(request)))
+        call: C,
+    ) -> impl Future<Output = Option<C::Reply>> + use<C> {
+        let response = self.call(Effect::Ask(target, Box::new(call.into())));
+        async { response.await?.into_reply::<C>().ok() }
+    }
+
+    /// Runs the server's code on any machine. The result is none if all machines are down, or that machine crashes.
+    pub(super) async fn on_any_node<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        work: impl FnOnce(KafkaClient) -> F,
+    ) -> Option<T> {
+        let nodes = self.state().nodes.clone();
+        let node = nodes.get(self.below(nodes.len().max(1) as u64) as usize)?;
+        let (work, (sender, result)) = (work(KafkaClient::new(node)), oneshot::channel());
+        node.spawn("Kafka request", async move { sender.send(work.await) });
+        // A runtime around the simulation must not decide when a task yields.
+        tokio::task::coop::unconstrained(result).await.ok()
+    }
+
+    pub(super) fn inflict(&self, fault: Fault) {
+        drop(self.call(Effect::Inflict(fault)));
+    }
+
+    pub(super) async fn sleep(&self, time: Duration) {
+        self.call(Effect::Sleep(time)).await;
     }
 
     /// Sleeps for up to so many milliseconds.
     pub(super) async fn pause(&self, ms_max: u64) {
-        let time = Duration::from_micros(1 + self.below(ms_max * 1_000));
-        self.call(Call::Sleep(time)).await;
+        self.sleep(Duration::from_micros(1 + self.below(ms_max * 1_000))).await;
     }
 
-    pub(super) fn answer(&self, call: u64, answer: Option<KafkaResponse>) {
+    pub(super) fn answer(&self, call: u64, answer: Option<NodeResponse>) {
         self.state().answers.insert(call, answer);
     }
 
-    fn call(&self, call: Call) -> impl Future<Output = Option<KafkaResponse>> + use<> {
+    fn call(&self, call: Effect) -> impl Future<Output = Option<NodeResponse>> + use<> {
         let (world, mut state) = (self.clone(), self.state());
         state.last_call += 1;
         let number = state.last_call;
@@ -140,7 +168,7 @@ impl World {
 
 impl Tasks {
     /// Polls all tasks, and returns their new calls.
-    pub(super) fn run(&mut self, world: &World) -> Vec<(u64, Call)> {
+    pub(super) fn run(&mut self, world: &World) -> Vec<(u64, Effect)> {
         let cx = &mut Context::from_waker(Waker::noop());
         self.0.retain_mut(|task| task.as_mut().poll(cx).is_pending());
         let next = || world.state().spawned.pop();

@@ -1,8 +1,10 @@
 //! Kafka in the whole database, and its two data models beside root alone.
 
+use std::time::Duration;
+
 use quorate_core::Mutants;
-use quorate_node::kafka::{groups, log};
-use quorate_sim::Plan;
+use quorate_kafka_keyspace::{groups, log};
+use quorate_sim::{Bounds, Plan};
 use quorate_trial::kafka::catch_up::{self, Obstacle};
 use quorate_trial::kafka::{self, Focus};
 use quorate_trial::{Suite, database};
@@ -141,6 +143,18 @@ fn a_new_coordinator_removes_a_member_that_died_under_the_old_one() {
 #[test]
 fn consumers_see_all_of_a_transaction_with_its_offsets_or_none() {
     TRANSACTIONS.stand().into_iter().for_each(assert_all_seen);
+}
+
+#[test]
+fn a_recovered_coordinator_adopts_the_commit_that_a_participant_has() {
+    let bounds = Bounds { nodes: 3, safety: Duration::from_secs(20), ..Focus::bounds(1, "") };
+    let run = |mutants| Focus::LostVerdict.judge(mutants, &Plan::calm(1, &bounds));
+    let healthy = run(Mutants::NONE);
+    assert_eq!(healthy.result.err().map(|it| it.what), None);
+    assert!(healthy.workload["tentative aborts"] > 0);
+    let caught = run(Mutants::only("confirms_without_asking_participants")).result.map(drop);
+    let caught = caught.expect_err("the mutant is caught");
+    assert!(caught.what.contains("a transaction is torn"), "{caught}");
 }
 
 #[test]
