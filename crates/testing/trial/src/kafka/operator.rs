@@ -41,6 +41,8 @@ pub(super) struct Operator {
     /// Where the replicas of each shard were last.
     places: BTreeMap<GroupId, Vec<NodeId>>,
     properties: BTreeMap<GroupId, Properties>,
+    /// The groups of recovered coordinators. [`Properties`] cannot check them, because their logs begin at a late index.
+    recovered: BTreeSet<GroupId>,
     /// The nodes that have named the right leaders in their last answer.
     informed: BTreeSet<NodeId>,
     /// What was yet to happen at the last look.
@@ -81,6 +83,7 @@ impl Operator {
             directory: Directory::default(),
             places: BTreeMap::new(),
             properties: BTreeMap::new(),
+            recovered: BTreeSet::new(),
             informed: BTreeSet::new(),
             unsettled: None,
             moves: 0,
@@ -268,10 +271,12 @@ impl Workload<Node> for Operator {
 
     fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
         let Some(node) = cluster.state(stepped) else { return Ok(()) };
+        let recovering =
+            node.directory().coordinators().iter().filter(|it| it.recovery().is_some());
+        self.recovered.extend(recovering.map(ShardEntry::group));
+        let coordinators = node.coordinators().filter(|it| !self.recovered.contains(&it.0));
         let partitions = node.partitions().map(|(group, it)| (group, it.raft()));
-        for (group, raft) in
-            partitions.chain(node.coordinators().map(|(group, it)| (group, it.raft())))
-        {
+        for (group, raft) in partitions.chain(coordinators.map(|(group, it)| (group, it.raft()))) {
             let begin = || Properties::beginning_with(Term(1));
             let properties = self.properties.entry(group).or_insert_with(begin);
             let observed = properties.observe_member(self.machines.machine_of(stepped), raft);
