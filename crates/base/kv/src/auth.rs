@@ -6,8 +6,8 @@
 //! a query are checked when it is answered. So a revoked permission is never used. The API layer only identifies the user.
 
 pub mod acl;
-pub mod kafka;
 pub mod redis;
+pub mod scram;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,8 +16,8 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::request::{KeyRange, LeaseId, Revision};
-use kafka::{KafkaCommand, Verifier};
 use redis::RedisChange;
+use scram::{KafkaCommand, Verifier};
 
 /// The user that must exist before authentication can be enabled, and the role that may do everything.
 pub const ROOT: &str = "root";

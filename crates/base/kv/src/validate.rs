@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use crate::auth::acl::Acl;
-use crate::auth::kafka::{KafkaChange, Verifier};
+use crate::auth::scram::{KafkaChange, Verifier};
 use crate::auth::{AuthCommand, PasswordHash, TokenKey};
 use crate::error::Error;
 use crate::request::{

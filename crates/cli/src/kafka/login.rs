@@ -3,8 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::ValueEnum;
+use quorate_access::scram::{self, ITERATIONS_MAX, ITERATIONS_MIN, Keys};
 use quorate_client::Credentials;
-use quorate_frontend::scram::{self, ITERATIONS_MAX, ITERATIONS_MIN, Keys};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use quorate_tls::Stream;

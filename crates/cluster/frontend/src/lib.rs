@@ -8,9 +8,7 @@
 //! | [`listener`] | accepts connections, in TLS or not, and identifies the caller |
 //! | [`head_timeout`] | closes a connection whose client is too slow with the head of a request |
 //! | [`memory_budget`] | limits the memory of requests that have not arrived whole |
-//! | [`password`], [`scram`] | hash and check passwords |
 //! | [`access`] | checks that a user may send a request that names no keys |
-//! | [`users`] | logs a connection in, and tells when its access ends |
 //! | [`plain_http`] | builds HTTP responses, and lets another API share the client port |
 //! | [`duration`] | parses durations like `1h30m` |
 //! | [`node_client`] | runs calls and duties in the real process |
@@ -40,15 +38,12 @@ pub mod head_timeout;
 pub mod listener;
 pub mod memory_budget;
 pub mod node_client;
-pub mod password;
 pub mod plain_http;
 pub mod process_stats;
 pub mod request_stats;
-pub mod scram;
 pub mod spans;
 pub mod store_readers;
 pub mod subscription;
-pub mod users;
 pub mod version;
 pub mod vitals;
 pub mod watch_server;

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_access::password::PASSWORD_BYTES_MAX;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::access::RedisNeed;
-use quorate_frontend::password::PASSWORD_BYTES_MAX;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::{
     Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, Permission, Principal, TokenKey,

@@ -2,8 +2,8 @@
 
 use std::io;
 
+use quorate_access::password::{PASSWORD_BYTES_MAX, PasswordError};
 use quorate_admin::command::{CommandError, FeedError};
-use quorate_frontend::password::{PASSWORD_BYTES_MAX, PasswordError};
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error as NodeError;
 use tonic::{Code, Status};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_access::password::{BCRYPT_COST, Passwords};
 use quorate_admin::console::{Console, DataView};
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::ApiMetrics;
@@ -15,7 +16,6 @@ use quorate_frontend::backups::Backups;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::password::{BCRYPT_COST, Passwords};
 use quorate_frontend::plain_http::HttpApi;
 use quorate_frontend::spans::Spans;
 use quorate_frontend::store_readers::{LONG_ANSWERS_MAX, READERS_MAX, StoreReaders};

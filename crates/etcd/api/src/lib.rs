@@ -62,8 +62,8 @@ pub use face::{
 };
 pub use http2::ResponseDecoder;
 pub use pages::is_cross_origin;
+pub use quorate_access::password::PASSWORD_BYTES_MAX;
 pub use quorate_etcd_proto as proto;
 pub use quorate_frontend::listener::ClientListener;
-pub use quorate_frontend::password::PASSWORD_BYTES_MAX;
 pub use serve::{METRICS_CONNECTIONS_MAX, Serving, serve, serve_metrics};
 pub use token::{ClockReading, JwtConfig, JwtError, RunClock, TokenKind};

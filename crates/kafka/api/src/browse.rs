@@ -5,8 +5,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use quorate_access::users::Login;
 use quorate_core::NodeId;
-use quorate_frontend::users::Login;
 use quorate_kafka_wire::messages::{
     ListGroupsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     OffsetFetchRequest, OffsetFetchRequestGroup,

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_access::users::{Admission, Denial, Login};
 use quorate_frontend::memory_budget::Reservation;
 use quorate_frontend::request_stats::OpenConnection;
-use quorate_frontend::users::{Admission, Denial, Login};
 use quorate_kafka_keyspace::Catalog;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_wire::{ErrorCode, RequestHeader, Response};

@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use quorate_access::users::Users;
 use quorate_core::NodeId;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::request_stats::RequestStats;
-use quorate_frontend::users::Users;
 use quorate_frontend::vitals::Vitals;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_tls::LogThrottle;

@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use quorate_frontend::users::Admission;
+use quorate_access::users::Admission;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_transaction::ScriptSite;

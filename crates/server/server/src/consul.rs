@@ -2,18 +2,17 @@
 
 use std::sync::Arc;
 
+use quorate_access::password::Passwords;
+use quorate_access::{AuthCache, NodeUsers};
 use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_agent::Agent;
 use quorate_api_consul::{BODY_BYTES_MAX, Config as ApiConfig, Service};
 use quorate_api_etcd::Face;
-use quorate_frontend::password::Passwords;
 use quorate_registry::layout::Section;
 use tokio::sync::watch;
 
-use crate::auth_cache::AuthCache;
 use crate::config::{Config, HttpUrl};
-use crate::node_users::NodeUsers;
 
 /// Adds the API and its metrics to the client port, if it is on. Also returns its view for the console.
 pub(crate) fn attach(

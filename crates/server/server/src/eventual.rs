@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_access::AuthCache;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::{KeyspaceSize, Vitals};
 use quorate_node::directory::SLOT_KEYSPACE;
@@ -10,8 +11,6 @@ use quorate_node::error::Error;
 use quorate_redis_eventual::EventualClient;
 use quorate_redis_eventual::machine::Space;
 use quorate_runtime::tasks;
-
-use crate::auth_cache::AuthCache;
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 

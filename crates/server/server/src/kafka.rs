@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_access::password::Passwords;
+use quorate_access::{AuthCache, NodeUsers};
 use quorate_admin::audit::{self, part};
 use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
@@ -13,7 +15,6 @@ use quorate_api_kafka::{Config as ApiConfig, Service, Syncing, UserTable};
 use quorate_core::NodeId;
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::password::Passwords;
 use quorate_frontend::vitals::Vitals;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::store::AuthTable;
@@ -21,10 +22,8 @@ use quorate_node::error::Error;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::auth_cache::AuthCache;
 use crate::config::Config;
 use crate::console::KafkaView;
-use crate::node_users::NodeUsers;
 
 /// How often a node that starts looks whether it is a broker.
 const LOOK_EVERY: Duration = Duration::from_millis(20);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_access::AuthCache;
 use quorate_api_etcd::{ClockReading, Clocks, RunClock};
 use quorate_core::NodeId;
 use quorate_duties::peers::PeerServices;
@@ -22,7 +23,6 @@ use quorate_runtime::handle::Question;
 use quorate_runtime::{Handle, Routes, RpcError, tasks};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::auth_cache::AuthCache;
 use crate::backup::views::Views;
 use crate::change_tickets::{ChangeTickets, Inquirer};
 use crate::config::HttpUrl;

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_access::AuthCache;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::spans::{Exporter, observer};
 use quorate_agent::Agent;
@@ -34,7 +35,6 @@ use tracing::{info, warn};
 
 use crate::address_check::Whereabouts;
 use crate::auth_barrier;
-use crate::auth_cache::AuthCache;
 use crate::callers::Callers;
 use crate::codec::NodeCodec;
 use crate::config::{Config, HttpUrl, Listener, TlsConfig};

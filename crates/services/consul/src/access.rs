@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use quorate_frontend::users::Users;
+use quorate_access::users::Users;
 use quorate_kv::auth::{Access, Principal};
 use quorate_kv::request::KeyRange;
 use quorate_kv::store::AuthTable;

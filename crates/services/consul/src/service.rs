@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
+use quorate_access::users::Users;
 use quorate_agent::{Agent, Authority, Networks};
 use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text};
 use quorate_frontend::spans::{self, OpenSpan};
-use quorate_frontend::users::Users;
 use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
 use tokio::sync::watch;

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use prost::{Message, Oneof};
 
-use crate::auth::kafka::{KafkaCommand, Verifier};
 use crate::auth::redis::RedisChange;
+use crate::auth::scram::{KafkaCommand, Verifier};
 use crate::ledger::LedgerCommand;
 use crate::request::DirectoryRecord;
 

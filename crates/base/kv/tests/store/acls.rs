@@ -5,7 +5,7 @@ use quorate_core::Mutants;
 use quorate_kv::auth::acl::{
     ACLS_MAX, Acl, CLUSTER_NAME, Effect, Operation, Pattern, ResourceType,
 };
-use quorate_kv::auth::kafka::{
+use quorate_kv::auth::scram::{
     AclList, KafkaChange, KafkaCommand, LEVEL, Mechanism, Verifier, VerifierChange,
 };
 use quorate_kv::auth::{AuthCommand, PasswordHash, Principal};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_kv::auth::kafka::Verifier;
+use quorate_kv::auth::scram::Verifier;
 use quorate_kv::request::Revision;
 
 use crate::proto::authpb;

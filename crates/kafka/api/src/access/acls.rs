@@ -9,7 +9,7 @@ use quorate_kafka_wire::messages::{
     DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
 use quorate_kv::auth::acl::{Acl, CLUSTER_NAME, Effect, Pattern, WILDCARD};
-use quorate_kv::auth::kafka::{AclList, KafkaChange};
+use quorate_kv::auth::scram::{AclList, KafkaChange};
 use quorate_kv::store::AuthTable;
 use tokio::task::yield_now;
 

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_frontend::scram::{Keys, Mechanism};
-use quorate_frontend::users::Login;
+use quorate_access::scram::{Keys, Mechanism};
+use quorate_access::users::Login;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
@@ -14,7 +14,7 @@ use quorate_kafka_wire::messages::{
     DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
     ScramCredentialUpsertion,
 };
-use quorate_kv::auth::kafka::{KafkaChange, VerifierChange};
+use quorate_kv::auth::scram::{KafkaChange, VerifierChange};
 use quorate_kv::store::AuthTable;
 use tokio::time::Instant;
 

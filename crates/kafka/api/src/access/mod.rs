@@ -12,13 +12,13 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use quorate_access::users::Login;
 use quorate_duties::LocalNode;
-use quorate_frontend::users::Login;
 use quorate_kafka_keyspace::TopicError;
 use quorate_kafka_wire::ErrorCode;
 pub(crate) use quorate_kv::auth::acl::Operation;
 use quorate_kv::auth::acl::{CLUSTER_NAME, ClientAcls, Operations, ResourceType};
-use quorate_kv::auth::kafka::{KafkaChange, KafkaCommand};
+use quorate_kv::auth::scram::{KafkaChange, KafkaCommand};
 use quorate_kv::auth::{AuthCommand, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Response};
@@ -34,7 +34,7 @@ const TIMEOUT_MS: i32 = 30_000;
 /// A wait for copies of the users. It fails if root does not answer, or the node stops.
 pub type Syncing<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 
-/// The copy of the users that [`Users`](quorate_frontend::users::Users) answers from, with its verifiers and ACLs.
+/// The copy of the users that [`Users`](quorate_access::users::Users) answers from, with its verifiers and ACLs.
 pub trait UserTable: Send + Sync + 'static {
     /// The copy as it is now.
     fn current(&self) -> Arc<AuthTable>;

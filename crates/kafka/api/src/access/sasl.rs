@@ -9,8 +9,8 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use quorate_frontend::scram::{Mechanism, decoy, random};
-use quorate_frontend::users::{Credential, Login};
+use quorate_access::scram::{Mechanism, decoy, random};
+use quorate_access::users::{Credential, Login};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,

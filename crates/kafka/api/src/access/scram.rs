@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use quorate_frontend::scram::{Verifier, check_proof};
+use quorate_access::scram::{Verifier, check_proof};
 
 /// A client's first message.
 pub(super) struct ClientFirst<'a> {
@@ -65,7 +65,7 @@ impl Challenge {
 
 #[cfg(test)]
 mod tests {
-    use quorate_frontend::scram::{Keys, Mechanism};
+    use quorate_access::scram::{Keys, Mechanism};
 
     use super::*;
 

@@ -4,6 +4,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `cluster_store.rs` | keeps the users in root, and stores the configured users at the start |
 //! | `changes.rs`, `logins.rs` | change the stored users; decide who may log in, and whose login still holds |
 //! | `accounts.rs` | reads the users from this node's copy of the cluster's |
 //! | `configured.rs`, `log.rs` | read and write ACL files; keep `ACL LOG` |
@@ -12,6 +13,7 @@
 
 mod accounts;
 mod changes;
+pub mod cluster_store;
 mod command_set;
 mod configured;
 pub(crate) mod log;

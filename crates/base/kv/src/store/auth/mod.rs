@@ -23,10 +23,10 @@
 //! a compaction needs the role `root`; only a user may grant a lease; to renew one, the user must be allowed to write its keys,
 //! and to list all leases, to read the keys of all.
 
+mod acl;
 mod checks;
 mod demands;
 mod dump;
-mod kafka;
 mod records;
 mod redis;
 mod sharded;
@@ -40,7 +40,7 @@ use quorate_engine::{EngineError, KEY_BYTES_MAX};
 
 use super::Store;
 use super::map::Map;
-use crate::auth::kafka::Verifier;
+use crate::auth::scram::Verifier;
 use crate::auth::{
     AuthAnswer, AuthCommand, AuthQuery, AuthResponse, PasswordHash, Permission, ROOT, TokenKey,
     User,

@@ -10,8 +10,8 @@ use quorate_engine::EngineError;
 
 use super::table::{AuthTable, Role, Settings};
 use crate::auth::acl::Acl;
-use crate::auth::kafka::Verifier;
 use crate::auth::redis::RedisUser;
+use crate::auth::scram::Verifier;
 use crate::auth::{Access, PasswordHash, Permission, TokenKey, User};
 use crate::request::{KeyRange, RangeEnd};
 use crate::store::layout::{Bounds, damaged};

@@ -8,8 +8,8 @@ use quorate_core::Mutants;
 
 use super::spans::{Reach, Spans, cover, reach};
 use crate::auth::acl::Acls;
-use crate::auth::kafka::Verifier;
 use crate::auth::redis::RedisUsers;
+use crate::auth::scram::Verifier;
 use crate::auth::{Access, Denial, PasswordHash, Permission, Principal, ROOT, TokenKey, User};
 use crate::request::{KeyRange, RangeEnd};
 

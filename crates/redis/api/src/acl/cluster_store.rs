@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_access::password::Passwords;
+use quorate_access::users::{LoggingIn, Login, Users, Waiting};
+use quorate_access::{AuthCache, NodeUsers};
 use quorate_api_etcd::AuthBarrier;
 use quorate_api_redis::acl::{Acl, ChangeError, Changing, Configured, UserStore};
 use quorate_api_redis::keyspace::{Asking, Unavailable};
 use quorate_frontend::access::RedisPasswords;
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::password::Passwords;
-use quorate_frontend::users::{LoggingIn, Login, Users, Waiting};
 use quorate_kv::auth::AuthCommand;
 use quorate_kv::auth::redis::RedisChange;
 use quorate_kv::error::Error as StoreError;
@@ -23,9 +24,7 @@ use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tokio::time::{Instant, sleep};
 
-use crate::auth_cache::AuthCache;
 use crate::config::Config;
-use crate::node_users::NodeUsers;
 use crate::redis::unavailable;
 
 /// How long a change waits for the feature level, which a new cluster gets a moment after its start.

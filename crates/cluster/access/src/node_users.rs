@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use quorate_frontend::password::Passwords;
-use quorate_frontend::users::{Credential, LoggingIn, Login, Users, Waiting};
 use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal};
-use quorate_node::error::Error;
+use quorate_root::error::Error;
 
-use crate::auth_cache::AuthCache;
+use crate::AuthCache;
+use crate::password::Passwords;
+use crate::users::{Credential, LoggingIn, Login, Users, Waiting};
 
-pub(crate) struct NodeUsers {
-    pub(crate) cache: Arc<AuthCache>,
-    pub(crate) passwords: Passwords,
+pub struct NodeUsers {
+    pub cache: Arc<AuthCache>,
+    pub passwords: Passwords,
 }
 
 impl NodeUsers {
     /// A login without a request to root, if the password is remembered. Under its lease the copy has every revocation, but it
     /// may lack a role that was just granted.
-    pub(crate) fn recall(&self, user: &str, password: &str) -> Option<Login> {
+    pub fn recall(&self, user: &str, password: &str) -> Option<Login> {
         let table = self.cache.has_lease().then(|| self.cache.table())??;
         let is_right =
             table.is_enabled() && self.passwords.remembers(password, table.password(user)?);
@@ -26,7 +26,7 @@ impl NodeUsers {
     }
 
     /// A login, if this is the user's password. `source` is the client's host, or empty.
-    pub(crate) async fn check(
+    pub async fn check(
         &self,
         user: String,
         password: String,
@@ -53,7 +53,7 @@ impl NodeUsers {
     }
 
     /// The same by this node's copy alone, which may lack a revocation.
-    pub(crate) async fn check_alone(
+    pub async fn check_alone(
         &self,
         user: String,
         password: String,

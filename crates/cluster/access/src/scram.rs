@@ -5,7 +5,7 @@
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
-pub use quorate_kv::auth::kafka::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, Verifier};
+pub use quorate_kv::auth::scram::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, Verifier};
 use ring::rand::{SecureRandom, SystemRandom};
 use ring::{digest, hmac, pbkdf2};
 

@@ -8,7 +8,7 @@ use quorate_core::Mutants;
 use super::records;
 use super::table::AuthTable;
 use crate::auth::acl::{ACLS_MAX, Acl, CLUSTER_NAME, Operation, ResourceType};
-use crate::auth::kafka::{KafkaChange, KafkaCommand, VerifierChange};
+use crate::auth::scram::{KafkaChange, KafkaCommand, VerifierChange};
 use crate::auth::{Denial, PasswordHash, Principal, User};
 use crate::error::Error;
 use crate::store::Store;

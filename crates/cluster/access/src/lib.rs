@@ -1,0 +1,27 @@
+//! Logins, and a node's copy of the users with its lease.
+//!
+//! Root stores the users and their grants ([`quorate_kv::auth`]). Most APIs send their requests past root, so each node checks
+//! those requests against a copy. The lease and the barrier are duties, which the simulator runs too.
+//!
+//! | item | what it does |
+//! |---|---|
+//! | [`AuthCache`] | keeps the copy, and renews its lease |
+//! | [`UsersBarrier`] | waits until no node serves clients by an older copy |
+//! | [`users`], [`NodeUsers`] | log a connection in, and tell when its access ends |
+//! | [`password`], [`scram`] | hash and check passwords |
+//!
+//! What must never live here: what a grant means in one API, or that API's messages.
+//!
+//! Open first: `cache.rs`, `barrier.rs`, `users.rs`.
+
+mod cache;
+mod node_users;
+#[expect(clippy::disallowed_types, reason = "the simulator checks no passwords")]
+#[cfg_attr(test, allow(clippy::disallowed_methods, reason = "the tests run on tokio"))]
+pub mod password;
+pub mod scram;
+#[expect(clippy::disallowed_methods, reason = "the simulator has no connections")]
+pub mod users;
+
+pub use cache::AuthCache;
+pub use node_users::NodeUsers;
