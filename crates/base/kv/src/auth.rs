@@ -16,8 +16,9 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::request::{KeyRange, LeaseId, Revision};
+use acl::AccessCommand;
 use redis::RedisChange;
-use scram::{KafkaCommand, Verifier};
+use scram::Verifier;
 
 /// The user that must exist before authentication can be enabled, and the role that may do everything.
 pub const ROOT: &str = "root";
@@ -134,7 +135,7 @@ pub enum AuthCommand {
         /// The range.
         range: KeyRange,
     },
-    /// `AddUser` or `ChangePassword` with the password's verifiers. It needs [`kafka::LEVEL`].
+    /// `AddUser` or `ChangePassword` with the password's verifiers. It needs [`acl::LEVEL`].
     SetPassword {
         /// The user.
         name: String,
@@ -145,8 +146,8 @@ pub enum AuthCommand {
         /// One for each mechanism.
         verifiers: Vec<Verifier>,
     },
-    /// A change of ACLs or verifiers. It needs [`kafka::LEVEL`].
-    Kafka(Box<KafkaCommand>),
+    /// A change of ACLs or verifiers. It needs [`acl::LEVEL`].
+    Access(Box<AccessCommand>),
     /// A change of Redis users. It needs [`redis::LEVEL`].
     Redis(Box<RedisChange>),
 }

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::auth::acl::Acl;
-use crate::auth::scram::{KafkaChange, Verifier};
+use crate::auth::acl::{AccessChange, Acl};
+use crate::auth::scram::Verifier;
 use crate::auth::{AuthCommand, PasswordHash, TokenKey};
 use crate::error::Error;
 use crate::request::{
@@ -125,11 +125,11 @@ fn check_auth(command: &AuthCommand) -> Result<(), Error> {
             }
             check_password(password).and_then(|()| check_verifiers(verifiers))
         }
-        AuthCommand::Kafka(command) => match &command.change {
+        AuthCommand::Access(command) => match &command.change {
             None => Err(Error::InvalidAuthMgmt),
-            Some(KafkaChange::CreateAcls(list)) => check_acls(&list.acls),
-            Some(KafkaChange::DeleteAcls(_)) => Ok(()),
-            Some(KafkaChange::Verifiers(change)) => {
+            Some(AccessChange::CreateAcls(list)) => check_acls(&list.acls),
+            Some(AccessChange::DeleteAcls(_)) => Ok(()),
+            Some(AccessChange::Verifiers(change)) => {
                 check_name(&change.user).and_then(|()| check_verifiers(&change.set))
             }
         },

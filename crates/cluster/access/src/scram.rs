@@ -1,6 +1,6 @@
 //! The keys and signatures of SCRAM (RFC 5802, section 3), for servers and clients.
 //!
-//! As in Kafka, a password is taken as its bytes, without SASLprep. Only [`Keys::of_password`] is slow.
+//! A password is taken as its bytes, without SASLprep. Only [`Keys::of_password`] is slow.
 
 use std::num::NonZeroU32;
 

@@ -80,7 +80,7 @@ pub const REDIS: Level = Level(13);
 pub const REDIS_LOCKS: Level = Level(9);
 
 /// The level from which on there may be topics, coordinators, brokers, producer ids, ACLs and SCRAM verifiers.
-pub const KAFKA: Level = quorate_kv::auth::scram::LEVEL;
+pub const KAFKA: Level = quorate_kv::auth::acl::LEVEL;
 
 /// The level from which on there may be Kafka transactions, change feeds and followed topics.
 pub const KAFKA_TRANSACTIONS: Level = Level(12);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::RequestId;
-use quorate_kv::auth::{AuthCommand, AuthQuery, Principal};
+use quorate_kv::auth::{AuthCommand, AuthQuery, Principal, acl};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyValue, Query, Response, Revision, TxnRequest,
 };
@@ -14,7 +14,7 @@ use quorate_raft as raft;
 use crate::Root;
 use crate::backup::Backup;
 use crate::error::Error;
-use crate::levels::{KAFKA, KEYSPACES, REDIS_USERS, REGISTRY};
+use crate::levels::{KEYSPACES, REDIS_USERS, REGISTRY};
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::members::{DATA_NODE_TOO_EARLY, MemberChange, Members};
 
@@ -178,10 +178,12 @@ impl Root {
                 "a compaction of the registry before all members are upgraded",
             ));
         }
-        if matches!(command, Command::Auth(AuthCommand::SetPassword { .. } | AuthCommand::Kafka(_)))
-            && self.store().level() < KAFKA
+        if matches!(
+            command,
+            Command::Auth(AuthCommand::SetPassword { .. } | AuthCommand::Access(_))
+        ) && self.store().level() < acl::LEVEL
         {
-            return Err(Error::Unsupported("ACLs and SCRAM before all members run with --kafka"));
+            return Err(Error::Unsupported(acl::BEFORE_LEVEL));
         }
         if matches!(command, Command::Auth(AuthCommand::Redis(_)))
             && self.store().level() < REDIS_USERS

@@ -13,14 +13,14 @@ use bytes::Bytes;
 use quorate_access::password::PASSWORD_BYTES_MAX;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::access::RedisNeed;
-use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::{
-    Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, Permission, Principal, TokenKey,
+    Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, Permission, Principal, TokenKey, acl,
 };
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, Response};
+use quorate_multiraft::directory::Kind;
 use quorate_root::error::Error as NodeError;
-use quorate_root::levels::{KAFKA, REDIS_USERS};
+use quorate_root::levels::REDIS_USERS;
 use tokio::time::{Instant, sleep};
 
 use crate::convert;
@@ -32,7 +32,7 @@ use crate::proto::{authpb, etcdserverpb as wire};
 
 /// How long the cluster's own key is, in bytes.
 const TOKEN_KEY_BYTES: usize = 32;
-/// How long a new password waits for a cluster that has just begun to serve Kafka or Redis, and how often it checks.
+/// How long a new password waits for the feature level of a new cluster, and how often it checks.
 const LEVEL_WITHIN: Duration = Duration::from_secs(2);
 const LEVEL_EVERY: Duration = Duration::from_millis(20);
 
@@ -350,17 +350,24 @@ impl Face {
         Ok(true)
     }
 
-    /// Passwords are guessed faster from verifiers than from bcrypt's hashes, so only a cluster that serves Kafka has them.
+    /// Passwords are guessed faster from verifiers than from bcrypt's hashes, so only a cluster with SCRAM logins has them.
+    /// The directory has coordinators once any member has offered such logins.
     async fn stores_verifiers(&self) -> Result<bool, Error> {
         let deadline = Instant::now() + LEVEL_WITHIN;
-        while self.node.status().await?.level < KAFKA {
-            if !self.serves_kafka || Instant::now() >= deadline {
+        while self.node.status().await?.level < acl::LEVEL {
+            if !self.offers_scram || Instant::now() >= deadline {
                 return Ok(false);
             }
             sleep(LEVEL_EVERY).await;
         }
-        Ok(self.serves_kafka
-            || !KafkaClient::new(&self.node).catalog(false).await?.coordinators.is_empty())
+        Ok(self.offers_scram
+            || self
+                .node
+                .cluster(false)
+                .await?
+                .directory
+                .keyspaces()
+                .any(|it| it.kind == Kind::COORDINATORS))
     }
 
     async fn change_auth(
@@ -438,7 +445,7 @@ fn affects_connections(command: &AuthCommand) -> bool {
         | AuthCommand::ChangePassword { .. }
         | AuthCommand::RevokeRole { .. }
         | AuthCommand::DeleteRole(_)
-        | AuthCommand::Kafka(_)
+        | AuthCommand::Access(_)
         | AuthCommand::Redis(_) => true,
         AuthCommand::SetPassword { is_new, .. } => !is_new,
         AuthCommand::AddUser { .. }

@@ -167,7 +167,7 @@ pub struct Face {
     pub(crate) auth_barrier: Option<AuthBarrier>,
     pub(crate) redis_passwords: Option<RedisPasswords>,
     pub(crate) reserved: Option<Reserved>,
-    pub(crate) serves_kafka: bool,
+    pub(crate) offers_scram: bool,
     pub(crate) other_api: Option<Arc<dyn HttpApi>>,
     pub(crate) console: Option<Arc<Console>>,
     /// Limits the log lines about refused hosts.
@@ -245,7 +245,7 @@ impl Face {
             auth_barrier: None,
             redis_passwords: None,
             reserved: None,
-            serves_kafka: false,
+            offers_scram: false,
             other_api: None,
             console: None,
             log_throttle: Arc::default(),
@@ -290,9 +290,9 @@ impl Face {
         Face { reserved: Some(Reserved { marker }), ..self }
     }
 
-    /// The same, for a node that may also serve Kafka's clients. New passwords then get SCRAM verifiers.
-    pub fn with_kafka(self, serves_kafka: bool) -> Self {
-        Face { serves_kafka, ..self }
+    /// The same, for a node that may offer SCRAM logins on another API. New passwords then get SCRAM verifiers.
+    pub fn with_scram(self, offers_scram: bool) -> Self {
+        Face { offers_scram, ..self }
     }
 
     /// The same, with another API on the client port.

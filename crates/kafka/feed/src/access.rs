@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_feed_relay::{Interruption, etcd};
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_keyspace::KafkaClient;
+use quorate_kafka_keyspace::acl::ClientAcls;
 use quorate_kv::auth::acl::{Operation, ResourceType};
 use quorate_kv::auth::{Access, Principal, ROOT};
 use quorate_kv::request::{KeyRange, RangeEnd};
@@ -70,7 +71,9 @@ pub(crate) fn may(
     !users.is_enabled()
         || user.filter(|it| users.is_valid(it)).is_some_and(|user| {
             users.has_role(user, ROOT)
-                || users.acls().of_user(&user.user).operations(kind, name).has(operation)
+                || ClientAcls::new(users.acls(), &user.user, None)
+                    .operations(kind, name)
+                    .has(operation)
         })
 }
 

@@ -4,6 +4,7 @@
 //!
 //! Open first: `calls.rs`, `client.rs`.
 
+pub mod acl;
 mod calls;
 mod client;
 pub mod transactions;

@@ -382,7 +382,7 @@ async fn run(
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
     let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier);
     let face = face.with_redis_passwords(crate::redis_users::serve_passwords(acl.clone()));
-    let face = face.with_kafka(config.kafka.is_some()).with_spans(spans);
+    let face = face.with_scram(config.kafka.is_some()).with_spans(spans);
     let face = face.with_vitals(vitals.clone()).with_backups(backups).with_redis_guard(redis_guard);
     tasks::spawn(
         "etcd shards",

@@ -198,7 +198,7 @@ impl Permissions {
                 role.retain(|permission| permission.range != *range);
                 role.len() < before
             }
-            AuthCommand::SetPassword { .. } | AuthCommand::Kafka(_) | AuthCommand::Redis(_) => {
+            AuthCommand::SetPassword { .. } | AuthCommand::Access(_) | AuthCommand::Redis(_) => {
                 unreachable!("no client of the trial has verifiers or ACLs")
             }
         }

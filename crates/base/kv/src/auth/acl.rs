@@ -1,14 +1,23 @@
-//! Kafka's access control lists. The enums have the numbers of Kafka's protocol.
+//! Access control lists (ACLs): grants and denials on named resources, as the store keeps them.
 //!
-//! An operation is permitted if an ACL allows it and none denies it. An ACL counts if its principal, host and resource all match.
+//! The stored numbers and names come from Kafka's protocol. The API that owns a resource decides what the ACLs permit there. The
+//! store decides only who may change access, because every replica must check that when it applies the change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::ops::Bound;
 use std::sync::Arc;
 
-use prost::{Enumeration, Message};
+use prost::{Enumeration, Message, Oneof};
 
+use super::scram::{Mechanism, Verifier};
+use crate::request::Level;
+
+/// The feature level from which on a store may have verifiers and ACLs.
+pub const LEVEL: Level = Level(9);
+/// The feature that a cluster below [`LEVEL`] names in its refusal.
+pub const BEFORE_LEVEL: &str = "ACLs and SCRAM before all members run with --kafka";
+/// A backup in etcd's format has each ACL in the bucket `auth`, under this prefix and a number.
+pub const BACKUP_PREFIX: &[u8] = b"kafkaAcl";
 /// The most ACLs of a cluster. Every node has all of them in memory.
 pub const ACLS_MAX: usize = 16_384;
 /// The longest name of a resource, and the longest principal.
@@ -56,7 +65,7 @@ pub enum Operation {
     IdempotentWrite = 12,
 }
 
-/// Kafka's permission type.
+/// Whether an ACL grants or denies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 pub enum Effect {
     /// The operation is refused, whatever other ACLs say.
@@ -91,29 +100,64 @@ pub struct Acl {
     pub effect: i32,
 }
 
-/// A set of operations: one bit for each, at its number.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Operations(pub i32);
-
 /// All ACLs, by principal. A copy shares the ACLs of the principals that do not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acls {
-    by_principal: BTreeMap<String, Arc<Rules>>,
+    by_principal: BTreeMap<String, Arc<PrincipalAcls>>,
     count: usize,
 }
 
-/// The ACLs that count for one client.
-#[derive(Clone, Debug)]
-pub struct ClientAcls {
-    /// Those of its user, and those of all users.
-    rules: Vec<Arc<Rules>>,
-    /// None if it is not known.
-    address: Option<IpAddr>,
+/// The ACLs of one principal, by resource type and pattern.
+pub type PrincipalAcls = BTreeMap<(i32, i32), AclsByName>;
+/// ACLs by their resource names.
+pub type AclsByName = BTreeMap<String, BTreeSet<Acl>>;
+
+/// A change of ACLs or verifiers. It needs the role `root`, or an ACL to alter the cluster.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct AccessCommand {
+    /// The client's IP address, for the hosts of ACLs.
+    #[prost(string, tag = "1")]
+    pub host: String,
+    /// The change.
+    #[prost(oneof = "AccessChange", tags = "2, 3, 4")]
+    pub change: Option<AccessChange>,
 }
 
-/// The ACLs of one principal, by resource type and pattern.
-type Rules = BTreeMap<(i32, i32), ByName>;
-type ByName = BTreeMap<String, BTreeSet<Acl>>;
+/// See [`AccessCommand`].
+#[derive(Clone, PartialEq, Eq, Hash, Oneof)]
+pub enum AccessChange {
+    /// Adds the ACLs that do not exist.
+    #[prost(message, tag = "2")]
+    CreateAcls(AclList),
+    /// Removes the ACLs that exist.
+    #[prost(message, tag = "3")]
+    DeleteAcls(AclList),
+    /// Changes the verifiers of one user.
+    #[prost(message, tag = "4")]
+    Verifiers(VerifierChange),
+}
+
+/// Some ACLs.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct AclList {
+    /// The ACLs.
+    #[prost(message, repeated, tag = "1")]
+    pub acls: Vec<Acl>,
+}
+
+/// Deletes and sets verifiers, and keeps the user's other credentials. A user that does not exist is added.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct VerifierChange {
+    /// The user.
+    #[prost(string, tag = "1")]
+    pub user: String,
+    /// The mechanisms whose verifiers are deleted. Each must have one.
+    #[prost(enumeration = "Mechanism", repeated, tag = "2")]
+    pub deleted: Vec<i32>,
+    /// The new verifiers.
+    #[prost(message, repeated, tag = "3")]
+    pub set: Vec<Verifier>,
+}
 
 impl Acl {
     /// Why the ACL cannot be stored, if it cannot. One that can never match is refused: as a denial, it would protect nothing.
@@ -142,9 +186,9 @@ impl Acl {
         })
     }
 
-    /// Without an address, a denial for any host counts, and an allowance only for all hosts.
-    fn is_for(&self, address: Option<IpAddr>) -> bool {
-        let Some(address) = address else {
+    /// Whether the ACL's host matches. Without an address, a denial for any host counts, and an allowance only for all hosts.
+    pub fn is_for(&self, address: Option<IpAddr>) -> bool {
+        let Some(address) = address.map(|it| it.to_canonical()) else {
             return self.host == WILDCARD || self.effect() == Effect::Deny;
         };
         let has = |(first, length): (IpAddr, u32)| {
@@ -159,28 +203,6 @@ impl Acl {
         };
         self.host == WILDCARD || network(&self.host).is_some_and(has)
     }
-
-    /// The operations that it allows or denies. Only an allowance implies another operation.
-    fn operations(&self) -> i32 {
-        use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
-        let own = 1 << self.operation() as i32;
-        match (self.operation(), self.effect()) {
-            (All, _) => Operations::ALL.0,
-            (Read | Write | Delete | Alter, Effect::Allow) => own | 1 << Describe as i32,
-            (AlterConfigs, Effect::Allow) => own | 1 << DescribeConfigs as i32,
-            _ => own,
-        }
-    }
-}
-
-impl Operations {
-    /// Every operation.
-    pub const ALL: Operations = Operations(i32::MAX);
-
-    /// Whether it includes an operation.
-    pub fn has(self, operation: Operation) -> bool {
-        self.0 & 1 << operation as i32 != 0
-    }
 }
 
 impl Acls {
@@ -190,16 +212,24 @@ impl Acls {
         by_name.flat_map(BTreeMap::values).flatten()
     }
 
-    /// The ACLs that count for a user at an address.
-    pub fn of_client(&self, user: &str, address: IpAddr) -> ClientAcls {
-        ClientAcls { address: Some(address.to_canonical()), ..self.of_user(user) }
+    /// The ACLs that name a user, and the ACLs for all users.
+    pub fn of_user(&self, user: &str) -> impl Iterator<Item = &Arc<PrincipalAcls>> {
+        let rules = |user| self.by_principal.get(&format!("{USER_PREFIX}{user}"));
+        [user, WILDCARD].map(rules).into_iter().flatten()
     }
 
-    /// The same for a user at an unknown address. They allow only what it may do from everywhere.
-    pub fn of_user(&self, user: &str) -> ClientAcls {
-        let rules = |user| self.by_principal.get(&format!("{USER_PREFIX}{user}")).cloned();
-        let rules = [user, WILDCARD].into_iter().filter_map(rules).collect();
-        ClientAcls { rules, address: None }
+    /// Whether an ACL allows a client to alter the cluster, and no ACL denies it.
+    pub(crate) fn may_change_access(&self, user: &str, address: IpAddr) -> bool {
+        let kinds = self.of_user(user).flat_map(|rules| rules.iter());
+        let effects: Vec<Effect> = kinds
+            .filter(|((resource_type, _), _)| *resource_type == ResourceType::Cluster as i32)
+            .filter_map(|(_, by_name)| by_name.get(CLUSTER_NAME))
+            .flatten()
+            .filter(|acl| matches!(acl.operation(), Operation::All | Operation::Alter))
+            .filter(|acl| acl.is_for(Some(address)))
+            .map(Acl::effect)
+            .collect();
+        !effects.is_empty() && !effects.contains(&Effect::Deny)
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -212,7 +242,8 @@ impl Acls {
         same.is_some_and(|same| same.contains(acl))
     }
 
-    pub(crate) fn insert(&mut self, acl: Acl) {
+    /// Adds an ACL, unless it exists.
+    pub fn insert(&mut self, acl: Acl) {
         let rules = Arc::make_mut(self.by_principal.entry(acl.principal.clone()).or_default());
         let by_name = rules.entry((acl.resource_type, acl.pattern)).or_default();
         self.count += usize::from(by_name.entry(acl.name.clone()).or_default().insert(acl));
@@ -235,58 +266,6 @@ impl Acls {
             self.by_principal.remove(&acl.principal);
         }
     }
-}
-
-impl ClientAcls {
-    /// The operations that the client may do with a resource.
-    pub fn operations(&self, resource_type: ResourceType, name: &str) -> Operations {
-        let literal = self.by_name(resource_type, Pattern::Literal);
-        let literal = literal.flat_map(|it| [it.get(name), it.get(WILDCARD)]).flatten();
-        let prefixed = self.by_name(resource_type, Pattern::Prefixed);
-        let matching = literal.chain(prefixed.flat_map(|it| with_prefixes_of(it, name))).flatten();
-        let (mut allowed, mut denied) = (0, 0);
-        for acl in matching.filter(|acl| acl.is_for(self.address)) {
-            match acl.effect() {
-                Effect::Allow => allowed |= acl.operations(),
-                Effect::Deny => denied |= acl.operations(),
-            }
-        }
-        Operations(allowed & !denied)
-    }
-
-    /// Whether the client may do an operation with any resource of a type, whether that exists or not.
-    pub fn permit_any(&self, resource_type: ResourceType, operation: Operation) -> bool {
-        let permit = |name: &str| self.operations(resource_type, name).has(operation);
-        let names = |pattern| self.by_name(resource_type, pattern).flat_map(BTreeMap::keys);
-        // A prefix with a zero after it stands for the names that no narrower ACL matches.
-        permit("\0")
-            || names(Pattern::Literal).any(|name| name != WILDCARD && permit(name))
-            || names(Pattern::Prefixed).any(|name| permit(&format!("{name}\0")))
-    }
-
-    fn by_name(&self, of: ResourceType, pattern: Pattern) -> impl Iterator<Item = &ByName> {
-        self.rules.iter().filter_map(move |rules| rules.get(&(of as i32, pattern as i32)))
-    }
-}
-
-/// The values whose keys are prefixes of a name. Each step finds one, or shortens the name to what it shares with a key.
-fn with_prefixes_of<'a, T>(
-    map: &'a BTreeMap<String, T>,
-    mut name: &'a str,
-) -> impl Iterator<Item = &'a T> {
-    std::iter::from_fn(move || {
-        while !name.is_empty() {
-            let upto = (Bound::Unbounded, Bound::Included(name));
-            let (key, value) = map.range::<str, _>(upto).next_back()?;
-            let shared = key.bytes().zip(name.bytes()).take_while(|(a, b)| a == b).count();
-            let is_prefix = shared == key.len();
-            name = &name[..name.floor_char_boundary(shared.saturating_sub(is_prefix.into()))];
-            if is_prefix {
-                return Some(value);
-            }
-        }
-        None
-    })
 }
 
 /// An address, and how many of its first bits count.

@@ -1,6 +1,6 @@
 //! The users that Redis clients manage with `ACL SETUSER`.
 //!
-//! They are kept apart from the users that have roles, so no name or password of theirs opens the etcd or the Kafka API. The
+//! They are kept apart from the users that have roles, so no name or password of theirs opens another API. The
 //! store does not read their rules.
 
 use std::collections::BTreeMap;

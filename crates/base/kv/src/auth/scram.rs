@@ -1,23 +1,18 @@
-//! What Kafka's clients add to the users: SCRAM verifiers, and changes of them and of the [ACLs](super::acl).
+//! The SCRAM verifiers of a user's password.
 
 use std::fmt;
 
 use bytes::Bytes;
-use prost::{Enumeration, Message, Oneof};
+use prost::{Enumeration, Message};
 
-use super::acl::Acl;
-use crate::request::Level;
-
-/// The feature level from which on a store may have verifiers and ACLs.
-pub const LEVEL: Level = Level(9);
-/// The bounds on a verifier's iterations, as in Kafka.
+/// The bounds on a verifier's iterations.
 pub const ITERATIONS_MIN: u32 = 4096;
 /// See [`ITERATIONS_MIN`].
 pub const ITERATIONS_MAX: u32 = 16_384;
 /// The longest salt of a verifier.
 pub const SALT_BYTES_MAX: usize = 256;
 
-/// A hash function for SCRAM, with Kafka's number.
+/// A hash function for SCRAM, with its stored number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Enumeration)]
 pub enum Mechanism {
     /// SCRAM-SHA-256
@@ -45,53 +40,6 @@ pub struct Verifier {
     /// The key that signs the server's answer.
     #[prost(bytes = "bytes", tag = "5")]
     pub server_key: Bytes,
-}
-
-/// A change that a Kafka client asks for. It needs the role `root`, or an ACL to alter the cluster.
-#[derive(Clone, PartialEq, Eq, Hash, Message)]
-pub struct KafkaCommand {
-    /// The client's IP address, for the hosts of ACLs.
-    #[prost(string, tag = "1")]
-    pub host: String,
-    /// The change.
-    #[prost(oneof = "KafkaChange", tags = "2, 3, 4")]
-    pub change: Option<KafkaChange>,
-}
-
-/// See [`KafkaCommand`].
-#[derive(Clone, PartialEq, Eq, Hash, Oneof)]
-pub enum KafkaChange {
-    /// Adds the ACLs that do not exist.
-    #[prost(message, tag = "2")]
-    CreateAcls(AclList),
-    /// Removes the ACLs that exist.
-    #[prost(message, tag = "3")]
-    DeleteAcls(AclList),
-    /// Changes the verifiers of one user.
-    #[prost(message, tag = "4")]
-    Verifiers(VerifierChange),
-}
-
-/// Some ACLs.
-#[derive(Clone, PartialEq, Eq, Hash, Message)]
-pub struct AclList {
-    /// The ACLs.
-    #[prost(message, repeated, tag = "1")]
-    pub acls: Vec<Acl>,
-}
-
-/// Deletes and sets verifiers, and keeps the user's other credentials. A user that does not exist is added.
-#[derive(Clone, PartialEq, Eq, Hash, Message)]
-pub struct VerifierChange {
-    /// The user.
-    #[prost(string, tag = "1")]
-    pub user: String,
-    /// The mechanisms whose verifiers are deleted. Each must have one.
-    #[prost(enumeration = "Mechanism", repeated, tag = "2")]
-    pub deleted: Vec<i32>,
-    /// The new verifiers.
-    #[prost(message, repeated, tag = "3")]
-    pub set: Vec<Verifier>,
 }
 
 impl Mechanism {

@@ -46,7 +46,7 @@ pub(super) fn encode(command: &AuthCommand) -> messages::Auth {
             let (user, hash, verifiers) = (name.clone(), hash.clone(), verifiers.clone());
             AuthChange::SetPassword(SetPassword { user, is_new: *is_new, hash, verifiers })
         }
-        AuthCommand::Kafka(command) => AuthChange::Kafka((**command).clone()),
+        AuthCommand::Access(command) => AuthChange::Access((**command).clone()),
         AuthCommand::Redis(change) => AuthChange::Redis((**change).clone()),
     };
     messages::Auth { change: Some(change) }
@@ -84,10 +84,10 @@ pub(super) fn decode(message: messages::Auth) -> Result<AuthCommand, WireError> 
         AuthChange::SetPassword(SetPassword { user: name, is_new, hash, verifiers }) => {
             AuthCommand::SetPassword { name, is_new, password: PasswordHash(hash), verifiers }
         }
-        AuthChange::Kafka(command) if command.change.is_none() => {
+        AuthChange::Access(command) if command.change.is_none() => {
             return Err(WireError::Missing("kind of change of ACLs or verifiers"));
         }
-        AuthChange::Kafka(command) => AuthCommand::Kafka(Box::new(command)),
+        AuthChange::Access(command) => AuthCommand::Access(Box::new(command)),
         AuthChange::Redis(change) => AuthCommand::Redis(Box::new(change)),
     })
 }

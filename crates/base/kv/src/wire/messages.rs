@@ -4,8 +4,9 @@
 use bytes::Bytes;
 use prost::{Message, Oneof};
 
+use crate::auth::acl::AccessCommand;
 use crate::auth::redis::RedisChange;
-use crate::auth::scram::{KafkaCommand, Verifier};
+use crate::auth::scram::Verifier;
 use crate::ledger::LedgerCommand;
 use crate::request::DirectoryRecord;
 
@@ -121,7 +122,7 @@ pub(super) enum AuthChange {
     SetPassword(SetPassword),
     /// Since level 9.
     #[prost(message, tag = "13")]
-    Kafka(KafkaCommand),
+    Access(AccessCommand),
     /// Since level 11.
     #[prost(message, tag = "14")]
     Redis(RedisChange),

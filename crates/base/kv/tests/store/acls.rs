@@ -1,13 +1,11 @@
-//! Kafka's ACLs and SCRAM verifiers: what they permit, who changes them, and that they are kept.
+//! ACLs and SCRAM verifiers: who changes them, and that they are kept.
 
-use proptest::prelude::*;
 use quorate_core::Mutants;
 use quorate_kv::auth::acl::{
-    ACLS_MAX, Acl, CLUSTER_NAME, Effect, Operation, Pattern, ResourceType,
+    ACLS_MAX, AccessChange, AccessCommand, Acl, AclList, CLUSTER_NAME, Effect, LEVEL, Operation,
+    Pattern, ResourceType, VerifierChange,
 };
-use quorate_kv::auth::scram::{
-    AclList, KafkaChange, KafkaCommand, LEVEL, Mechanism, Verifier, VerifierChange,
-};
+use quorate_kv::auth::scram::{Mechanism, Verifier};
 use quorate_kv::auth::{AuthCommand, PasswordHash, Principal};
 use quorate_kv::error::Error;
 use quorate_kv::request::{Command, Revision, TXN_OPERATIONS_MAX};
@@ -36,9 +34,9 @@ fn allow(operation: Operation) -> Acl {
     acl(Effect::Allow, operation, Pattern::Literal, "t")
 }
 
-fn command(change: KafkaChange) -> Command {
-    let command = KafkaCommand { host: HOST.into(), change: Some(change) };
-    Command::Auth(AuthCommand::Kafka(Box::new(command)))
+fn command(change: AccessChange) -> Command {
+    let command = AccessCommand { host: HOST.into(), change: Some(change) };
+    Command::Auth(AuthCommand::Access(Box::new(command)))
 }
 
 /// Takes a command through the checks and the encoding of the log.
@@ -48,18 +46,13 @@ fn apply(store: &mut Store, command: &Command) -> Result<(), Error> {
 }
 
 fn create(acls: &[Acl]) -> Command {
-    command(KafkaChange::CreateAcls(AclList { acls: acls.to_vec() }))
+    command(AccessChange::CreateAcls(AclList { acls: acls.to_vec() }))
 }
 
 fn with(acls: &[Acl]) -> Store {
     let mut store = guarded(Mutants::NONE);
     apply(&mut store, &create(acls)).unwrap();
     store
-}
-
-fn may(store: &Store, address: &str, operation: Operation, topic: &str) -> bool {
-    let acls = store.auth().acls().of_client("alice", address.parse().unwrap());
-    acls.operations(ResourceType::Topic, topic).has(operation)
 }
 
 fn verifier(mechanism: Mechanism) -> Verifier {
@@ -69,44 +62,11 @@ fn verifier(mechanism: Mechanism) -> Verifier {
 }
 
 fn change_verifiers(user: &str, deleted: &[Mechanism], set: &[Mechanism]) -> Command {
-    command(KafkaChange::Verifiers(VerifierChange {
+    command(AccessChange::Verifiers(VerifierChange {
         user: user.into(),
         deleted: deleted.iter().map(|it| i32::from(*it)).collect(),
         set: set.iter().copied().map(verifier).collect(),
     }))
-}
-
-proptest! {
-    #[test]
-    fn a_name_is_permitted_if_an_acl_allows_it_and_none_denies_it(
-        rules in prop::collection::vec((any::<[bool; 3]>(), "[aéè*]{1,3}"), 0..8),
-        name in "[aéè]{0,4}",
-    ) {
-        let made = |([denies, is_prefix, is_for_all], name): &([bool; 3], String)| {
-            let effect = if *denies { Effect::Deny } else { Effect::Allow };
-            let pattern = if *is_prefix { Pattern::Prefixed } else { Pattern::Literal };
-            let principal = if *is_for_all { "User:*" } else { "User:alice" }.into();
-            Acl { principal, ..acl(effect, Operation::Read, pattern, name) }
-        };
-        let store = with(&rules.iter().map(made).collect::<Vec<_>>());
-        let matching = rules.iter().filter(|([_, is_prefix, _], of)| match is_prefix {
-            true => name.starts_with(of),
-            false => *of == name || of == "*",
-        });
-        let denials: Vec<bool> = matching.map(|([denies, ..], _)| *denies).collect();
-        let is_permitted = !denials.is_empty() && !denials.contains(&true);
-        prop_assert_eq!(may(&store, HOST, Operation::Read, &name), is_permitted);
-    }
-}
-
-#[test]
-fn only_an_allowance_implies_describe() {
-    let deny = |operation| acl(Effect::Deny, operation, Pattern::Literal, "t");
-    let describes = |acls: &[Acl]| may(&with(acls), HOST, Operation::Describe, "t");
-    assert!(describes(&[allow(Operation::Write)]));
-    assert!(describes(&[allow(Operation::Read), deny(Operation::Read)]));
-    assert!(!describes(&[allow(Operation::Create), allow(Operation::AlterConfigs)]));
-    assert!(!describes(&[allow(Operation::Read), deny(Operation::All)]));
 }
 
 #[test]
@@ -118,9 +78,9 @@ fn a_host_is_an_address_or_a_network() {
         ("0:0:0:0:0:0:0:1", "::1", "0.0.0.1"),
         ("fd00::/8", "fdff::1", "fe00::"),
     ] {
-        let store = with(&[Acl { host: host.into(), ..allow(Operation::Read) }]);
-        assert!(may(&store, inside, Operation::Read, "t"), "{host}");
-        assert!(!may(&store, outside, Operation::Read, "t"), "{host}");
+        let acl = Acl { host: host.into(), ..allow(Operation::Read) };
+        assert!(acl.fault().is_none() && acl.is_for(inside.parse().ok()), "{host}");
+        assert!(!acl.is_for(outside.parse().ok()), "{host}");
     }
     for host in ["", "db.example", "10.0.0.0/33", "10.0.0.0/", "::ffff:10.0.0.0/104"] {
         assert!(Acl { host: host.into(), ..allow(Operation::Read) }.fault().is_some(), "{host}");
@@ -137,11 +97,21 @@ fn the_permission_to_change_access_is_checked_when_the_change_is_applied() {
     let alice = Principal { user: "alice".into(), checked_at: None };
     let may = |store: &Store, command: Command| store.authorize(Some(&alice), &command).is_ok();
     assert!(!may(&with(&[Acl { host: "10.0.0.9".into(), ..alter.clone() }]), create(&[])));
+    let denial = Acl {
+        principal: "User:*".into(),
+        pattern: Pattern::Prefixed.into(),
+        operation: Operation::All.into(),
+        effect: Effect::Deny.into(),
+        ..alter.clone()
+    };
+    assert!(!may(&with(&[alter.clone(), denial]), create(&[])));
+    let of_topic = Acl { resource_type: ResourceType::Topic.into(), ..alter.clone() };
+    assert!(!may(&with(&[of_topic]), create(&[])));
     let mut store = with(std::slice::from_ref(&alter));
     assert!(may(&store, create(&[])) && store.authorize(None, &create(&[])).is_err());
     assert!(may(&store, change_verifiers("new", &[], &Mechanism::ALL)));
     assert!(!may(&store, change_verifiers("root", &[], &Mechanism::ALL)));
-    apply(&mut store, &command(KafkaChange::DeleteAcls(AclList { acls: vec![alter] }))).unwrap();
+    apply(&mut store, &command(AccessChange::DeleteAcls(AclList { acls: vec![alter] }))).unwrap();
     assert!(!may(&store, create(&[])) && store.auth_is_as_kept().unwrap());
 }
 

@@ -6,6 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use bytes::Bytes;
 use prost::Message;
 use quorate_bolt::{Bolt, BoltError, Bucket, Entry, ReadAt};
+use quorate_kv::auth::acl;
 use quorate_kv::auth::redis::RedisUser;
 use quorate_kv::auth::{PasswordHash, TokenKey};
 use quorate_kv::request::{Event, KeyValue, LeaseId, Revision};
@@ -15,9 +16,9 @@ use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use super::records::{
-    AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KAFKA_ACL, KEY,
-    LEASE, Lease, META, PREFIX_COMPACTION, REDIS_GUARD, REDIS_USER, Role, SCHEDULED_COMPACTION,
-    User, parse_revision,
+    AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KEY, LEASE,
+    Lease, META, PREFIX_COMPACTION, REDIS_GUARD, REDIS_USER, Role, SCHEDULED_COMPACTION, User,
+    parse_revision,
 };
 use crate::auth::permission;
 use crate::proto::mvccpb;
@@ -183,7 +184,7 @@ impl<R: ReadAt> Backend<R> {
                     let user: RedisUser = decode(AUTH, value)?;
                     dump.redis.users.insert(user.name.clone(), user.into());
                 }
-                _ if key.starts_with(KAFKA_ACL) => dump.acls.push(decode(AUTH, value)?),
+                _ if key.starts_with(acl::BACKUP_PREFIX) => dump.acls.push(decode(AUTH, value)?),
                 _ => {}
             }
         }

@@ -18,9 +18,7 @@ pub(super) const OTHERS: [&[u8]; 4] = [b"alarm", b"cluster", b"members", b"membe
 
 pub(super) const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub(super) const AUTH_REVISION: &[u8] = b"authRevision";
-/// Each of Kafka's ACLs is in [`AUTH`] under this and a number. etcd does not read such keys.
-pub(super) const KAFKA_ACL: &[u8] = b"kafkaAcl";
-/// The same for Redis users.
+/// Each Redis user is in [`AUTH`] under this prefix and a number. etcd does not read such keys.
 pub(super) const REDIS_USER: &[u8] = b"redisUser";
 /// Two bytes in [`AUTH`], if there are Redis users: whether they guard the data, and whether roles are ignored.
 pub(super) const REDIS_GUARD: &[u8] = b"redisGuard";

@@ -8,6 +8,7 @@ use quorate_bolt::{Extent, Writer};
 use quorate_core::NodeId;
 use quorate_engine::EngineError;
 use quorate_kv::auth::PasswordHash;
+use quorate_kv::auth::acl;
 use quorate_kv::request::{Event, Revision};
 use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::dump::Dumped;
@@ -16,9 +17,9 @@ use quorate_root::backup::Contents;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, CONF_STATE, CONSISTENT_INDEX,
-    FINISHED_COMPACTION, KAFKA_ACL, KEY, LEASE, Lease, META, OTHERS, PREFIX_COMPACTION,
-    REDIS_GUARD, REDIS_USER, REVISION_BYTES, Role, SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES,
-    User, revision_key,
+    FINISHED_COMPACTION, KEY, LEASE, Lease, META, OTHERS, PREFIX_COMPACTION, REDIS_GUARD,
+    REDIS_USER, REVISION_BYTES, Role, SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES, User,
+    revision_key,
 };
 use crate::auth::permission_to_wire;
 use crate::convert;
@@ -132,7 +133,7 @@ impl BackendWriter {
             (AUTH_ENABLED.to_vec(), vec![u8::from(enabled.is_some())]),
             (AUTH_REVISION.to_vec(), revision.to_be_bytes().to_vec()),
         ];
-        let acl_key = |number: u32| [KAFKA_ACL, &number.to_be_bytes()[..]].concat();
+        let acl_key = |number: u32| [acl::BACKUP_PREFIX, &number.to_be_bytes()[..]].concat();
         auth.extend((0..).zip(acls).map(|(number, acl)| (acl_key(number), acl.encode_to_vec())));
         if self.has_redis_users && !redis.users.is_empty() {
             auth.push((

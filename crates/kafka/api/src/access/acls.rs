@@ -8,8 +8,7 @@ use quorate_kafka_wire::messages::{
     DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
     DeleteAclsResponse, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
-use quorate_kv::auth::acl::{Acl, CLUSTER_NAME, Effect, Pattern, WILDCARD};
-use quorate_kv::auth::scram::{AclList, KafkaChange};
+use quorate_kv::auth::acl::{AccessChange, Acl, AclList, CLUSTER_NAME, Effect, Pattern, WILDCARD};
 use quorate_kv::store::AuthTable;
 use tokio::task::yield_now;
 
@@ -147,8 +146,8 @@ impl Change {
             let entries: Vec<Entry> = batch.iter().map(|acl| self.audit(cx, acl)).collect();
             let list = AclList { acls: batch.iter().copied().cloned().collect() };
             let change = match self {
-                Change::Create => KafkaChange::CreateAcls(list),
-                Change::Delete => KafkaChange::DeleteAcls(list),
+                Change::Create => AccessChange::CreateAcls(list),
+                Change::Delete => AccessChange::DeleteAcls(list),
             };
             if outcome.is_ok() {
                 outcome = attempt(cx, None, deadline, cx.change_users(&node, change)).await;

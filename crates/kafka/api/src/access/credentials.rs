@@ -14,7 +14,7 @@ use quorate_kafka_wire::messages::{
     DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
     ScramCredentialUpsertion,
 };
-use quorate_kv::auth::scram::{KafkaChange, VerifierChange};
+use quorate_kv::auth::acl::{AccessChange, VerifierChange};
 use quorate_kv::store::AuthTable;
 use tokio::time::Instant;
 
@@ -122,7 +122,7 @@ async fn alter_one(cx: &Context, change: VerifierChange, deadline: Instant) -> R
     if let Some(own) = &own {
         cx.session.set_login(Login { revision: u64::MAX, ..own.clone() });
     }
-    let change = cx.change_users(&node, KafkaChange::Verifiers(change));
+    let change = cx.change_users(&node, AccessChange::Verifiers(change));
     let outcome = attempt(cx, None, deadline, change).await;
     if let Some(own) = own {
         let revision = outcome.as_ref().map_or(own.revision, |revision| *revision);

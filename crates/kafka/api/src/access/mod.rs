@@ -1,4 +1,4 @@
-//! Logins and permissions. `quorate_kv::auth::acl` has the rules of ACLs.
+//! Logins and permissions. `quorate_kafka_keyspace::acl` has the rules of ACLs.
 //!
 //! Each handler checks the topics and groups of its request before it looks them up, so a refusal never tells what exists.
 //! Checks use the node's copy of the users. Changes of ACLs and verifiers are checked again when root applies them.
@@ -7,6 +7,8 @@ pub(crate) mod acls;
 pub(crate) mod credentials;
 pub(crate) mod sasl;
 mod scram;
+#[cfg(test)]
+mod tests;
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -15,10 +17,10 @@ use std::sync::Arc;
 use quorate_access::users::Login;
 use quorate_duties::LocalNode;
 use quorate_kafka_keyspace::TopicError;
+use quorate_kafka_keyspace::acl::{ClientAcls, Operations};
 use quorate_kafka_wire::ErrorCode;
 pub(crate) use quorate_kv::auth::acl::Operation;
-use quorate_kv::auth::acl::{CLUSTER_NAME, ClientAcls, Operations, ResourceType};
-use quorate_kv::auth::scram::{KafkaChange, KafkaCommand};
+use quorate_kv::auth::acl::{AccessChange, AccessCommand, CLUSTER_NAME, ResourceType};
 use quorate_kv::auth::{AuthCommand, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Response};
@@ -69,7 +71,7 @@ impl Rights {
         match login.map(principal).filter(|it| table.is_valid(it)) {
             _ if !table.is_enabled() => Rights::All,
             Some(it) if table.has_role(&it, ROOT) => Rights::All,
-            Some(it) => Rights::ByAcls(table.acls().of_client(&it.user, address)),
+            Some(it) => Rights::ByAcls(ClientAcls::new(table.acls(), &it.user, Some(address))),
             None => Rights::None,
         }
     }
@@ -145,9 +147,9 @@ impl Context {
     }
 
     /// Has root make a change, and returns the revision of the users after it.
-    async fn change_users(&self, node: &LocalNode, change: KafkaChange) -> Result<u64, Refused> {
-        let command = KafkaCommand { host: self.address.ip().to_string(), change: Some(change) };
-        let command = Command::Auth(AuthCommand::Kafka(Box::new(command)));
+    async fn change_users(&self, node: &LocalNode, change: AccessChange) -> Result<u64, Refused> {
+        let command = AccessCommand { host: self.address.ip().to_string(), change: Some(change) };
+        let command = Command::Auth(AuthCommand::Access(Box::new(command)));
         match node.command(command).await.map_err(refusal)? {
             (_, Response::Auth(response)) => Ok(response.auth_revision),
             (_, other) => unreachable!("the node answered a change of users with {other:?}"),

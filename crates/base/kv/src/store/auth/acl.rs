@@ -1,4 +1,4 @@
-//! Applies the changes that Kafka's clients ask for: ACLs, and the verifiers of users.
+//! Applies the changes of ACLs, and of the verifiers of users.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,43 +7,41 @@ use quorate_core::Mutants;
 
 use super::records;
 use super::table::AuthTable;
-use crate::auth::acl::{ACLS_MAX, Acl, CLUSTER_NAME, Operation, ResourceType};
-use crate::auth::scram::{KafkaChange, KafkaCommand, VerifierChange};
+use crate::auth::acl::{ACLS_MAX, AccessChange, AccessCommand, Acl, VerifierChange};
 use crate::auth::{Denial, PasswordHash, Principal, User};
 use crate::error::Error;
 use crate::store::Store;
 
 impl AuthTable {
     /// Refuses a user that may not make a change, while authentication is enabled.
-    pub(super) fn authorize_kafka(
+    pub(super) fn authorize_access(
         &self,
         principal: Option<&Principal>,
-        command: &KafkaCommand,
+        command: &AccessCommand,
     ) -> Result<(), Denial> {
         if self.rights(principal, Mutants::NONE)?.require_root().is_ok() {
             return Ok(());
         }
-        let may_alter = principal.zip(command.host.parse().ok()).is_some_and(|(it, address)| {
-            let acls = self.acls.of_client(&it.user, address);
-            acls.operations(ResourceType::Cluster, CLUSTER_NAME).has(Operation::Alter)
-        });
+        let may_alter = principal
+            .zip(command.host.parse().ok())
+            .is_some_and(|(it, address)| self.acls.may_change_access(&it.user, address));
         // A role gives more than any ACL does, so no ACL lets a client take over or log out a user that has one.
         let has_role = |name: &String| self.users.get(name).is_some_and(|it| !it.roles.is_empty());
         let needs_root =
-            matches!(&command.change, Some(KafkaChange::Verifiers(it)) if has_role(&it.user));
+            matches!(&command.change, Some(AccessChange::Verifiers(it)) if has_role(&it.user));
         if may_alter && !needs_root { Ok(()) } else { Err(Denial::PermissionDenied) }
     }
 }
 
 impl Store {
-    pub(super) fn change_for_kafka(&mut self, command: &KafkaCommand) -> Result<(), Error> {
+    pub(super) fn change_access(&mut self, command: &AccessCommand) -> Result<(), Error> {
         match command.change.as_ref().ok_or(Error::InvalidAuthMgmt)? {
-            KafkaChange::CreateAcls(list) => self.create_acls(&list.acls),
-            KafkaChange::DeleteAcls(list) => {
+            AccessChange::CreateAcls(list) => self.create_acls(&list.acls),
+            AccessChange::DeleteAcls(list) => {
                 self.delete_acls(&list.acls);
                 Ok(())
             }
-            KafkaChange::Verifiers(change) => self.change_verifiers(change),
+            AccessChange::Verifiers(change) => self.change_verifiers(change),
         }
     }
 
@@ -102,7 +100,7 @@ impl Store {
         user.verifiers.retain(|it| !changed.contains(&it.mechanism));
         user.verifiers.extend_from_slice(set);
         user.verifiers.sort_by_key(|it| it.mechanism);
-        // As in Kafka, a user that is nothing but its verifiers ends with the last one.
+        // A user that is nothing but its verifiers ends with the last one.
         let is_left =
             !user.verifiers.is_empty() || user.password != unset || !user.roles.is_empty();
         self.set_user(name, is_left.then_some(user));

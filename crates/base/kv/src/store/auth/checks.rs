@@ -32,8 +32,8 @@ impl Store {
         if !self.auth.is_enabled() || is_of_node {
             return Ok(());
         }
-        if let Command::Auth(AuthCommand::Kafka(command)) = command {
-            return Ok(self.auth.authorize_kafka(principal, command)?);
+        if let Command::Auth(AuthCommand::Access(command)) = command {
+            return Ok(self.auth.authorize_access(principal, command)?);
         }
         let rights = self.auth.rights(principal, self.mutants)?;
         if matches!(command, Command::Compact(_) | Command::CompactPrefix(_) | Command::Auth(_)) {

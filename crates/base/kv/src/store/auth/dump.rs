@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::records;
 use super::table::AuthTable;
-use crate::auth::acl::Acl;
+use crate::auth::acl::{self, Acl};
 use crate::auth::redis::{self, RedisUser, RedisUsers};
-use crate::auth::scram::{self, Verifier};
+use crate::auth::scram::Verifier;
 use crate::auth::{PasswordHash, Permission, TokenKey, User};
 use crate::error::Error;
 use crate::store::Store;
@@ -24,7 +24,7 @@ pub struct AuthDump {
     pub users: Vec<UserDump>,
     /// Each role's name and permissions, in the order of the names.
     pub roles: Vec<(String, Vec<Permission>)>,
-    /// Kafka's ACLs.
+    /// The grants and denials on named resources.
     pub acls: Vec<Acl>,
     /// The users that Redis clients manage.
     pub redis: RedisUsers,
@@ -75,7 +75,7 @@ impl Store {
             self.check_fits(&key)?;
         }
         if !acls.is_empty() || users.iter().any(|user| !user.verifiers.is_empty()) {
-            self.meta.level = self.meta.level.max(kafka::LEVEL);
+            self.meta.level = self.meta.level.max(acl::LEVEL);
         }
         if redis != RedisUsers::default() {
             self.meta.level = self.meta.level.max(redis::LEVEL);

@@ -11,7 +11,7 @@
 //! | key | value | what for |
 //! |---|---|---|
 //! | `a` | the revision, and what tokens are signed with; since level 11, whether Redis users guard the data | |
-//! | `e` ACL | the same | one of Kafka's ACLs; since level 9 |
+//! | `e` ACL | the same | a grant or denial on named resources; since level 9 |
 //! | `p` name | permissions | a role |
 //! | `u` name | password, since when, roles; since level 9, verifiers | a user |
 //! | `v` name | rules, since when | a Redis user; since level 11 |
@@ -81,7 +81,7 @@ impl Store {
             AuthCommand::SetPassword { name, is_new: false, password, verifiers } => {
                 self.change_password(name, password, verifiers)?;
             }
-            AuthCommand::Kafka(command) => self.change_for_kafka(command)?,
+            AuthCommand::Access(command) => self.change_access(command)?,
             AuthCommand::Redis(change) => self.change_redis_users(change)?,
             AuthCommand::GrantRole { user, role } => self.grant_role(user, role)?,
             AuthCommand::RevokeRole { user, role } => self.revoke_role(user, role)?,

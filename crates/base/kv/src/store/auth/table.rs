@@ -133,7 +133,7 @@ impl AuthTable {
         self.settings.enabled.as_ref().map(|(key, _)| key)
     }
 
-    /// Kafka's ACLs.
+    /// The grants and denials on named resources.
     pub fn acls(&self) -> &Acls {
         &self.acls
     }

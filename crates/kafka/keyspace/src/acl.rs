@@ -1,0 +1,102 @@
+//! What Kafka's ACLs permit. Root [stores](quorate_kv::auth::acl) them with the users.
+//!
+//! An operation is permitted if an ACL allows it and none denies it. An ACL counts if its principal, host and resource all match.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use quorate_kv::auth::acl::{
+    Acl, Acls, AclsByName, Effect, Operation, Pattern, PrincipalAcls, ResourceType, WILDCARD,
+};
+
+/// A set of operations: one bit for each, at its number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Operations(pub i32);
+
+/// The ACLs that count for one client.
+#[derive(Clone, Debug)]
+pub struct ClientAcls {
+    rules: Vec<Arc<PrincipalAcls>>,
+    address: Option<IpAddr>,
+}
+
+impl Operations {
+    /// Every operation.
+    pub const ALL: Operations = Operations(i32::MAX);
+
+    /// Whether the set includes an operation.
+    pub fn has(self, operation: Operation) -> bool {
+        self.0 & 1 << operation as i32 != 0
+    }
+}
+
+impl ClientAcls {
+    /// The ACLs for a user at an address. Without an address, they allow only what the user may do from everywhere.
+    pub fn new(acls: &Acls, user: &str, address: Option<IpAddr>) -> Self {
+        ClientAcls { rules: acls.of_user(user).cloned().collect(), address }
+    }
+
+    /// The operations that the client may do with a resource.
+    pub fn operations(&self, resource_type: ResourceType, name: &str) -> Operations {
+        let literal = self.by_name(resource_type, Pattern::Literal);
+        let literal = literal.flat_map(|it| [it.get(name), it.get(WILDCARD)]).flatten();
+        let prefixed = self.by_name(resource_type, Pattern::Prefixed);
+        let matching = literal.chain(prefixed.flat_map(|it| with_prefixes_of(it, name))).flatten();
+        let (mut allowed, mut denied) = (0, 0);
+        for acl in matching.filter(|acl| acl.is_for(self.address)) {
+            match acl.effect() {
+                Effect::Allow => allowed |= operations_of(acl),
+                Effect::Deny => denied |= operations_of(acl),
+            }
+        }
+        Operations(allowed & !denied)
+    }
+
+    /// Whether the client may do an operation with any resource of a type, whether that exists or not.
+    pub fn permit_any(&self, resource_type: ResourceType, operation: Operation) -> bool {
+        let permit = |name: &str| self.operations(resource_type, name).has(operation);
+        let names = |pattern| self.by_name(resource_type, pattern).flat_map(BTreeMap::keys);
+        // A prefix with a zero after it stands for the names that no narrower ACL matches.
+        permit("\0")
+            || names(Pattern::Literal).any(|name| name != WILDCARD && permit(name))
+            || names(Pattern::Prefixed).any(|name| permit(&format!("{name}\0")))
+    }
+
+    fn by_name(&self, of: ResourceType, pattern: Pattern) -> impl Iterator<Item = &AclsByName> {
+        self.rules.iter().filter_map(move |rules| rules.get(&(of as i32, pattern as i32)))
+    }
+}
+
+/// The values whose keys are prefixes of a name. Each step finds one, or shortens the name to what it shares with a key.
+fn with_prefixes_of<'a, T>(
+    map: &'a BTreeMap<String, T>,
+    mut name: &'a str,
+) -> impl Iterator<Item = &'a T> {
+    std::iter::from_fn(move || {
+        while !name.is_empty() {
+            let upto = (Bound::Unbounded, Bound::Included(name));
+            let (key, value) = map.range::<str, _>(upto).next_back()?;
+            let shared = key.bytes().zip(name.bytes()).take_while(|(a, b)| a == b).count();
+            let is_prefix = shared == key.len();
+            name = &name[..name.floor_char_boundary(shared.saturating_sub(is_prefix.into()))];
+            if is_prefix {
+                return Some(value);
+            }
+        }
+        None
+    })
+}
+
+/// The operations that an ACL allows or denies. Only an allowance implies another operation.
+fn operations_of(acl: &Acl) -> i32 {
+    use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    let own = 1 << acl.operation() as i32;
+    match (acl.operation(), acl.effect()) {
+        (All, _) => Operations::ALL.0,
+        (Read | Write | Delete | Alter, Effect::Allow) => own | 1 << Describe as i32,
+        (AlterConfigs, Effect::Allow) => own | 1 << DescribeConfigs as i32,
+        _ => own,
+    }
+}
