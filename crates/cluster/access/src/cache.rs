@@ -1,10 +1,10 @@
-//! A node's copy of the users and roles, by which the Redis and Kafka APIs authorize without a request to root.
+//! A node's copy of the users and roles, by which APIs authorize without a request to root.
 //!
 //! The copy is valid under a lease (Gray and Cheriton, 1989). A linearizable read of root renews the lease, counted from the
 //! start of that read. A change that ends access is acknowledged only when every member has refreshed its copy, or when one lease
-//! has passed since the commit ([`crate::auth_barrier`]). From then on, no node has a valid copy without the change.
+//! has passed since the commit ([`crate::UsersBarrier`]). From then on, no node has a valid copy without the change.
 //!
-//! The lease also keeps a member that comes back from serving the old group of a [recovered](quorate_node::recovery) shard.
+//! The lease also keeps a member that comes back from serving the old group of a [recovered](quorate_multiraft::recovery) shard.
 //!
 //! This needs monotonic clocks of about the same rate, and the same `--election-timeout` on all members.
 
@@ -12,24 +12,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_frontend::clock;
-use quorate_frontend::node_client::NodeClient;
+use quorate_duties::LocalNode;
 use quorate_kv::auth::{AuthAnswer, AuthQuery, AuthResponse};
 use quorate_kv::request::{Query, Response};
 use quorate_kv::store::AuthTable;
-use quorate_node::error::Error;
-use quorate_node::recovery;
+use quorate_multiraft::recovery;
+use quorate_root::error::Error;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
 
-use crate::event_loops::KnownRecoveries;
+use crate::recoveries::KnownRecoveries;
 
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 
-/// See the module. The two atomics are read for each Redis command, on all event loops.
+/// A node's copy of the users, with its lease. The two atomics are read for each request, on all event loops.
 #[derive(Debug)]
-pub(crate) struct AuthCache {
-    node: NodeClient,
+pub struct AuthCache {
+    pub(crate) node: LocalNode,
     pub(crate) election_timeout: Duration,
     /// None until the store was read.
     table: watch::Sender<Option<Arc<AuthTable>>>,
@@ -41,7 +39,8 @@ pub(crate) struct AuthCache {
 }
 
 impl AuthCache {
-    pub(crate) fn new(node: NodeClient, election_timeout: Duration) -> Arc<Self> {
+    /// An empty copy without a lease.
+    pub fn new(node: LocalNode, election_timeout: Duration) -> Arc<Self> {
         Arc::new(AuthCache {
             node,
             election_timeout,
@@ -53,28 +52,30 @@ impl AuthCache {
         })
     }
 
-    pub(crate) fn table(&self) -> Option<Arc<AuthTable>> {
+    /// The users; none until the store was read.
+    pub fn table(&self) -> Option<Arc<AuthTable>> {
         self.table.borrow().clone()
     }
 
     /// The [`AuthTable::version`] of the copy, or 0 without one.
-    pub(crate) fn version(&self) -> u64 {
+    pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    pub(crate) fn has_lease(&self) -> bool {
+    /// Whether the copy is known to have every change that has passed its barrier.
+    pub fn has_lease(&self) -> bool {
         let valid_until_ms = self.valid_until_ms.load(Ordering::Acquire);
-        clock::steady().0 < valid_until_ms
+        self.node.steady_time().0 < valid_until_ms
     }
 
     /// Waits until the lease is valid.
-    pub(crate) async fn leased(&self) {
+    pub async fn leased(&self) {
         // The wait cannot fail, because `self` owns the sender.
         let _ = self.renewals.subscribe().wait_for(|()| self.has_lease()).await;
     }
 
     /// Waits until the copy is newer than `version`.
-    pub(crate) async fn changed(&self, version: u64) {
+    pub async fn changed(&self, version: u64) {
         // The wait cannot fail, because `self` owns the sender.
         let _ = self.table.subscribe().wait_for(|_| self.version() > version).await;
     }
@@ -82,19 +83,21 @@ impl AuthCache {
     /// Renews the lease until the node stops.
     pub(crate) async fn keep_fresh(self: Arc<Self>) {
         loop {
-            let next = Instant::now() + RENEW_EVERY;
+            let next = self.node.sleep(RENEW_EVERY);
             // Without a leader, the local store decides who may send commands that need no lease, such as `PING`.
             if self.refresh().await.is_err() && self.load().await == Err(Error::Stopped) {
                 return;
             }
-            sleep_until(next).await;
+            next.await;
         }
     }
 
     /// Brings the copy up to date with all committed changes, and renews the lease.
-    pub(crate) async fn refresh(&self) -> Result<(), Error> {
-        let valid_until =
-            clock::steady().after(recovery::lease(self.election_timeout).as_millis() as u64);
+    pub async fn refresh(&self) -> Result<(), Error> {
+        let valid_until = self
+            .node
+            .steady_time()
+            .after(recovery::lease(self.election_timeout).as_millis() as u64);
         // This query needs no user. There is a key if authentication is enabled.
         let read = self.query(AuthQuery::TokenKey).await?;
         let newest = (read.auth_revision, matches!(read.answer, AuthAnswer::TokenKey(Some(_))));
@@ -109,14 +112,15 @@ impl AuthCache {
 
     /// A linearizable query of root.
     pub(crate) async fn query(&self, query: AuthQuery) -> Result<AuthResponse, Error> {
-        match self.node.query(Query::Auth(query), false).await?.1 {
+        let is_local = self.node.mutants().has("renews_the_lease_without_a_majority");
+        match self.node.query(Query::Auth(query), is_local).await?.1 {
             Response::Auth(response) => Ok(response),
             other => unreachable!("the node answered a query about users with {other:?}"),
         }
     }
 
     /// Takes the table of the local store, if it is newer than the copy.
-    pub(crate) async fn load(&self) -> Result<(), Error> {
+    pub async fn load(&self) -> Result<(), Error> {
         let loaded = self.node.history(None).await?.auth;
         self.table.send_if_modified(|table| {
             let is_newer = loaded.version() > self.version();

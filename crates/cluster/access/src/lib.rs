@@ -14,14 +14,17 @@
 //!
 //! Open first: `cache.rs`, `barrier.rs`, `users.rs`.
 
+mod barrier;
 mod cache;
 mod node_users;
 #[expect(clippy::disallowed_types, reason = "the simulator checks no passwords")]
 #[cfg_attr(test, allow(clippy::disallowed_methods, reason = "the tests run on tokio"))]
 pub mod password;
+mod recoveries;
 pub mod scram;
 #[expect(clippy::disallowed_methods, reason = "the simulator has no connections")]
 pub mod users;
 
+pub use barrier::UsersBarrier;
 pub use cache::AuthCache;
 pub use node_users::NodeUsers;

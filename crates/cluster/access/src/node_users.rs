@@ -9,8 +9,11 @@ use crate::AuthCache;
 use crate::password::Passwords;
 use crate::users::{Credential, LoggingIn, Login, Users, Waiting};
 
+/// Checks the logins of one API.
 pub struct NodeUsers {
+    /// The node's copy of the users.
     pub cache: Arc<AuthCache>,
+    /// The API's own queues and memory for checks of passwords.
     pub passwords: Passwords,
 }
 
@@ -52,7 +55,7 @@ impl NodeUsers {
         Ok(self.permits(Some(&login)).then_some(login))
     }
 
-    /// The same by this node's copy alone, which may lack a revocation.
+    /// Checks a password by this node's copy alone, which may lack a revocation.
     pub async fn check_alone(
         &self,
         user: String,

@@ -6,10 +6,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 pub use quorate_access::users::{Credential, LoggingIn, Login, Users, Waiting};
+use quorate_kv::error::Error as StoreError;
 use quorate_redis::extended::{BEFORE_UPGRADE, PART_BEFORE_UPGRADE};
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::ScriptSite;
+use quorate_root::error::Error as NodeError;
 use thiserror::Error;
 
 /// A future that may be sent to another thread.
@@ -50,6 +52,18 @@ pub enum Unavailable {
     /// The command may have happened.
     #[error("{0}")]
     Unknown(String),
+}
+
+impl From<NodeError> for Unavailable {
+    fn from(error: NodeError) -> Unavailable {
+        match error {
+            NodeError::TimedOut | NodeError::Stopped => Unavailable::Unknown(error.to_string()),
+            NodeError::Store(StoreError::Storage(damage)) if damage.is_damage() => {
+                Unavailable::NotDone(format!("{DAMAGED}, so restore a backup ({damage})"))
+            }
+            _ => Unavailable::NotDone(error.to_string()),
+        }
+    }
 }
 
 /// The reason of an [`Unavailable::NotDone`] if a node's disk is full.

@@ -1,83 +1,17 @@
-//! Delays the answer to a change of users until no node can serve Redis or Kafka data by an older [`AuthCache`].
-//!
-//! [`AuthCache`]: crate::auth_cache::AuthCache
+//! Connects the etcd API to the [`UsersBarrier`].
 
-use std::future::pending;
-use std::sync::Arc;
-
+use quorate_access::UsersBarrier;
 use quorate_api_etcd::AuthBarrier;
-use quorate_frontend::node_client::NodeClient;
-use quorate_kafka_keyspace::KafkaClient;
-use quorate_kv::auth::AuthCommand;
-use quorate_kv::auth::redis::RedisChange;
-use quorate_kv::request::Command;
-use quorate_node::recovery;
-use quorate_redis_duties::SlotsClient;
-use quorate_redis_eventual::EventualClient;
-use quorate_runtime::Handle;
-use quorate_runtime::handle::Question;
 use quorate_runtime::tasks;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
 
-use crate::membership::MembershipService;
-
-/// Begins to answer the barrier's requests. It ends when all handles are dropped.
-pub(crate) fn start(
-    membership: MembershipService,
-    node: NodeClient,
-    eventual: Arc<EventualClient>,
-    caches_users: bool,
-) -> AuthBarrier {
-    let (barrier, mut requests) = Handle::channel();
+/// Answers the API's requests until all handles are dropped.
+pub(crate) fn serve(barrier: UsersBarrier) -> AuthBarrier {
+    let (handle, mut requests) = AuthBarrier::channel();
     tasks::spawn("users' barrier", async move {
-        while let Some(Question { request: (), answer, .. }) = requests.recv().await {
-            let (membership, node) = (membership.clone(), node.clone());
-            let admits_alone = eventual.active_count() > 0;
-            tokio::spawn(async move {
-                if admits_alone {
-                    log_the_commit(&node).await;
-                }
-                if caches_users || may_others_cache(&node).await {
-                    let lease = recovery::lease_over(membership.auth.election_timeout);
-                    // After the timeout, the members that did not confirm have lost their old leases.
-                    let _ = timeout(lease, all_refreshed(&membership)).await;
-                }
-                // The send fails if the caller has left.
-                let _ = answer.send(());
-            });
+        while let Some(question) = requests.recv().await {
+            let passed = barrier.pass();
+            tokio::spawn(async move { passed.await.map(|()| question.answer.send(())) });
         }
     });
-    barrier
-}
-
-/// Appends an entry that the store refuses. A log learns only with its next entry that a change is committed: without one, a
-/// node that restarts alone would admit clients to eventual keys by the old users.
-async fn log_the_commit(node: &NodeClient) {
-    let refused = RedisChange { version: u64::MAX, ..RedisChange::default() };
-    drop(node.command(Command::Auth(AuthCommand::Redis(Box::new(refused)))).await);
-}
-
-/// Whether the cluster has a keyspace whose API keeps a copy of the users, though this node does not serve it.
-async fn may_others_cache(node: &NodeClient) -> bool {
-    !SlotsClient(node).shards().await.is_ok_and(|shards| shards.is_empty())
-        || !KafkaClient::new(node)
-            .catalog(false)
-            .await
-            .is_ok_and(|catalog| catalog.coordinators.is_empty())
-}
-
-/// Ends only if every member confirms a refresh. A refused connection proves nothing: a firewall may hide a running node.
-async fn all_refreshed(membership: &MembershipService) {
-    let Ok(members) = membership.members(false).await else { return pending().await };
-    let mut refreshes = JoinSet::new();
-    for member in members.members {
-        let membership = membership.clone();
-        refreshes.spawn(async move { membership.refresh_auth_of(&member).await });
-    }
-    while let Some(is_confirmed) = refreshes.join_next().await {
-        if !is_confirmed.unwrap_or(false) {
-            return pending().await;
-        }
-    }
+    handle
 }

@@ -11,15 +11,12 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 
 use quorate_admin::spans::observer;
 use quorate_frontend::event_loops::RunningLoop;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::spans::Spans;
-use quorate_node::directory::Directory;
-use quorate_node::error::Error as NodeError;
 use quorate_node::event_loops::{EventLoop, Follow, GetCluster, RootState, TELL_EVERY};
 use quorate_node::service::NodeRequest;
 use quorate_node::{self as node, DEFAULT_GROUP, Envelope};
@@ -223,44 +220,5 @@ fn serve(
             .await
     })?;
     engines::close(node);
-    Ok(())
-}
-
-/// What all loops know of recovered shards.
-#[derive(Debug, Default)]
-pub(crate) struct KnownRecoveries {
-    /// A number that rises with each recovery.
-    last: AtomicU64,
-    /// A version of the directory that has no later recovery.
-    directory_version: AtomicU64,
-}
-
-impl KnownRecoveries {
-    /// Waits until all loops know what the first one knows of recovered shards. An older directory may lead to their old groups.
-    pub(crate) async fn refresh(&self, node: &NodeClient) -> Result<(), NodeError> {
-        let root = node.root_state().await?;
-        // Each attempt to log in comes here, and a directory of thousands of partitions takes long to read.
-        if root.directory_version <= self.directory_version.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        let directory = Directory::read(root.directory).unwrap_or_default();
-        let last = directory.last_raised_token();
-        if last > self.last.load(Ordering::Acquire) && directory.event_loops() != 1 {
-            await_directory(node, directory.version).await?;
-        }
-        self.last.fetch_max(last, Ordering::Release);
-        self.directory_version.fetch_max(root.directory_version, Ordering::Release);
-        Ok(())
-    }
-}
-
-/// Waits until all loops have a version of the directory.
-async fn await_directory(node: &NodeClient, version: u64) -> Result<(), NodeError> {
-    node.loops_started().await;
-    for other in node.loops().skip(1) {
-        while node.call_loop(other, GetCluster).await?.directory.version < version {
-            node.sleep(TELL_EVERY / 4).await;
-        }
-    }
     Ok(())
 }

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_access::password::Passwords;
-use quorate_access::{AuthCache, NodeUsers};
+use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
 use quorate_admin::audit::{self, part};
 use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
-use quorate_api_etcd::AuthBarrier;
 use quorate_api_kafka::audit::Audited;
 use quorate_api_kafka::{Config as ApiConfig, Service, Syncing, UserTable};
 use quorate_core::NodeId;
@@ -18,7 +17,6 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::store::AuthTable;
-use quorate_node::error::Error;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -30,7 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 struct NodeUserTable {
     cache: Arc<AuthCache>,
-    barrier: AuthBarrier,
+    barrier: UsersBarrier,
 }
 
 impl UserTable for NodeUserTable {
@@ -43,7 +41,7 @@ impl UserTable for NodeUserTable {
     }
 
     fn await_all_nodes(&self) -> Syncing<'_> {
-        Box::pin(async { self.barrier.ask(()).await.map_err(|_| Error::Stopped) })
+        self.barrier.pass()
     }
 }
 
@@ -54,7 +52,7 @@ pub(crate) fn serve(
     config: &Config,
     connections_max: usize,
     (client, me, cluster, vitals): (NodeClient, NodeId, u64, Vitals),
-    (auth, barrier): (Arc<AuthCache>, AuthBarrier),
+    (auth, barrier): (Arc<AuthCache>, UsersBarrier),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
 ) -> Option<(Arc<dyn ApiMetrics>, Arc<dyn DataView>)> {

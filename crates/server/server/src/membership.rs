@@ -113,21 +113,6 @@ impl MembershipService {
         None
     }
 
-    /// Has a member refresh its copy of the users. Returns whether it has confirmed that.
-    pub(crate) async fn refresh_auth_of(&self, member: &Member) -> bool {
-        if member.node == self.me {
-            return self.auth.refresh().await.is_ok();
-        }
-        for url in member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok()) {
-            let routes = &self.routes;
-            let answer = peer_rpc::refresh_auth(&url.address(), routes, self.cluster).await;
-            if answer.is_ok_and(|node| node == Some(member.node)) {
-                return true;
-            }
-        }
-        false
-    }
-
     /// Asks a member, which may be this node, about its replica of a shard.
     pub(crate) async fn ask_about_shard(
         &self,

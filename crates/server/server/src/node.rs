@@ -5,11 +5,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_access::AuthCache;
+use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::spans::{Exporter, observer};
 use quorate_agent::Agent;
 use quorate_api_etcd::{ClientListener, Face, FaceConfig, TokenKind};
+use quorate_api_redis::acl::cluster_store;
 use quorate_core::NodeId;
 use quorate_duties::peers::PeerServices;
 use quorate_frontend::event_loops::EventLoops;
@@ -333,7 +334,7 @@ async fn run(
     quorate_redis_duties::orphans::start(&client);
     quorate_redis_duties::key_counts::start(&client);
     let (me, auth) =
-        (node_identity.node(), AuthCache::new(client.clone(), config.election_timeout));
+        (node_identity.node(), AuthCache::new(client.local(), config.election_timeout));
     let surveyor = Surveyor {
         node: client.clone(),
         me,
@@ -348,11 +349,8 @@ async fn run(
         MembershipService::new(client.clone(), me, cluster, routes, auth.clone(), surveyor);
     let caches_users = !ports.redis.is_empty() || !ports.kafka.is_empty();
     let eventual = crate::eventual::start(&client, &auth, &vitals);
-    let barrier =
-        auth_barrier::start(membership.clone(), client.clone(), eventual.clone(), caches_users);
-    if caches_users {
-        tasks::spawn("users' lease", auth.clone().keep_fresh());
-    }
+    let admits_alone = cluster_store::admits_alone(eventual.clone());
+    let barrier = UsersBarrier::start(auth.clone(), &mut peer_services, caches_users, admits_alone);
     membership.clone().serve(peer_services, enquired, changes);
     tasks::spawn(
         "peer admission",
@@ -363,9 +361,9 @@ async fn run(
     let manager = ServiceManager::start(&membership, &vitals, standalone.as_ref());
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
     let users = (auth.clone(), barrier.clone());
-    let acl = crate::redis_users::acl(
-        &config,
-        !ports.redis.is_empty(),
+    let acl = cluster_store::acl(
+        (!ports.redis.is_empty()).then(|| config.redis_users.clone()),
+        config.bcrypt_cost,
         (client.clone(), eventual.clone()),
         users.clone(),
     );
@@ -380,8 +378,8 @@ async fn run(
     let (stop, stopped) = watch::channel(());
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
-    let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier);
-    let face = face.with_redis_passwords(crate::redis_users::serve_passwords(acl.clone()));
+    let face = face.with_event_loops(loops.clone()).with_auth_barrier(auth_barrier::serve(barrier));
+    let face = face.with_redis_passwords(cluster_store::serve_passwords(acl.clone()));
     let face = face.with_scram(config.kafka.is_some()).with_spans(spans);
     let face = face.with_vitals(vitals.clone()).with_backups(backups).with_redis_guard(redis_guard);
     tasks::spawn(

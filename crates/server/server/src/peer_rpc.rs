@@ -184,16 +184,6 @@ pub(crate) async fn ask_clock(
     Ok((answer.clock.map(|WireClock { run, ms }| ClockReading { run, ms }), took))
 }
 
-/// Has the node whose peer port is at `address` refresh its copy of the users, and returns its id. Earlier versions return none.
-pub(crate) async fn refresh_auth(
-    address: &str,
-    routes: &Routes,
-    cluster: u64,
-) -> Result<Option<NodeId>, Failure> {
-    let answer = converse(address, routes, Some(cluster), &PeerRequest::RefreshAuth).await?;
-    Ok(answer.auth_refreshed_by.map(NodeId))
-}
-
 /// Sends one of the two requests of a survey to the node whose peer port is at `address`.
 pub(crate) async fn ask_survey(
     address: &str,

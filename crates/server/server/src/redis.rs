@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
-use quorate_api_redis::acl::Acl;
+use quorate_api_redis::acl::{Acl, cluster_store};
 use quorate_api_redis::keyspace::{
     Asking, DAMAGED, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, ShardHealth,
     Topology, Unavailable,
@@ -38,7 +38,7 @@ use crate::console::RedisView;
 use crate::redis_leaderships::Leaderships;
 use crate::shard_log::ShardLog;
 use crate::standalone::Standalone;
-use crate::{redis_audit, redis_start, redis_users, zones};
+use crate::{redis_audit, redis_start, zones};
 
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -135,7 +135,7 @@ async fn keep_up(
         }
         service.announce_primary();
         // The ports open once the users are known too, and those of the configuration are among them.
-        redis_users::await_ready(&acl, &keyspace.eventual).await;
+        cluster_store::await_ready(&acl, &keyspace.eventual).await;
         looks.send_replace(());
         // A new leader that does not know it yet sends clients back to the old one. They give up after a few such rounds.
         let redirected = async {
@@ -242,7 +242,7 @@ impl Keyspace for NodeKeyspace {
             let reply = match SlotsClient(&self.client).command(slot, command).await {
                 // Boxed, so that the future of every other command stays small.
                 Err(Error::NoSpace) => return Err(Box::pin(self.why_no_space()).await),
-                outcome => outcome.map_err(unavailable)?,
+                outcome => outcome.map_err(Unavailable::from)?,
             };
             if let Reply::Moved(_) = reply {
                 self.is_old.notify_one();
@@ -262,15 +262,4 @@ fn contact(shard: &ShardStatus, open: &[Member]) -> Option<MemberId> {
     let holders = shard.leader.iter().chain(&shard.preferred_leader).chain(&shard.nodes);
     let holder = holders.map(|node| MemberId(node.0)).find(|id| open.iter().any(|it| it.id == *id));
     holder.or_else(|| Some(open[(shard.group.0 as usize).checked_rem(open.len())?].id))
-}
-
-/// Which of the two an error is: only these leave it open whether the command has happened.
-pub(crate) fn unavailable(error: Error) -> Unavailable {
-    match error {
-        Error::TimedOut | Error::Stopped => Unavailable::Unknown(error.to_string()),
-        Error::Store(StoreError::Storage(damage)) if damage.is_damage() => {
-            Unavailable::NotDone(format!("{DAMAGED}, so restore a backup ({damage})"))
-        }
-        _ => Unavailable::NotDone(error.to_string()),
-    }
 }

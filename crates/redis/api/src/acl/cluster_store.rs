@@ -5,27 +5,23 @@ use std::time::Duration;
 
 use quorate_access::password::Passwords;
 use quorate_access::users::{LoggingIn, Login, Users, Waiting};
-use quorate_access::{AuthCache, NodeUsers};
-use quorate_api_etcd::AuthBarrier;
-use quorate_api_redis::acl::{Acl, ChangeError, Changing, Configured, UserStore};
-use quorate_api_redis::keyspace::{Asking, Unavailable};
+use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
 use quorate_frontend::access::RedisPasswords;
 use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::tasks;
 use quorate_kv::auth::AuthCommand;
 use quorate_kv::auth::redis::RedisChange;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Command;
 use quorate_kv::store::AuthTable;
-use quorate_node::error::Error;
-use quorate_node::levels::REDIS_USERS;
 use quorate_redis_eventual::EventualClient;
-use quorate_runtime::handle::Question;
-use quorate_runtime::tasks;
+use quorate_root::error::Error;
+use quorate_root::levels::REDIS_USERS;
 use quorate_tls::LogThrottle;
 use tokio::time::{Instant, sleep};
 
-use crate::config::Config;
-use crate::redis::unavailable;
+use super::{Acl, ChangeError, Changing, Configured, UserStore};
+use crate::keyspace::{Asking, Unavailable};
 
 /// How long a change waits for the feature level, which a new cluster gets a moment after its start.
 const LEVEL_WITHIN: Duration = Duration::from_secs(3);
@@ -33,39 +29,43 @@ const RETRY_EVERY: Duration = Duration::from_millis(50);
 /// After how long the log says why the Redis ports are not open.
 const WARN_AFTER: Duration = Duration::from_secs(3);
 
-struct RedisUsers {
+struct ClusterStore {
     users: NodeUsers,
     node: NodeClient,
-    barrier: AuthBarrier,
+    barrier: UsersBarrier,
     eventual: Arc<EventualClient>,
 }
 
-/// The ACLs of a node. One without Redis ports needs them too, for backups.
-pub(crate) fn acl(
-    config: &Config,
-    serves_redis: bool,
+/// The ACLs of a node. A node without Redis ports has no `configured` users, and needs the ACLs for backups.
+pub fn acl(
+    configured: Option<Configured>,
+    bcrypt_cost: u32,
     (node, eventual): (NodeClient, Arc<EventualClient>),
-    (cache, barrier): (Arc<AuthCache>, AuthBarrier),
+    (cache, barrier): (Arc<AuthCache>, UsersBarrier),
 ) -> Arc<Acl> {
-    let users =
-        NodeUsers { cache, passwords: Passwords::new(config.bcrypt_cost).with_cheap_refusals() };
-    let configured = if serves_redis { config.redis_users.clone() } else { Configured::default() };
+    let users = NodeUsers { cache, passwords: Passwords::new(bcrypt_cost).with_cheap_refusals() };
+    let (serves_redis, configured) = (configured.is_some(), configured.unwrap_or_default());
     let acl =
-        Arc::new(Acl::new(Arc::new(RedisUsers { users, node, barrier, eventual }), configured));
+        Arc::new(Acl::new(Arc::new(ClusterStore { users, node, barrier, eventual }), configured));
     if serves_redis && acl.is_ready() {
         tasks::spawn("earlier Redis users", log_earlier_users(acl.clone()));
     }
     acl
 }
 
+/// Tells the [`UsersBarrier`] whether nodes admit clients without a majority, which they do if there are eventual keys.
+pub fn admits_alone(eventual: Arc<EventualClient>) -> Arc<dyn Fn() -> bool + Send + Sync> {
+    Arc::new(move || eventual.active_count() > 0)
+}
+
 /// Begins to answer the etcd API's requests to end passwords. It ends when all handles are dropped.
-pub(crate) fn serve_passwords(acl: Arc<Acl>) -> RedisPasswords {
+pub fn serve_passwords(acl: Arc<Acl>) -> RedisPasswords {
     let (handle, mut asked) = RedisPasswords::channel();
     tasks::spawn("Redis passwords", async move {
-        while let Some(Question { request, answer, .. }) = asked.recv().await {
-            let ended = acl.end_own_passwords(&request).await;
+        while let Some(question) = asked.recv().await {
+            let ended = acl.end_own_passwords(&question.request).await;
             // The send fails if the client has left.
-            drop(answer.send(ended.map_err(|error| error.to_string())));
+            drop(question.answer.send(ended.map_err(|error| error.to_string())));
         }
     });
     handle
@@ -82,7 +82,7 @@ async fn log_earlier_users(acl: Arc<Acl>) {
 }
 
 /// Returns when clients can be admitted. A node with eventual keys needs no majority for that, unless its configuration is new.
-pub(crate) async fn await_ready(acl: &Arc<Acl>, eventual: &EventualClient) {
+pub async fn await_ready(acl: &Arc<Acl>, eventual: &EventualClient) {
     acl.changed(0).await;
     if acl.is_ready() {
         return;
@@ -114,7 +114,7 @@ async fn store_configured(acl: Arc<Acl>) {
     log_earlier_users(acl).await;
 }
 
-impl RedisUsers {
+impl ClusterStore {
     async fn commit(&self, change: RedisChange) -> Result<(), Error> {
         let deadline = Instant::now() + LEVEL_WITHIN;
         while self.node.status().await?.level < REDIS_USERS && Instant::now() < deadline {
@@ -131,7 +131,7 @@ impl RedisUsers {
     }
 }
 
-impl UserStore for RedisUsers {
+impl UserStore for ClusterStore {
     fn table(&self) -> Option<Arc<AuthTable>> {
         self.users.cache.table()
     }
@@ -173,17 +173,17 @@ impl UserStore for RedisUsers {
                 Error::Unsupported(what) | Error::Store(StoreError::Unsupported(what)) => {
                     ChangeError::Refused(format!("ERR not supported: {what}"))
                 }
-                error => unavailable(error).into(),
+                error => Unavailable::from(error).into(),
             })
         })
     }
 
     fn await_all_nodes(&self) -> Asking<'_, ()> {
-        Box::pin(async { self.barrier.ask(()).await.map_err(|_| unavailable(Error::Stopped)) })
+        Box::pin(async { Ok(self.barrier.pass().await?) })
     }
 }
 
-impl Users for RedisUsers {
+impl Users for ClusterStore {
     fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
         self.users.log_in(name, password)
     }

@@ -1,0 +1,130 @@
+//! Delays the answer to a change of users until no member can serve data by an older [`AuthCache`].
+
+use std::future::pending;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use quorate_duties::peers::{PeerCall, PeerServices};
+use quorate_duties::service::Member;
+use quorate_duties::{BoxFuture, LocalNode};
+use quorate_kv::auth::AuthCommand;
+use quorate_kv::auth::redis::RedisChange;
+use quorate_kv::request::Command;
+use quorate_multiraft::directory::Kind;
+use quorate_multiraft::recovery::lease_over;
+use quorate_root::error::Error;
+use tokio::sync::oneshot;
+
+use crate::AuthCache;
+
+/// Puts committed changes of users in force on all members. Cheap to clone.
+#[derive(Clone)]
+pub struct UsersBarrier {
+    cache: Arc<AuthCache>,
+    keeps_lease: bool,
+    admits_alone: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+#[derive(prost::Message)]
+struct RefreshUsers {
+    #[prost(bool, tag = "8")]
+    is_asked: bool,
+}
+
+#[derive(prost::Message)]
+struct UsersRefreshed {
+    /// The node that has refreshed its copy. Earlier versions name none.
+    #[prost(uint64, optional, tag = "8")]
+    by: Option<u64>,
+}
+
+impl PeerCall for RefreshUsers {
+    const FIELD: u32 = 8;
+    type Reply = UsersRefreshed;
+}
+
+impl UsersBarrier {
+    /// Answers the barriers of other members from now on, and renews the lease of `cache` if `keeps_lease`.
+    ///
+    /// `admits_alone` says whether the cluster has data that nodes serve without a majority, and thus without a lease.
+    pub fn start(
+        cache: Arc<AuthCache>,
+        services: &mut PeerServices,
+        keeps_lease: bool,
+        admits_alone: Arc<dyn Fn() -> bool + Send + Sync>,
+    ) -> Self {
+        if keeps_lease {
+            cache.node.spawn("users' lease", cache.clone().keep_fresh());
+        }
+        let barrier = UsersBarrier { cache: cache.clone(), keeps_lease, admits_alone };
+        services.add(move |_: RefreshUsers| {
+            let cache = cache.clone();
+            async move { cache.refresh().await.map(|()| UsersRefreshed { by: Some(cache.node.me().0) }) }
+        });
+        barrier
+    }
+
+    /// Waits until the changes that this node has applied are in force on all members. It fails only if the node stops.
+    ///
+    /// The barrier goes on if the caller leaves.
+    pub fn pass(&self) -> BoxFuture<'static, Result<(), Error>> {
+        let (barrier, (done, passed)) = (self.clone(), oneshot::channel());
+        self.cache.node.spawn("users' barrier", async move {
+            barrier.run().await;
+            done.send(())
+        });
+        Box::pin(async { passed.await.map_err(|_| Error::Stopped) })
+    }
+
+    async fn run(&self) {
+        let AuthCache { node, election_timeout, .. } = &*self.cache;
+        if (self.admits_alone)() {
+            log_the_commit(node).await;
+        }
+        if self.keeps_lease || may_others_cache(node).await {
+            let limit = match node.mutants().has("ends_the_barrier_before_the_lease") {
+                true => *election_timeout,
+                false => lease_over(*election_timeout),
+            };
+            // After the timeout, the members that did not confirm have lost their old leases.
+            node.timeout(limit, self.all_refreshed()).await;
+        }
+    }
+
+    /// Ends only if every member confirms a refresh. A refused connection proves nothing: a firewall may hide a running node.
+    async fn all_refreshed(&self) {
+        let Ok(members) = self.cache.node.members(false).await else { return pending().await };
+        let refreshes = join_all(members.members.iter().map(|member| self.refresh(member)));
+        if refreshes.await.contains(&false) {
+            pending().await
+        }
+    }
+
+    /// Has a member refresh its copy. Returns whether that member has confirmed the refresh.
+    async fn refresh(&self, member: &Member) -> bool {
+        let node = &self.cache.node;
+        if member.node == node.me() {
+            return self.cache.refresh().await.is_ok();
+        }
+        for address in node.peer_addresses(member) {
+            let answer = node.call_address(&address, &RefreshUsers { is_asked: true }).await;
+            if answer.is_ok_and(|(refreshed, _)| refreshed.by == Some(member.node.0)) {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Appends an entry that the store refuses. A log learns only with its next entry that a change is committed: without one, a
+/// node that restarts alone would admit clients by the old users.
+async fn log_the_commit(node: &LocalNode) {
+    let refused = RedisChange { version: u64::MAX, ..RedisChange::default() };
+    drop(node.command(Command::Auth(AuthCommand::Redis(Box::new(refused)))).await);
+}
+
+/// Whether the cluster has a keyspace whose API keeps a copy of the users. Root itself checks only the requests to ranges.
+async fn may_others_cache(node: &LocalNode) -> bool {
+    let Ok(cluster) = node.cluster(false).await else { return true };
+    cluster.directory.keyspaces().any(|it| it.kind != Kind::RANGES)
+}
