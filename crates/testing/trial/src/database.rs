@@ -11,6 +11,7 @@ use quorate_node::Config;
 use quorate_node::levels::LEVEL;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
+use crate::access::UserLeases;
 use crate::ensemble::{Ensemble, Tallies};
 use crate::eventual::{self, EventualClients};
 use crate::feeds::Feeds;
@@ -38,6 +39,8 @@ pub(crate) enum Addition<'a> {
     Kafka(&'a kafka::Setting),
     /// Tasks, sagas and events.
     Tasks,
+    /// The users' lease and barrier.
+    UserLeases,
     /// Eventual keys.
     Eventual,
     /// Change feeds. Their etcd clients replace the others, which must know all writes and compactions.
@@ -240,6 +243,7 @@ pub(crate) fn run(
         );
     let parts = match addition {
         Addition::Kafka(kafka) => kafka.install(&mut testbed, parts),
+        Addition::UserLeases => parts.with(UserLeases::new(mutants, slots::election_timeout(seed))),
         Addition::Eventual => {
             parts.with(EventualClients::new(plan, Default::default(), false).after_shards())
         }
@@ -252,7 +256,7 @@ pub(crate) fn run(
         match addition {
             Addition::Kafka(kafka) => kafka.configure(config),
             Addition::Eventual => eventual::configure(seed, mutants, config),
-            Addition::None | Addition::Tasks | Addition::Feeds => {}
+            Addition::None | Addition::Tasks | Addition::Feeds | Addition::UserLeases => {}
         }
     })
 }

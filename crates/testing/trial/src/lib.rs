@@ -14,6 +14,7 @@
 //! | all keyspaces together | [`database`], `ensemble.rs`, `testbed.rs` | [`ranges`] and [`slots`], which also run alone |
 //! | the same with Kafka | [`kafka`] | `kafka/topics.rs`, `kafka/group.rs` |
 //! | the same with tasks and events | [`slots::services`] | `slots/services/actors.rs`, `slots/services/task_rules.rs` |
+//! | the same with the users' lease and barrier | [`access`] | `duties.rs` |
 //! | change feeds | [`feeds`] | `feeds/workload.rs`, `feeds/rules.rs` |
 //! | eventual keys | [`eventual`] | `eventual/clients.rs`, `eventual/history.rs` |
 //! | single faults, step by step | [`guarantees`] | `guarantees/script.rs` |
@@ -21,6 +22,7 @@
 //!
 //! All share `losses.rs`, `versions.rs`, `levels.rs` and `users.rs`. [`Suite`] says which of them a seed runs.
 
+pub mod access;
 pub mod campaign;
 pub mod database;
 pub mod eventual;

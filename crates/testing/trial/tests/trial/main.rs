@@ -1,5 +1,6 @@
 //! The database in the simulator. `QUORATE_SEEDS=all` runs the long searches whole, instead of a fixed sample.
 
+mod access;
 mod full_disk;
 mod guarantees;
 mod mutants;
