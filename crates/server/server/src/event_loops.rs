@@ -17,7 +17,7 @@ use quorate_admin::spans::observer;
 use quorate_frontend::event_loops::RunningLoop;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::spans::Spans;
-use quorate_node::event_loops::{EventLoop, Follow, GetCluster, RootState, TELL_EVERY};
+use quorate_node::event_loops::{EventLoop, Follow, RootState, TELL_EVERY};
 use quorate_node::service::NodeRequest;
 use quorate_node::{self as node, DEFAULT_GROUP, Envelope};
 

@@ -13,15 +13,14 @@ use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_api_redis::acl::{Acl, cluster_store};
 use quorate_api_redis::keyspace::{
-    Asking, DAMAGED, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, ShardHealth,
-    Topology, Unavailable,
+    Asking, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, ShardHealth, Topology,
+    Unavailable,
 };
 use quorate_api_redis::{Config as ApiConfig, Port, Service};
 use quorate_core::{GroupId, NodeId};
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
-use quorate_kv::error::Error as StoreError;
 use quorate_node::directory::Kind;
 use quorate_node::error::Error;
 use quorate_node::service::Alarm;
