@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_kafka_keyspace::KafkaClient;
+use quorate_kafka_keyspace::acl::ClientAcls;
 use quorate_kv::auth::acl::{Operation, ResourceType};
 use quorate_kv::auth::{Access, Principal, ROOT};
 use quorate_kv::request::{KeyRange, RangeEnd};
@@ -69,7 +70,9 @@ pub(crate) fn may(
     !users.is_enabled()
         || user.filter(|it| users.is_valid(it)).is_some_and(|user| {
             users.has_role(user, ROOT)
-                || users.acls().of_user(&user.user).operations(kind, name).has(operation)
+                || ClientAcls::new(users.acls(), &user.user, None)
+                    .operations(kind, name)
+                    .has(operation)
         })
 }
 

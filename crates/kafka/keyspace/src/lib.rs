@@ -12,6 +12,7 @@
 //!
 //! Open first: `calls.rs`, `client.rs`, `verdicts.rs`.
 
+pub mod acl;
 pub mod brokers;
 mod calls;
 mod client;

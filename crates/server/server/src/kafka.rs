@@ -3,36 +3,33 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_access::password::Passwords;
+use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
 use quorate_admin::audit::{self, part};
 use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
-use quorate_api_etcd::AuthBarrier;
 use quorate_api_kafka::audit::Audited;
 use quorate_api_kafka::{Config as ApiConfig, Service, Syncing, UserTable};
 use quorate_core::NodeId;
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::password::Passwords;
 use quorate_frontend::vitals::Vitals;
 use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
 use quorate_kafka_keyspace::{KafkaClient, verdicts};
 use quorate_kv::store::AuthTable;
-use quorate_node::error::Error;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::auth_cache::AuthCache;
 use crate::config::{Config, HttpUrl};
 use crate::console::KafkaView;
-use crate::node_users::NodeUsers;
 
 /// How often a node that starts looks whether it is a broker.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 struct NodeUserTable {
     cache: Arc<AuthCache>,
-    barrier: AuthBarrier,
+    barrier: UsersBarrier,
 }
 
 impl UserTable for NodeUserTable {
@@ -45,7 +42,7 @@ impl UserTable for NodeUserTable {
     }
 
     fn await_all_nodes(&self) -> Syncing<'_> {
-        Box::pin(async { self.barrier.ask(()).await.map_err(|_| Error::Stopped) })
+        self.barrier.pass()
     }
 }
 
@@ -56,7 +53,7 @@ pub(crate) fn serve(
     config: &Config,
     connections_max: usize,
     (client, me, cluster, vitals): (NodeClient, NodeId, u64, Vitals),
-    (auth, barrier): (Arc<AuthCache>, AuthBarrier),
+    (auth, barrier): (Arc<AuthCache>, UsersBarrier),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
 ) -> Option<(Arc<dyn ApiMetrics>, Arc<dyn DataView>)> {

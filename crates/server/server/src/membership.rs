@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_access::AuthCache;
 use quorate_api_etcd::{ClockReading, Clocks, RunClock};
 use quorate_core::NodeId;
 use quorate_duties::peers::PeerServices;
@@ -21,7 +22,6 @@ use quorate_runtime::handle::Question;
 use quorate_runtime::{Handle, Routes, RpcError, tasks};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use crate::auth_cache::AuthCache;
 use crate::backup::views::Views;
 use crate::change_tickets::{ChangeTickets, Inquirer};
 use crate::config::HttpUrl;
@@ -110,21 +110,6 @@ impl MembershipService {
             }
         }
         None
-    }
-
-    /// Has a member refresh its copy of the users. Returns whether it has confirmed that.
-    pub(crate) async fn refresh_auth_of(&self, member: &Member) -> bool {
-        if member.node == self.me {
-            return self.auth.refresh().await.is_ok();
-        }
-        for url in member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok()) {
-            let routes = &self.routes;
-            let answer = peer_rpc::refresh_auth(&url.address(), routes, self.cluster).await;
-            if answer.is_ok_and(|node| node == Some(member.node)) {
-                return true;
-            }
-        }
-        false
     }
 
     /// Asks a member, which may be this node, about its replica of a shard.
