@@ -11,7 +11,6 @@ mod care_requests;
 mod config;
 mod durable;
 pub mod exports;
-pub mod kafka;
 mod node;
 mod requests;
 

@@ -17,13 +17,14 @@ use quorate_engine::{AnyEngine, EngineError};
 use quorate_etcd_keyspace::client::AwaitParcel;
 use quorate_etcd_keyspace::{Progress, RangeShard, Ranges, RangesRequest};
 use quorate_kafka_groups::{self as groups, Coordinators};
-use quorate_kafka_log::{Partitions, Volume};
+use quorate_kafka_keyspace::hosting as kafka;
+use quorate_kafka_log::{Partition, Partitions, Volume};
 use quorate_kv::request::Level;
 use quorate_multiraft::activity::Observer;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::{
-    Context, Envelope, EventLoop, GUEST, Groups, Host, Notice, ROOT, Record, Timer, Volumes, care,
-    member,
+    Context, Envelope, EventLoop, GUEST, Groups, Host, Notice, ROOT, Record, Replica, Timer,
+    Volumes, care, member,
 };
 use quorate_raft::Raft;
 use quorate_redis_duties::SlotCommand;
@@ -100,6 +101,26 @@ impl Node {
     /// The machine of eventual keys. There is none until a prefix is declared.
     pub fn eventual(&self) -> Option<&quorate_eventual::Eventual> {
         self.models.eventual.machine()
+    }
+
+    /// The replica of a partition.
+    pub fn partition(&self, group: GroupId) -> Option<&Replica<Partition>> {
+        self.models.partitions.shards.get(group)
+    }
+
+    /// All replicas of partitions.
+    pub fn partitions(&self) -> impl Iterator<Item = (GroupId, &Replica<Partition>)> {
+        self.models.partitions.shards.iter()
+    }
+
+    /// The replica of a coordinator.
+    pub fn coordinator(&self, group: GroupId) -> Option<&groups::GroupShard> {
+        self.models.coordinators.shards.get(group)
+    }
+
+    /// All replicas of coordinators.
+    pub fn coordinators(&self) -> impl Iterator<Item = (GroupId, &groups::GroupShard)> {
+        self.models.coordinators.shards.iter()
     }
 
     /// The Raft members of all replicas.
@@ -242,7 +263,7 @@ impl Models {
             Timer::Tick => {
                 self.run(cx);
                 self.slots.tick(cx);
-                self.tick_kafka(cx);
+                kafka::tick(&mut self.partitions, cx);
                 self.ranges.tick(self.roots.0.get(&ROOT), cx);
                 self.eventual.tick(cx);
             }
@@ -295,7 +316,7 @@ impl Models {
             let Some((id, questions)) = self.slots.begin_census(cx) else { break };
             self.answers.push((id, AwaitQuestions::answer(questions)));
         }
-        self.run_kafka(cx);
+        kafka::run(&mut self.partitions, &mut self.coordinators, &mut self.answers, cx);
         self.eventual.run(&self.roots, &mut self.answers, cx);
     }
 }

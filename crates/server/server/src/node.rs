@@ -5,10 +5,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::spans::{Exporter, observer};
 use quorate_agent::Agent;
 use quorate_api_etcd::{ClientListener, Face, FaceConfig, TokenKind};
+use quorate_api_redis::acl::cluster_store;
 use quorate_core::NodeId;
 use quorate_duties::peers::PeerServices;
 use quorate_frontend::event_loops::EventLoops;
@@ -34,7 +36,6 @@ use tracing::{info, warn};
 
 use crate::address_check::Whereabouts;
 use crate::auth_barrier;
-use crate::auth_cache::AuthCache;
 use crate::callers::Callers;
 use crate::codec::NodeCodec;
 use crate::config::{Config, HttpUrl, Listener, TlsConfig};
@@ -324,7 +325,7 @@ async fn run(
     tasks::spawn("clock", clocks::run(client.local(), vitals.clone()));
     let (local, mut peer_services) = (client.local(), PeerServices::default());
     quorate_duties::tickets::serve(&client, &mut peer_services);
-    let awaits_broker = crate::brokers::start(&config, &client, node_identity.node());
+    let awaits_broker = kafka::start_duties(&config, &client);
     readiness::start(client.local(), vitals.clone(), !ports.redis.is_empty(), awaits_broker);
     tasks::spawn(
         "ready message",
@@ -333,7 +334,7 @@ async fn run(
     quorate_redis_duties::orphans::start(&client);
     quorate_redis_duties::key_counts::start(&client);
     let (me, auth) =
-        (node_identity.node(), AuthCache::new(client.clone(), config.election_timeout));
+        (node_identity.node(), AuthCache::new(client.local(), config.election_timeout));
     let surveyor = Surveyor {
         node: client.clone(),
         me,
@@ -348,11 +349,8 @@ async fn run(
         MembershipService::new(client.clone(), me, cluster, routes, auth.clone(), surveyor);
     let caches_users = !ports.redis.is_empty() || !ports.kafka.is_empty();
     let eventual = crate::eventual::start(&client, &auth, &vitals);
-    let barrier =
-        auth_barrier::start(membership.clone(), client.clone(), eventual.clone(), caches_users);
-    if caches_users {
-        tasks::spawn("users' lease", auth.clone().keep_fresh());
-    }
+    let admits_alone = cluster_store::admits_alone(eventual.clone());
+    let barrier = UsersBarrier::start(auth.clone(), &mut peer_services, caches_users, admits_alone);
     membership.clone().serve(peer_services, enquired, changes);
     tasks::spawn(
         "peer admission",
@@ -363,9 +361,9 @@ async fn run(
     let manager = ServiceManager::start(&membership, &vitals, standalone.as_ref());
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
     let users = (auth.clone(), barrier.clone());
-    let acl = crate::redis_users::acl(
-        &config,
-        !ports.redis.is_empty(),
+    let acl = cluster_store::acl(
+        (!ports.redis.is_empty()).then(|| config.redis_users.clone()),
+        config.bcrypt_cost,
         (client.clone(), eventual.clone()),
         users.clone(),
     );
@@ -380,21 +378,22 @@ async fn run(
     let (stop, stopped) = watch::channel(());
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
-    let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier);
-    let face = face.with_redis_passwords(crate::redis_users::serve_passwords(acl.clone()));
-    let face = face.with_kafka(config.kafka.is_some()).with_spans(spans);
+    let face = face.with_event_loops(loops.clone()).with_auth_barrier(auth_barrier::serve(barrier));
+    let face = face.with_redis_passwords(cluster_store::serve_passwords(acl.clone()));
+    let face = face.with_scram(config.kafka.is_some()).with_spans(spans);
     let face = face.with_vitals(vitals.clone()).with_backups(backups).with_redis_guard(redis_guard);
     tasks::spawn(
         "etcd shards",
         ranges::keep(client.clone(), config.shards, config.event_loops, !config.zone.is_empty()),
     );
     tasks::spawn("zone risks", zones::log_risks(client.clone(), !config.zone.is_empty()));
-    let feeds: Arc<dyn ApiMetrics> = Arc::new(quorate_feed::start(&client, me, of_feeds));
+    let feeds: Arc<dyn ApiMetrics> = Arc::new(quorate_feed::start(&client, of_feeds));
     let agent = Agent::start(&client, me, config.consul);
     let (face, services) =
         crate::consul::attach(face, &config, (agent.clone(), cluster), &auth, &stopped);
     let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, vitals.clone()));
-    let transactions = Some(crate::kafka_transactions::start(&client) as _);
+    let transactions =
+        Some(client.state::<quorate_kafka_keyspace::verdicts::TransactionCounts>() as _);
     let face = face.with_api_metrics(transactions.filter(|_| config.kafka.is_some()));
     let kafka =
         kafka::serve(ports.kafka, &config, connections_max, node, users, &stopped, &mut faces);

@@ -9,8 +9,9 @@ use quorate_duties::event_loops::Propose;
 use quorate_kafka_catalog::{
     BrokerDirectory, COORDINATOR_KEYSPACE, COORDINATORS, TOPIC_REPLICAS, TopicDirectory,
 };
+use quorate_kafka_keyspace::GetLeaders;
+use quorate_multiraft::host::Leader;
 use quorate_node::directory::{Directory, Kind, ShardEntry};
-use quorate_node::kafka::{KafkaRequest, KafkaResponse, Leader};
 use quorate_node::levels::KAFKA;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
@@ -41,6 +42,8 @@ pub(super) struct Operator {
     /// Where the replicas of each shard were last.
     places: BTreeMap<GroupId, Vec<NodeId>>,
     properties: BTreeMap<GroupId, Properties>,
+    /// The groups of recovered coordinators. [`Properties`] cannot check them, because their logs begin at a late index.
+    recovered: BTreeSet<GroupId>,
     /// The nodes that have named the right leaders in their last answer.
     informed: BTreeSet<NodeId>,
     /// What was yet to happen at the last look.
@@ -53,7 +56,7 @@ pub(super) struct Operator {
 /// Sends a request to an event loop, unless that is down.
 pub(super) fn ask(
     node: NodeId,
-    request: KafkaRequest,
+    request: impl Into<RequestBody>,
     clients: &mut Clients<'_, Node>,
 ) -> Option<RequestId> {
     clients.ask(node, NodeRequest::new(DEFAULT_GROUP, request.into()))
@@ -81,6 +84,7 @@ impl Operator {
             directory: Directory::default(),
             places: BTreeMap::new(),
             properties: BTreeMap::new(),
+            recovered: BTreeSet::new(),
             informed: BTreeSet::new(),
             unsettled: None,
             moves: 0,
@@ -236,7 +240,7 @@ impl Workload<Node> for Operator {
         }
         if clients.is_healed() {
             for node in clients.cluster().nodes() {
-                ask(node, KafkaRequest::Leaders(self.groups_in(node)), clients);
+                ask(node, GetLeaders(self.groups_in(node)), clients);
             }
         }
         self.unsettled = self.unsettled(clients);
@@ -250,8 +254,7 @@ impl Workload<Node> for Operator {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let Some(response) = response.reply::<KafkaRequest>().cloned() else { return };
-        let KafkaResponse::Leaders(leaders) = response else { return };
+        let Some(leaders) = response.reply::<GetLeaders>() else { return };
         let cluster = clients.cluster();
         let is_known =
             |group| leaders.get(&group).is_some_and(|it| self.is_leader(group, *it, &cluster));
@@ -269,10 +272,12 @@ impl Workload<Node> for Operator {
 
     fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
         let Some(node) = cluster.state(stepped) else { return Ok(()) };
+        let recovering =
+            node.directory().coordinators().iter().filter(|it| it.recovery().is_some());
+        self.recovered.extend(recovering.map(ShardEntry::group));
+        let coordinators = node.coordinators().filter(|it| !self.recovered.contains(&it.0));
         let partitions = node.partitions().map(|(group, it)| (group, it.raft()));
-        for (group, raft) in
-            partitions.chain(node.coordinators().map(|(group, it)| (group, it.raft())))
-        {
+        for (group, raft) in partitions.chain(coordinators.map(|(group, it)| (group, it.raft()))) {
             let begin = || Properties::beginning_with(Term(1));
             let properties = self.properties.entry(group).or_insert_with(begin);
             let observed = properties.observe_member(self.machines.machine_of(stepped), raft);
