@@ -4,9 +4,6 @@ use std::path::PathBuf;
 
 use quorate_bench::BenchError;
 use quorate_client::{ClientError, RecipeError};
-use quorate_server::rebuild::RebuildError;
-use quorate_server::restore::RestoreError;
-use quorate_server::{ConfigError, ServerError};
 use quorate_terminal::CommandError;
 use thiserror::Error;
 
@@ -15,12 +12,9 @@ use crate::quoting;
 /// Why a command was not done.
 #[derive(Debug, Error)]
 pub(crate) enum CliError {
-    /// It was asked for in a way that cannot be carried out.
+    /// A usage error.
     #[error("{0}")]
     Misuse(String),
-    /// A node was configured wrongly.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
     /// The file given by `--config` cannot be used.
     #[error("{}: {fault}", quoting::path(path))]
     ConfigFile {
@@ -29,15 +23,6 @@ pub(crate) enum CliError {
         /// What is wrong, and what to do.
         fault: String,
     },
-    /// A node stopped, or did not start.
-    #[error(transparent)]
-    Server(#[from] ServerError),
-    /// A backup was not restored.
-    #[error(transparent)]
-    Restore(#[from] RestoreError),
-    /// A node was not recovered.
-    #[error(transparent)]
-    Rebuild(#[from] RebuildError),
     /// A node did not do what it was asked.
     #[error("{error}{hint}", error = .0, hint = hint(.0))]
     Client(#[from] ClientError),
@@ -49,20 +34,17 @@ pub(crate) enum CliError {
         /// The error of the client.
         error: ClientError,
     },
-    /// What was asked for is not possible as things are.
+    /// The command failed.
     #[error("{0}")]
     NotDone(String),
-    /// The local cluster cannot start or go on.
-    #[error("{0}")]
-    Up(String),
     /// A file or directory cannot be used.
     #[error("cannot {action} {}: {error}", quoting::path(path))]
     File {
-        /// In the infinitive.
+        /// The action that failed, in the infinitive.
         action: &'static str,
-        /// Which.
+        /// The file or directory.
         path: PathBuf,
-        /// Why not.
+        /// The system's error.
         error: std::io::Error,
     },
     /// A benchmark that could not be measured.
@@ -121,13 +103,21 @@ impl From<RecipeError> for CliError {
 }
 
 impl CliError {
-    /// What the process ends with: 1 not done, 2 asked for wrongly.
+    /// A usage error with the message of another error.
+    pub(crate) fn misuse(error: impl ToString) -> Self {
+        CliError::Misuse(error.to_string())
+    }
+
+    /// A failure with the message of another error.
+    pub(crate) fn not_done(error: impl ToString) -> Self {
+        CliError::NotDone(error.to_string())
+    }
+
+    /// The exit code: 1 for a failure, 2 for a usage error.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             CliError::Misuse(_)
-            | CliError::Config(_)
             | CliError::ConfigFile { .. }
-            | CliError::Restore(RestoreError::Config(_))
             | CliError::Explained {
                 error: ClientError::BadEndpoint { .. } | ClientError::NoEndpoints,
                 ..

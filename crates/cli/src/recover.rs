@@ -43,7 +43,7 @@ pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
     } else if rebuild::is_unfinished(&args.data_dir) {
         vec!["a recovery of this directory was interrupted; add --yes to finish it".into()]
     } else {
-        let remains = rebuild::inspect(&args.data_dir, &args.with)?;
+        let remains = rebuild::inspect(&args.data_dir, &args.with).map_err(CliError::not_done)?;
         let mut lines = describe(&remains);
         let advice = "if the data directory of another member is left, add it with --with DIR";
         lines.extend(remains.manifest.missing().next().map(|_| advice.into()));
@@ -56,13 +56,18 @@ pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
 /// Recovers a node before it starts, unless it is new or the only member. So a flag that is left in place does no harm then.
 pub(crate) fn force_new_cluster(data_dir: &Path) -> Result<(), CliError> {
     if rebuild::is_superseded(data_dir) {
-        return Err(ServerError::Superseded(data_dir.display().to_string()).into());
+        return Err(CliError::not_done(ServerError::Superseded(data_dir.display().to_string())));
     }
     let is_due = rebuild::is_unfinished(data_dir)
-        || (rebuild::has_data(data_dir)? && rebuild::has_other_members(data_dir)?);
+        || (rebuild::has_data(data_dir).map_err(CliError::not_done)?
+            && rebuild::has_other_members(data_dir).map_err(CliError::not_done)?);
     if is_due {
         if !rebuild::is_unfinished(data_dir)
-            && let Some(what) = rebuild::inspect(data_dir, &[])?.manifest.missing().next()
+            && let Some(what) = rebuild::inspect(data_dir, &[])
+                .map_err(CliError::not_done)?
+                .manifest
+                .missing()
+                .next()
         {
             return Err(CliError::NotDone(format!(
                 "--force-new-cluster: this node has no usable replica of {}; nothing was changed. See what it has with quorate \
@@ -86,7 +91,8 @@ fn recover(
     with: &[PathBuf],
     peer_url: Option<String>,
 ) -> Result<Vec<String>, CliError> {
-    let Some((remains, Restored { config, info })) = rebuild::rebuild(data_dir, with, peer_url)?
+    let Some((remains, Restored { config, info })) =
+        rebuild::rebuild(data_dir, with, peer_url).map_err(CliError::not_done)?
     else {
         return Ok(vec!["the interrupted recovery is finished; start the node".into()]);
     };

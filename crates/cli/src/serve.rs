@@ -329,10 +329,12 @@ pub(crate) struct ServeArgs {
 impl ServeArgs {
     /// Checks settings. An error names the variable or the file that is to blame.
     fn config(&self, settings: Settings) -> Result<Config, CliError> {
-        let mut config = Config::for_start(settings).map_err(|error| {
-            let blamed = self.sources.blame(&error.to_string());
-            blamed.map_or_else(|| error.into(), CliError::Misuse)
-        })?;
+        let mut config = Config::for_start(settings)
+            .map_err(|error| {
+                let blamed = self.sources.blame(&error.to_string());
+                blamed.map_or_else(|| error.into(), CliError::Misuse)
+            })
+            .map_err(CliError::misuse)?;
         config.version = crate::version::own();
         if let Some(name) = &self.mutant {
             config.mutants = quorate_server::mutant(name).map_err(CliError::Misuse)?;
@@ -438,7 +440,7 @@ pub(crate) fn run(args: ServeArgs) -> Result<ExitCode, CliError> {
             crate::recover::force_new_cluster(&config.data_dir)?;
         }
         let told_to_stop = told_to_stop(exit_with_stdin).map_err(CliError::Runtime)?;
-        quorate_server::serve(config, told_to_stop).await.map_err(CliError::from)
+        quorate_server::serve(config, told_to_stop).await.map_err(CliError::not_done)
     });
     // Whatever is still running holds nothing that must be kept: what was acknowledged is on the disk.
     runtime.shutdown_background();

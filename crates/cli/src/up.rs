@@ -184,7 +184,9 @@ impl Cluster {
                 print(&format!("{:>7.1} s  {line}\n", started.elapsed().as_secs_f64()))?;
             }
             if !self.restart && self.nodes.iter_mut().all(|node| !node.lives()) {
-                return Err(CliError::Up("every node has died; see the logs named above".into()));
+                return Err(CliError::NotDone(
+                    "every node has died; see the logs named above".into(),
+                ));
             }
         }
     }
@@ -234,7 +236,7 @@ impl Cluster {
             (0..self.nodes.len()).map(|at| (at, "nothing yet".to_string())).collect();
         while !waiting.is_empty() {
             if let Some(obituary) = self.nodes.iter_mut().find_map(Node::obituary) {
-                return Err(CliError::Up(format!("the cluster did not start: {obituary}")));
+                return Err(CliError::NotDone(format!("the cluster did not start: {obituary}")));
             }
             let mut still = Vec::new();
             for (at, _) in waiting {
@@ -245,7 +247,7 @@ impl Cluster {
             }
             waiting = still;
             if Instant::now() >= deadline {
-                return Err(CliError::Up(self.late(&waiting)));
+                return Err(CliError::NotDone(self.late(&waiting)));
             }
             if has_terminal && began.elapsed() > Duration::from_secs(2) {
                 // The last of these is for no node at all, which erases the line.

@@ -139,7 +139,7 @@ fn serve(node: Node, force_new_cluster: bool, parent: Option<Parent>) -> Result<
         };
         let served = standalone.serve(node.config, shutdown).await;
         pid_file.remove();
-        Ok(served?)
+        served.map_err(CliError::not_done)
     });
     // What was acknowledged is on the disk.
     runtime.shutdown_background();

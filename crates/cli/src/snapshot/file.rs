@@ -210,17 +210,19 @@ impl BackupFile {
             Format::Chunks => {
                 let chunks =
                     Chunks { file: BufReader::new(file), left: self.content_bytes, number: 0 };
-                restore(config, &beginning, chunks)?
+                restore(config, &beginning, chunks).map_err(not_restored)?
             }
             Format::Backend => {
-                let backend =
-                    Backend::open(file, self.content_bytes).map_err(RestoreError::from)?;
+                let backend = Backend::open(file, self.content_bytes)
+                    .map_err(|it| not_restored(it.into()))?;
                 let Some(appendix) = &self.appendix else {
-                    return Ok(restore_backend(config, &beginning, &backend, None)?);
+                    return restore_backend(config, &beginning, &backend, None)
+                        .map_err(not_restored);
                 };
                 let (manifest, chunks) = (appendix.manifest(), |state| appendix.chunks(state));
                 let shards = ShardStates { manifest, chunks: &chunks, token_margin };
-                restore_backend(config, &beginning, &backend, Some(&shards))?
+                restore_backend(config, &beginning, &backend, Some(&shards))
+                    .map_err(not_restored)?
             }
         })
     }
@@ -274,6 +276,13 @@ impl BackupFile {
             "{path}: {verdict}\nhash {hash:08x}, revision {revision}, {keys} keys, {file_bytes} bytes\n\
              {keyspaces}sha256 {sha256}\n"
         )
+    }
+}
+
+fn not_restored(error: RestoreError) -> CliError {
+    match error {
+        RestoreError::Config(_) => CliError::misuse(error),
+        _ => CliError::not_done(error),
     }
 }
 

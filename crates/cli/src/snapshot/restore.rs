@@ -80,7 +80,8 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), CliError> {
         initial_cluster_token: args.initial_cluster_token,
         initial_advertise_peer_urls: args.initial_advertise_peer_urls,
         ..Settings::default()
-    })?;
+    })
+    .map_err(CliError::misuse)?;
     let check = if args.skip_hash_check { DigestCheck::Skipped } else { DigestCheck::Required };
     let backup = BackupFile::check(&args.file, check)?;
     backup.warn();

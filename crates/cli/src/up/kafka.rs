@@ -52,7 +52,7 @@ impl KafkaFlags {
         let mut others = [default, NEAR_OFFSET, 7, 8, 9].into_iter().filter(|_| explicit.is_none());
         let offset =
             others.find(|offset| check_offset(layout, *offset).is_ok()).ok_or_else(|| {
-                CliError::Up(format!(
+                CliError::NotDone(format!(
                     "the Kafka API {conflict}; give another --kafka-port-offset, or --kafka=false"
                 ))
             })?;

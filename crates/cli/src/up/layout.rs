@@ -130,7 +130,7 @@ impl Layout {
         };
         let damaged = |fault: String| {
             let path = quoting::path(&path);
-            CliError::Up(format!("{path}: {fault}; give another --dir, or restore the file"))
+            CliError::NotDone(format!("{path}: {fault}; give another --dir, or restore the file"))
         };
         let layout: Layout =
             serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
@@ -245,7 +245,7 @@ impl Layout {
                     ErrorKind::AddrInUse => "is in use".to_string(),
                     _ => format!("cannot be used ({error})"),
                 };
-                return Err(CliError::Up(format!(
+                return Err(CliError::NotDone(format!(
                     "port {port}, the {kind} port of {}, {trouble}; stop what holds it (another `quorate up`, or an \
                      etcd?), or start a new cluster elsewhere with --base-port and another --dir",
                     member.name,

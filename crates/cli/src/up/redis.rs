@@ -54,7 +54,7 @@ impl RedisFlags {
         let free =
             others.find(|offset| explicit.is_none() && check_offset(layout, *offset).is_ok());
         let offset = free.ok_or_else(|| {
-            CliError::Up(format!(
+            CliError::NotDone(format!(
                 "the Redis API {conflict}; give another --redis-port-offset, or --redis=false"
             ))
         })?;

@@ -56,7 +56,7 @@ impl ServicesFlags {
             .find(|offset| self.dns_port_offset.is_none() && check_offset(layout, *offset).is_ok());
         let offset = free.ok_or_else(|| {
             let advice = "give another --dns-port-offset, or --consul=false";
-            CliError::Up(format!("DNS {conflict}; {advice}"))
+            CliError::NotDone(format!("DNS {conflict}; {advice}"))
         })?;
         layout.dns_port_offset = Some(offset);
         Ok(Some(format!(

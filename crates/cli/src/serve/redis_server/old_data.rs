@@ -163,7 +163,7 @@ fn import(
                 _ = is_done => {}
             }
         };
-        standalone.serve(config, shutdown).await?;
+        standalone.serve(config, shutdown).await.map_err(CliError::not_done)?;
         match reported.try_recv() {
             Ok(imported) => Ok(imported.map(|()| true)?),
             Err(oneshot::error::TryRecvError::Empty) => Ok(false),
