@@ -7,7 +7,8 @@
 //!
 //! The generator often shares its cores with the servers, so it has its own small codecs: `grpc.rs` and `resp.rs`.
 //!
-//! [`watches`] and [`leases`] measure the effect of a very large number of them on a node.
+//! [`watches`] and [`leases`] measure the effect of a very large number of them on a node. [`new_keys`] is the load of
+//! `quorate check`.
 //!
 //! What must never live here: flags, and knowledge of a server that a client does not have.
 //!
@@ -22,6 +23,7 @@ pub mod keys;
 mod lane;
 pub mod leases;
 pub mod load;
+pub mod new_keys;
 mod pace;
 pub mod processes;
 mod resp;
@@ -29,6 +31,7 @@ mod transaction;
 pub mod watches;
 
 use quorate_client::ClientError;
+use quorate_command::error::CliError;
 use quorate_terminal::CommandError;
 use thiserror::Error;
 
@@ -44,6 +47,16 @@ pub enum BenchError {
     /// The system gave no runtime.
     #[error(transparent)]
     System(#[from] CommandError),
+}
+
+impl From<BenchError> for CliError {
+    fn from(error: BenchError) -> Self {
+        match error {
+            BenchError::Failed(why) => CliError::Bench(why),
+            BenchError::Client(error) => error.into(),
+            BenchError::System(error) => error.into(),
+        }
+    }
 }
 
 fn waiting_runtime() -> Result<tokio::runtime::Runtime, BenchError> {

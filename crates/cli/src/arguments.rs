@@ -4,25 +4,13 @@
 //! a value (`--prefix=true`).
 
 use std::ffi::{OsStr, OsString};
-use std::path::Path;
 
 use clap::{Arg, ArgAction, Command};
 
-use crate::serve::numbers;
+use crate::numbers;
 
 /// The commands that ask a node have this flag. No other command has it.
 const MARK: &str = "endpoints";
-
-/// Whether this program was started through a link named `etcdctl`. It then has etcdctl's defaults.
-pub(crate) fn is_etcdctl() -> bool {
-    is_called("etcdctl")
-}
-
-/// Whether this program was started under a name.
-pub(crate) fn is_called(name: &str) -> bool {
-    let program = std::env::args_os().next();
-    program.is_some_and(|program| Path::new(&program).file_name() == Some(OsStr::new(name)))
-}
 
 /// The command line in this program's form. Unknown words stay, so that the parser reports them.
 pub(crate) fn in_our_form(root: &Command, args: Vec<OsString>) -> Vec<OsString> {

@@ -3,14 +3,13 @@
 //!
 //! `quorate bench` measures more, and more exactly.
 
-mod load;
-
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand, ValueEnum};
+use quorate_bench::new_keys::{NewKeys, WriteFigures};
 use quorate_client::proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, DeleteRangeRequest, RangeRequest,
 };
@@ -22,7 +21,6 @@ use crate::endpoints::{EndpointArgs, Nodes, TlsChoice};
 use crate::error::CliError;
 use crate::kv_commands::request::{Span, bounds};
 use crate::{HistoryArgs, check_history, print};
-use load::{Load, Outcome};
 
 /// How long each request may take. Removing the keys of the largest load takes a while.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -138,7 +136,7 @@ async fn check_speed(
     };
     let client = client(nodes)?;
     look_for_keys(&client, prefix).await?;
-    let load = Load {
+    let load = NewKeys {
         prefix: prefix.into(),
         key_bytes: 256,
         value_bytes: 1024,
@@ -159,14 +157,14 @@ async fn check_speed(
 }
 
 /// The lines that etcdctl prints of a measurement, and whether all is well.
-fn verdict(outcome: &Outcome, wanted: f64) -> (String, bool) {
+fn verdict(outcome: &WriteFigures, wanted: f64) -> (String, bool) {
     let mut lines = errors(outcome);
     let mut is_passed = lines.is_empty();
     let mut judge = |is_right: bool, right: String, wrong: String| {
         is_passed &= is_right;
         lines.push(if is_right { format!("PASS: {right}") } else { wrong });
     };
-    let Outcome { per_second, slowest, deviation, .. } = *outcome;
+    let WriteFigures { per_second, slowest, deviation, .. } = *outcome;
     let whole = per_second as u64 + 1;
     judge(
         per_second / wanted > THROUGHPUT_MIN,
@@ -187,7 +185,7 @@ fn verdict(outcome: &Outcome, wanted: f64) -> (String, bool) {
     (lines.join("\n") + "\n", is_passed)
 }
 
-fn errors(outcome: &Outcome) -> Vec<String> {
+fn errors(outcome: &WriteFigures) -> Vec<String> {
     if outcome.errors.is_empty() {
         return Vec::new();
     }
@@ -210,7 +208,7 @@ async fn check_memory(nodes: &Nodes, prefix: &str, flags: &LoadArgs) -> Result<(
     print(&format!(
         "Start data scale check for work load [{count} key-value pairs, 1024 bytes per key-value, {clients} concurrent clients].\n"
     ))?;
-    let load = Load {
+    let load = NewKeys {
         prefix: prefix.into(),
         key_bytes: 512,
         value_bytes: 512,
@@ -255,7 +253,7 @@ async fn look_for_keys(client: &Client, prefix: &str) -> Result<(), CliError> {
 }
 
 /// Waits for the load, and shows at a terminal how long that still takes.
-async fn under_way<T>(load: &Load, work: impl Future<Output = T>) -> T {
+async fn under_way<T>(load: &NewKeys, work: impl Future<Output = T>) -> T {
     let began = Instant::now();
     let tell = async {
         loop {
@@ -356,8 +354,12 @@ mod tests {
 
     #[test]
     fn a_measurement_is_judged_by_etcdctls_limits() {
-        let well =
-            Outcome { per_second: 149.6, slowest: 0.0875, deviation: 0.0110, ..Outcome::default() };
+        let well = WriteFigures {
+            per_second: 149.6,
+            slowest: 0.0875,
+            deviation: 0.0110,
+            ..WriteFigures::default()
+        };
         let (report, is_passed) = verdict(&well, 150.0);
         assert!(is_passed);
         assert_eq!(
@@ -368,15 +370,15 @@ mod tests {
         let errors = [("it hung up".to_owned(), 3)].into();
         for (ill, line) in [
             (
-                Outcome { per_second: 135.0, ..well.clone() },
+                WriteFigures { per_second: 135.0, ..well.clone() },
                 "FAIL: Throughput too low: 136 writes/s\n",
             ),
             (
-                Outcome { slowest: 0.6, ..well.clone() },
+                WriteFigures { slowest: 0.6, ..well.clone() },
                 "Slowest request took too long: 0.600000s\n",
             ),
-            (Outcome { deviation: 0.2, ..well.clone() }, "Stddev too high: 0.200000s\n"),
-            (Outcome { errors, ..well.clone() }, "FAIL: ERROR(it hung up) -> 3\n"),
+            (WriteFigures { deviation: 0.2, ..well.clone() }, "Stddev too high: 0.200000s\n"),
+            (WriteFigures { errors, ..well.clone() }, "FAIL: ERROR(it hung up) -> 3\n"),
         ] {
             let (report, is_passed) = verdict(&ill, 150.0);
             assert!(

@@ -20,9 +20,9 @@ use toml::{Table, Value};
 use yaml_rust2::Yaml;
 
 use crate::error::CliError;
+use crate::numbers;
 use crate::quoting::printable;
 use crate::serve::flags::{Flags, is_switch};
-use crate::serve::numbers;
 use crate::yaml::{self, FILE_BYTES_MAX};
 
 /// Flags that name the file, and so cannot be in it.

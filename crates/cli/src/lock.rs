@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use clap::Args;
 use quorate_client::{Guard, Session};
 
-use crate::arguments::is_etcdctl;
 use crate::error::CliError;
 use crate::hold::{self, HoldArgs};
+use crate::is_etcdctl;
 use crate::print_bytes;
 
 /// Hold a lock while a command runs

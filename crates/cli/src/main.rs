@@ -1,8 +1,7 @@
 //! The binary `quorate`: one node, a local cluster, everyday use, benchmarks, the trial in simulation.
 //!
-//! Each subcommand is a module with its flags and what it does; a module that grew is a directory. What several of
-//! them share has a module of its own, named after what it is: [`endpoints`], [`output`], [`diagnosis`], [`hold`], [`table`],
-//! [`error`], [`quoting`].
+//! Each subcommand is a module with its flags and what it does; a module that grew is a directory. The commands of
+//! an API with a port of its own are in that API's folder. [`quorate_command`] has what the commands share.
 //!
 //! What must never live here: a rule of the database. A command asks a node, and prints the answer.
 //!
@@ -11,7 +10,6 @@
 //!
 //! Open first: [`serve`], [`up`], [`kv_commands`].
 
-mod acl;
 mod arguments;
 mod auth;
 mod bad_value;
@@ -20,20 +18,13 @@ mod bench;
 mod check;
 mod completion;
 mod config_file;
-mod diagnosis;
 mod elect;
 mod endpoint;
-mod endpoints;
-mod error;
-mod eventual;
-mod feed;
 mod fields;
 mod go_string;
-mod group;
 mod hold;
 mod home;
 mod input_line;
-mod kafka;
 mod kv_commands;
 mod lease;
 #[cfg(all(test, feature = "lab"))]
@@ -41,10 +32,7 @@ mod limits;
 mod lock;
 mod member;
 mod mirror;
-mod output;
-mod password;
 mod recover;
-mod redis;
 mod role;
 mod serve;
 mod service;
@@ -52,9 +40,6 @@ mod shard_health;
 mod shards;
 mod snapshot;
 mod status;
-mod survey;
-mod task;
-mod topic;
 mod topology;
 mod txn;
 mod up;
@@ -67,19 +52,23 @@ mod without_lab;
 mod yaml;
 
 use std::ffi::OsString;
-use std::io::IsTerminal;
-use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_allocator as _;
 use quorate_api_etcd::ETCD_VERSION;
+use quorate_command::{
+    counted, diagnosis, endpoints, error, is_called, is_etcdctl, numbers, output, password, print,
+    print_bytes, survey, wait_for, waiting_runtime, write,
+};
+use quorate_kafka_commands::{acl, feed, group, topic};
 #[cfg(feature = "lab")]
 use quorate_lab_commands::{
     ExploreArgs, HistoryArgs, LabArgs, SimulateArgs, TortureArgs, check_history, explore, lab,
     simulate, torture,
 };
 use quorate_quoting as quoting;
+use quorate_redis_commands::{eventual, migration, task};
 use quorate_terminal::{complain, table};
 
 use crate::error::CliError;
@@ -132,7 +121,7 @@ enum Command {
     Endpoint(Box<endpoint::EndpointCommandArgs>),
     Check(Box<check::CheckArgs>),
     MakeMirror(Box<mirror::MirrorArgs>),
-    Redis(Box<redis::RedisArgs>),
+    Redis(Box<migration::RedisArgs>),
     Eventual(Box<eventual::EventualArgs>),
     Task(Box<task::TaskArgs>),
     Topic(Box<topic::TopicArgs>),
@@ -201,7 +190,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Defrag(args) => upkeep::defrag(*args),
         Command::Endpoint(args) => endpoint::run(*args),
         Command::MakeMirror(args) => mirror::run(*args),
-        Command::Redis(args) => redis::run(*args),
+        Command::Redis(args) => migration::run(*args),
         Command::Eventual(args) => eventual::run(*args),
         Command::Task(args) => task::run(*args),
         Command::Feed(args) => feed::run(&args),
@@ -226,10 +215,10 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
 fn versions() -> String {
     const OWN: &str = env!("CARGO_PKG_VERSION");
     let api = ETCD_VERSION.rsplit_once('.').map_or(ETCD_VERSION, |(api, _)| api);
-    if arguments::is_called("etcd") {
+    if is_called("etcd") {
         return format!("etcd Version: {ETCD_VERSION}\nQuorate Version: {OWN}\n");
     }
-    let program = match arguments::is_etcdctl() {
+    let program = match is_etcdctl() {
         true => format!("etcdctl version: {ETCD_VERSION}"),
         false => format!("quorate version: {OWN}"),
     };
@@ -247,40 +236,6 @@ fn parse(args: Vec<OsString>) -> Result<Cli, CliError> {
     let matches = command.try_get_matches_from_mut(args);
     let read = matches.and_then(|matches| Cli::from_arg_matches(&matches));
     Ok(read.unwrap_or_else(|error| bad_value::in_plain_words(error, &command).exit()))
-}
-
-fn waiting_runtime() -> Result<tokio::runtime::Runtime, CliError> {
-    Ok(quorate_terminal::waiting_runtime()?)
-}
-
-/// Runs a command that mostly waits. It is behind a box, so that the runtime is not compiled once for each command.
-fn wait_for<T>(command: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
-    let command: Pin<Box<dyn Future<Output = _> + '_>> = Box::pin(command);
-    waiting_runtime()?.block_on(command)
-}
-
-/// A number with a noun in the singular or the plural.
-fn counted(count: u64, what: &str) -> String {
-    match count {
-        1 => format!("1 {what}"),
-        several => format!("{several} {what}s"),
-    }
-}
-
-fn print(text: &str) -> Result<(), CliError> {
-    Ok(quorate_terminal::print(text)?)
-}
-
-/// Writes keys and values as they are, unless a terminal would take them for more than text.
-fn print_bytes(bytes: &[u8]) -> Result<(), CliError> {
-    if std::io::stdout().is_terminal() {
-        return print(&String::from_utf8_lossy(bytes));
-    }
-    write(bytes)
-}
-
-fn write(bytes: &[u8]) -> Result<(), CliError> {
-    Ok(quorate_terminal::write(bytes)?)
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ pub(crate) mod flags;
 pub(crate) mod foreign;
 mod kafka;
 mod logging;
-pub(crate) mod numbers;
 #[cfg(test)]
 mod page;
 mod redis;

@@ -15,10 +15,9 @@ use serde_json::{Value, json};
 
 use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
-use crate::output::print_json;
+use crate::output::{bytes, print_json};
 use crate::print;
 use crate::shard_health::ShardReport;
-use crate::status::bytes;
 use crate::table::Align;
 use crate::topology::{self, Topology, TopologyArgs};
 

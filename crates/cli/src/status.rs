@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 
 use crate::endpoints::{EndpointArgs, Nodes};
 use crate::error::CliError;
-use crate::output::print_json;
+use crate::output::{bytes, print_json};
 use crate::print;
 use crate::quoting::printable;
 use crate::shard_health::ShardReport;
-use crate::survey::{Seen, survey};
+use crate::survey::{Seen, reason, survey};
 use crate::table::{self, Align};
 use crate::topology::Topology;
 use versions::Versions;
@@ -207,16 +207,6 @@ fn in_words(said: &str, seen: &[Seen]) -> String {
     }
 }
 
-/// The error without the endpoint, which the row begins with.
-pub(crate) fn reason(endpoint: &str, error: &ClientError) -> String {
-    let said = match error {
-        // A question about the status changes nothing, so it does not matter whether it was heard.
-        ClientError::Uncertain { message, .. } => message.clone(),
-        other => other.to_string(),
-    };
-    said.strip_prefix(endpoint).and_then(|rest| rest.strip_prefix(": ")).unwrap_or(&said).into()
-}
-
 fn as_json(Seen { endpoint, member, status }: &Seen, versions: &Versions) -> Value {
     let mut fields = match status {
         Ok(status) => {
@@ -245,17 +235,6 @@ fn as_json(Seen { endpoint, member, status }: &Seen, versions: &Versions) -> Val
         fields["member_id"] = member.id.into();
     }
     fields
-}
-
-pub(crate) fn bytes(count: i64) -> String {
-    let mut size = count as f64;
-    for unit in ["B", "KiB", "MiB", "GiB"] {
-        if size < 1024.0 {
-            return if unit == "B" { format!("{count} B") } else { format!("{size:.1} {unit}") };
-        }
-        size /= 1024.0;
-    }
-    format!("{size:.1} TiB")
 }
 
 #[cfg(test)]
@@ -334,13 +313,5 @@ mod tests {
             complaints(&[Seen { member, ..said("a:1") }]),
             format!("alarm NOSPACE of member ff (n2)\n{NO_SPACE_ADVICE}")
         );
-    }
-
-    #[test]
-    fn sizes_are_written_for_people() {
-        for (count, text) in [(0, "0 B"), (1023, "1023 B"), (1024, "1.0 KiB"), (3 << 30, "3.0 GiB")]
-        {
-            assert_eq!(bytes(count), text);
-        }
     }
 }

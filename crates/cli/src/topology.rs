@@ -7,10 +7,9 @@ use serde_json::{Value, json};
 
 use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
-use crate::output::print_json;
+use crate::output::{bytes, print_json};
 use crate::print;
 use crate::quoting::printable;
-use crate::status::bytes;
 use crate::table::{self, Align};
 
 /// How many shards a warning names.

@@ -286,7 +286,7 @@ impl Cluster {
     async fn wait_for_kafka(&self) {
         let all_ready = async {
             for port in self.layout.members.iter().filter_map(|it| self.layout.kafka_port(it)) {
-                while !crate::kafka::is_ready(port).await {
+                while !quorate_kafka_commands::is_ready(port).await {
                     tokio::time::sleep(ASK_READY_EVERY).await;
                 }
             }

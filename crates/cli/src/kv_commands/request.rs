@@ -8,8 +8,8 @@ use clap::{Args, ValueEnum};
 use quorate_client::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_client::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 
-use crate::arguments::is_etcdctl;
 use crate::error::CliError;
+use crate::is_etcdctl;
 use crate::lease::lease_id;
 
 /// A key or a range of keys.

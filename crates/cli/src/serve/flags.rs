@@ -19,10 +19,10 @@ use std::path::PathBuf;
 use clap::builder::Resettable;
 use clap::{Arg, Command, CommandFactory, FromArgMatches};
 
-use super::numbers;
 use crate::bad_value::in_plain_words;
 use crate::config_file::{self, Format};
 use crate::error::CliError;
+use crate::numbers;
 use crate::quoting::printable;
 use crate::{Cli, Command as Subcommand, home};
 

@@ -43,7 +43,7 @@ See docs/redis/operators.md.
 
 /// The name of Redis or Valkey that this program was started under.
 pub(crate) fn called_as() -> Option<&'static str> {
-    ["redis-server", "valkey-server"].into_iter().find(|name| crate::arguments::is_called(name))
+    ["redis-server", "valkey-server"].into_iter().find(|name| crate::is_called(name))
 }
 
 /// Runs the server until it stops. `words` are the command line without the program.

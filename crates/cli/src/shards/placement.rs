@@ -12,10 +12,9 @@ use serde_json::json;
 use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
 use crate::member::{find, shown};
-use crate::output::print_json;
+use crate::output::{bytes, print_json};
 use crate::print;
 use crate::quoting::printable;
-use crate::status::bytes;
 use crate::topology::Topology;
 
 /// How often a drain is looked at.

@@ -5,9 +5,9 @@ use quorate_client::proto::shards::Range;
 use serde_json::{Value, json};
 
 use super::{leader_cell, members_cell, state_cell};
+use crate::output::bytes;
 use crate::quoting;
 use crate::shard_health::ShardReport;
-use crate::status::bytes;
 use crate::table::Align;
 use crate::topology::Topology;
 

@@ -7,7 +7,7 @@ use clap::{ArgAction, Args};
 use quorate_server::Settings;
 
 use crate::error::CliError;
-use crate::serve::numbers;
+use crate::numbers;
 use crate::up::layout::{DEFAULT_BASE_PORT, Layout};
 use crate::up::redis::setting;
 

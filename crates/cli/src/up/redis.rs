@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use crate::error::CliError;
-use crate::serve::numbers;
+use crate::numbers;
 use crate::up::layout::Layout;
 
 const REPLY_BYTES_MAX: u64 = 1024;

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use clap::{ArgAction, Args};
 
 use crate::error::CliError;
-use crate::serve::numbers;
+use crate::numbers;
 use crate::up::layout::{DEFAULT_BASE_PORT, Layout, Member};
 use crate::up::redis::{is_inherited, setting};
 

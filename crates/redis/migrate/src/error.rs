@@ -1,5 +1,6 @@
 //! Why a migration failed.
 
+use quorate_command::error::CliError;
 use quorate_terminal::CommandError;
 use thiserror::Error;
 
@@ -18,4 +19,14 @@ pub enum MigrateError {
     /// The output or the runtime failed.
     #[error(transparent)]
     Command(#[from] CommandError),
+}
+
+impl From<MigrateError> for CliError {
+    fn from(error: MigrateError) -> Self {
+        match error {
+            MigrateError::BadAddress => CliError::Misuse(error.to_string()),
+            MigrateError::NotDone(_) | MigrateError::Rdb(_) => CliError::NotDone(error.to_string()),
+            MigrateError::Command(error) => error.into(),
+        }
+    }
 }

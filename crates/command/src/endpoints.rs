@@ -1,0 +1,506 @@
+//! The nodes that a command speaks to.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgAction, Args};
+use quorate_client::{Client, ClientError, Credentials, Endpoint, Options};
+pub use quorate_terminal::positive_seconds;
+use quorate_tls::{Allowed, Authorities, Caller, Dialer, PairFiles, Versions};
+
+use crate::error::CliError;
+use crate::{complain, diagnosis, is_etcdctl, numbers, password, read_duration, wait_for};
+
+/// The client ports of `quorate up` with its defaults.
+pub const UP_ENDPOINTS: &str =
+    "127.0.0.1:2379,127.0.0.1:2389,127.0.0.1:2399,127.0.0.1:2409,127.0.0.1:2419";
+
+/// Where etcdctl expects a node.
+const ETCDCTL_ENDPOINT: &str = "127.0.0.1:2379";
+
+/// Flags of every command that asks a node. etcdctl's variables count if neither the flag nor its `QUORATE_` variable is set.
+#[derive(Debug, Args)]
+pub struct EndpointArgs {
+    /// Nodes to ask, HOST:PORT,… [default: 127.0.0.1:2379,2389,…,2419, as `quorate up` has them]
+    #[arg(long, value_name = "LIST", value_delimiter = ',', env = "QUORATE_ENDPOINTS")]
+    #[arg(hide_env_values = true, help_heading = HEADING)]
+    endpoints: Vec<String>,
+
+    /// The user, if authentication is on; without a password, the command asks for it
+    #[arg(long, value_name = "NAME[:PASSWORD]", env = "QUORATE_USER")]
+    #[arg(hide_env_values = true, help_heading = HEADING)]
+    user: Option<String>,
+
+    /// The password of --user
+    #[arg(long, env = "QUORATE_PASSWORD", hide_short_help = true)]
+    #[arg(hide_env_values = true, help_heading = HEADING)]
+    password: Option<String>,
+
+    /// The Redis password, if one is set; for backups, and for changes of members and shards
+    #[arg(long, value_name = "PASSWORD", env = "REDISCLI_AUTH", hide_short_help = true)]
+    #[arg(hide_env_values = true, help_heading = HEADING)]
+    redis_password: Option<String>,
+
+    /// The Redis user of --redis-password [default: default]
+    #[arg(long, value_name = "NAME", hide_short_help = true, help_heading = HEADING)]
+    redis_user: Option<String>,
+
+    /// How long to wait for each node, in seconds [default: 5]
+    #[arg(long, value_name = "SECONDS", help_heading = HEADING)]
+    #[arg(value_parser = positive_seconds)]
+    timeout: Option<f64>,
+
+    /// As --timeout, with a unit, as in 500ms
+    #[arg(long, value_name = "TIME", conflicts_with = "timeout", hide_short_help = true)]
+    #[arg(value_parser = time, help_heading = HEADING)]
+    command_timeout: Option<Duration>,
+
+    /// How long to wait for a connection, as in 500ms [default: 2s]
+    #[arg(long, value_name = "TIME", hide_short_help = true)]
+    #[arg(value_parser = time, help_heading = HEADING)]
+    dial_timeout: Option<Duration>,
+
+    #[command(flatten)]
+    tls: TlsArgs,
+
+    #[command(flatten)]
+    without_effect: WithoutEffect,
+}
+
+/// Flags of etcdctl that have no effect here. Scripts that use them still run.
+#[derive(Debug, Args)]
+struct WithoutEffect {
+    /// Has no effect
+    #[arg(long, hide = true)]
+    debug: bool,
+
+    /// Has no effect
+    #[arg(long, hide = true)]
+    insecure_discovery: bool,
+
+    /// Has no effect
+    #[arg(long, hide = true)]
+    keepalive_time: Option<String>,
+
+    /// Has no effect
+    #[arg(long, hide = true)]
+    keepalive_timeout: Option<String>,
+}
+
+/// The heading above these flags in the help.
+const HEADING: &str = "Nodes and users";
+
+/// Flags of TLS, as etcdctl has them.
+#[derive(Debug, Args)]
+struct TlsArgs {
+    /// Trust certificates that an authority in this file has signed, in TLS [default: this machine's]
+    #[arg(long, value_name = "FILE", env = "QUORATE_CACERT", hide_env_values = true)]
+    #[arg(hide_short_help = true, help_heading = HEADING)]
+    cacert: Option<PathBuf>,
+
+    /// Show this certificate, in TLS
+    #[arg(long, value_name = "FILE", env = "QUORATE_CERT", hide_env_values = true)]
+    #[arg(hide_short_help = true, help_heading = HEADING)]
+    cert: Option<PathBuf>,
+
+    /// The key of --cert
+    #[arg(id = "tls-key", long = "key")] // Commands have keys of another kind.
+    #[arg(value_name = "FILE", env = "QUORATE_KEY", hide_env_values = true)]
+    #[arg(hide_short_help = true, help_heading = HEADING)]
+    key: Option<PathBuf>,
+
+    /// Use TLS, but accept any certificate: the server's identity is not checked
+    #[arg(long, env = "QUORATE_INSECURE_SKIP_TLS_VERIFY", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "BOOL", hide_env_values = true)]
+    #[arg(hide_short_help = true, help_heading = HEADING)]
+    insecure_skip_tls_verify: Option<bool>,
+
+    /// Whether endpoints without https:// are spoken to in the clear [default: true, unless another flag is about TLS]
+    #[arg(long, env = "QUORATE_INSECURE_TRANSPORT", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_name = "BOOL", hide_env_values = true)]
+    #[arg(hide_short_help = true, help_heading = HEADING)]
+    insecure_transport: Option<bool>,
+}
+
+impl TlsArgs {
+    /// The values of the flags, or of etcdctl's variables.
+    fn choice(&self) -> TlsChoice {
+        let file = |said: &Option<PathBuf>, name| {
+            said.clone().or_else(|| variable(name).map(PathBuf::from))
+        };
+        let switch = |said: Option<bool>, name| said.or_else(|| switch_variable(name));
+        let skips_check = switch(self.insecure_skip_tls_verify, "ETCDCTL_INSECURE_SKIP_TLS_VERIFY");
+        let is_plain = switch(self.insecure_transport, "ETCDCTL_INSECURE_TRANSPORT");
+        TlsChoice {
+            cacert: file(&self.cacert, "ETCDCTL_CACERT"),
+            cert: file(&self.cert, "ETCDCTL_CERT"),
+            key: file(&self.key, "ETCDCTL_KEY"),
+            trusts_anyone: skips_check == Some(true),
+            is_plain: is_plain != Some(false),
+            flags: "--",
+        }
+    }
+}
+
+/// How nodes are spoken to in TLS, and whether they are.
+#[derive(Clone, Debug)]
+pub struct TlsChoice {
+    /// The file of the trusted authorities.
+    pub cacert: Option<PathBuf>,
+    /// The client's certificate.
+    pub cert: Option<PathBuf>,
+    /// The key of that certificate.
+    pub key: Option<PathBuf>,
+    /// Whether a node's certificate is accepted without a check.
+    pub trusts_anyone: bool,
+    /// Whether endpoints without `https://` are spoken to in the clear, unless there are files.
+    pub is_plain: bool,
+    /// What the names of the flags begin with.
+    pub flags: &'static str,
+}
+
+impl TlsChoice {
+    /// The TLS client, if TLS is used. `protocols` are offered to the node.
+    pub fn dialer(
+        &self,
+        is_https: bool,
+        protocols: &'static [&'static str],
+    ) -> Result<Option<Dialer>, CliError> {
+        let TlsChoice { cacert, cert, key, trusts_anyone, is_plain, flags } = self;
+        let pair = match (cert, key) {
+            (Some(cert), Some(key)) => Some(PairFiles { cert: cert.clone(), key: key.clone() }),
+            (None, None) => None,
+            (Some(_), None) => {
+                return Err(CliError::Misuse(format!("{flags}cert needs {flags}key")));
+            }
+            (None, Some(_)) => {
+                return Err(CliError::Misuse(format!("{flags}key needs {flags}cert")));
+            }
+        };
+        if !is_https && *is_plain && pair.is_none() && cacert.is_none() && !trusts_anyone {
+            return Ok(None);
+        }
+        let authorities = match cacert {
+            _ if *trusts_anyone => Authorities::Anyone,
+            Some(path) => Authorities::File(path.clone()),
+            None => Authorities::System,
+        };
+        let (allowed, versions) = (Allowed::default(), Versions::default());
+        let caller = Caller { pair, authorities, allowed, versions, protocols };
+        let dialer = Dialer::new(&caller);
+        dialer.map(Some).map_err(|error| CliError::NotDone(format!("cannot speak TLS: {error}")))
+    }
+}
+
+/// The value of one of etcdctl's variables; none if it is empty, as in etcdctl.
+pub fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+/// The value of one of etcdctl's variables, as text.
+pub fn text_variable(name: &str) -> Option<String> {
+    variable(name).map(|value| value.to_string_lossy().into_owned())
+}
+
+/// The value of a switch. Any value that Go does not take for true is false.
+pub fn switch_variable(name: &str) -> Option<bool> {
+    text_variable(name).map(|text| numbers::switch(&text).unwrap_or(false))
+}
+
+/// The value of a time. One that cannot be read has no effect, as in etcdctl.
+fn time_variable(name: &str) -> Option<Duration> {
+    let text = text_variable(name)?;
+    let read = time(&text);
+    if let Err(fault) = &read {
+        complain(&format!("{name}={text} has no effect: {fault}"));
+    }
+    read.ok()
+}
+
+/// The nodes that a command may ask, and how.
+pub struct Nodes {
+    /// The endpoints as they were written.
+    names: Vec<String>,
+    /// The endpoints, with TLS if it is used.
+    pub endpoints: Vec<Endpoint>,
+    /// Whether a flag or a variable names them. If not, they are the defaults.
+    pub are_named: bool,
+    /// The timeouts.
+    pub options: Options,
+    /// The TLS client, if TLS is used.
+    pub dialer: Option<Dialer>,
+    /// The user who logs in.
+    pub user: Option<Credentials>,
+    /// Whether clients are made [with a local login](Client::with_local_login).
+    has_local_login: bool,
+    redis_login: Option<Credentials>,
+}
+
+/// What a client of HTTP/2 offers in TLS.
+const HTTP2: &[&str] = &["h2"];
+
+impl Nodes {
+    /// The nodes of another cluster than the one of `--endpoints`.
+    pub fn elsewhere(
+        names: &str,
+        tls: &TlsChoice,
+        user: Option<Credentials>,
+        options: Options,
+    ) -> Result<Nodes, CliError> {
+        let names = split(names);
+        let endpoints = parse(&names)?;
+        if endpoints.is_empty() {
+            return Err(ClientError::NoEndpoints.into());
+        }
+        let dialer = tls.dialer(endpoints.iter().any(Endpoint::is_https), HTTP2)?;
+        let mut nodes = Nodes {
+            names,
+            endpoints,
+            are_named: true,
+            options,
+            dialer,
+            user,
+            has_local_login: false,
+            redis_login: None,
+        };
+        nodes.endpoints = nodes.at(&nodes.names)?;
+        Ok(nodes)
+    }
+
+    fn run<T>(
+        &self,
+        command: impl AsyncFnOnce(&Nodes) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        wait_for(async {
+            match command(self).await {
+                Err(CliError::Client(error)) => Err(diagnosis::explain(error, self).await),
+                outcome => outcome,
+            }
+        })
+    }
+
+    /// A client of all of them. Must be called within a runtime.
+    pub fn client(&self) -> Result<Client, ClientError> {
+        self.client_of(&self.endpoints, self.options)
+    }
+
+    /// A client of other endpoints, with the same user. Must be called within a runtime.
+    pub fn client_of(
+        &self,
+        endpoints: &[Endpoint],
+        options: Options,
+    ) -> Result<Client, ClientError> {
+        let client = match &self.user {
+            Some(user) if self.has_local_login => {
+                Client::with_local_login(endpoints, options, user.clone())
+            }
+            Some(user) => Client::for_user(endpoints, options, user.clone()),
+            None => Client::new(endpoints, options),
+        }?;
+        Ok(match &self.redis_login {
+            Some(login) => client.with_redis_login(login),
+            None => client,
+        })
+    }
+
+    /// A client of members that the nodes have listed. If the nodes use TLS, a member without TLS never gets the password.
+    pub fn client_of_found(
+        &self,
+        endpoints: &[Endpoint],
+        options: Options,
+    ) -> Result<Client, ClientError> {
+        if self.dialer.is_some() && !endpoints.iter().all(Endpoint::has_tls) {
+            return Client::new(endpoints, options);
+        }
+        self.client_of(endpoints, options)
+    }
+
+    /// One endpoint, with the same user and options.
+    pub fn alone(&self, endpoint: Endpoint) -> Nodes {
+        Nodes {
+            names: vec![endpoint.to_string()],
+            endpoints: vec![endpoint],
+            are_named: true,
+            options: self.options,
+            dialer: self.dialer.clone(),
+            user: self.user.clone(),
+            has_local_login: self.has_local_login,
+            redis_login: self.redis_login.clone(),
+        }
+    }
+
+    /// Each endpoint with its name as it was written. With `is_cluster`, each client URL of each member instead.
+    pub async fn each(&self, is_cluster: bool) -> Result<Vec<(String, Endpoint)>, ClientError> {
+        let names = if is_cluster {
+            let members = self.client()?.members().await?;
+            members.into_iter().flat_map(|member| member.client_ur_ls).collect()
+        } else if self.are_named {
+            self.names.clone()
+        } else {
+            self.present().await?
+        };
+        let endpoints = self.at(&names)?;
+        Ok(names.into_iter().zip(endpoints).collect())
+    }
+
+    /// The default endpoints that have a node; all of them if none has.
+    async fn present(&self) -> Result<Vec<String>, ClientError> {
+        let mut present = self.client()?.statuses().await;
+        present.retain(|(_, status)| !matches!(status, Err(ClientError::Unreachable { .. })));
+        Ok(match &*present {
+            [] => self.names.clone(),
+            present => present.iter().map(|(endpoint, _)| endpoint.to_string()).collect(),
+        })
+    }
+
+    /// Parses endpoints. They use TLS in the same way as the others.
+    pub fn at(&self, urls: &[String]) -> Result<Vec<Endpoint>, ClientError> {
+        let endpoints = parse(urls)?;
+        Ok(match &self.dialer {
+            Some(dialer) => endpoints.into_iter().map(|one| one.with_tls(dialer)).collect(),
+            None => endpoints,
+        })
+    }
+}
+
+impl EndpointArgs {
+    /// Runs a command that asks these nodes. If it fails, looks for the cause.
+    pub fn ask<T>(
+        &self,
+        command: impl AsyncFnOnce(&Nodes) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        self.nodes()?.run(command)
+    }
+
+    /// As [`EndpointArgs::ask`], for a command that changes nothing, and must work without a majority.
+    pub fn inspect<T>(
+        &self,
+        command: impl AsyncFnOnce(&Nodes) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        Nodes { has_local_login: true, ..self.nodes()? }.run(command)
+    }
+
+    /// Makes one call to these nodes.
+    pub fn call<T>(
+        &self,
+        call: impl AsyncFnOnce(&Client) -> Result<T, ClientError>,
+    ) -> Result<T, CliError> {
+        self.ask(async |nodes| Ok(call(&nodes.client()?).await?))
+    }
+
+    fn nodes(&self) -> Result<Nodes, CliError> {
+        let named = match &*self.endpoints {
+            [] => text_variable("ETCDCTL_ENDPOINTS").map(|list| split(&list)),
+            named => Some(named.iter().flat_map(|list| split(list)).collect()),
+        };
+        let named = named.or_else(|| is_etcdctl().then(|| split(ETCDCTL_ENDPOINT)));
+        let are_named = named.is_some();
+        let named: Vec<String> = named.unwrap_or_else(|| split(UP_ENDPOINTS));
+        let endpoints = parse(&named)?;
+        if endpoints.is_empty() {
+            return Err(ClientError::NoEndpoints.into());
+        }
+        let dialer = self.tls.choice().dialer(endpoints.iter().any(Endpoint::is_https), HTTP2)?;
+        let (options, user) = (self.options(), self.user()?);
+        let mut nodes = Nodes {
+            names: Vec::new(),
+            endpoints,
+            are_named,
+            options,
+            dialer,
+            user,
+            has_local_login: false,
+            redis_login: self.redis_login(),
+        };
+        nodes.endpoints = nodes.at(&named)?;
+        nodes.names = named;
+        Ok(nodes)
+    }
+
+    /// The Redis user, if a flag or a variable names one or its password.
+    pub fn redis_login(&self) -> Option<Credentials> {
+        (self.redis_user.is_some() || self.redis_password.is_some()).then(|| Credentials {
+            name: self.redis_user.clone().unwrap_or_default(),
+            password: self.redis_password.clone().unwrap_or_default(),
+        })
+    }
+
+    /// The timeout, if a flag or a variable names one.
+    pub fn given_timeout(&self) -> Option<Duration> {
+        let given = self.timeout.map(Duration::from_secs_f64).or(self.command_timeout);
+        given.or_else(|| time_variable("ETCDCTL_COMMAND_TIMEOUT"))
+    }
+
+    fn options(&self) -> Options {
+        let default = Options::default();
+        let timeout = self.given_timeout().unwrap_or(default.timeout);
+        let connect_timeout = self.dial_timeout.or_else(|| time_variable("ETCDCTL_DIAL_TIMEOUT"));
+        let connect_timeout = connect_timeout.unwrap_or(default.connect_timeout);
+        Options { connect_timeout: connect_timeout.min(timeout), timeout }
+    }
+
+    /// How these nodes are spoken to in TLS.
+    pub fn tls(&self) -> TlsChoice {
+        self.tls.choice()
+    }
+
+    /// The user. Asks for the password if no flag and no variable has it.
+    fn user(&self) -> Result<Option<Credentials>, CliError> {
+        let Some(user) = self.user.clone().or_else(|| text_variable("ETCDCTL_USER")) else {
+            return Ok(None);
+        };
+        let password = || self.password.clone().or_else(|| text_variable("ETCDCTL_PASSWORD"));
+        let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
+        credentials(user, password, advice).map(Some)
+    }
+}
+
+/// A user that is written as `NAME` or `NAME:PASSWORD`. Asks for the password if it is nowhere; `advice` is shown if there
+/// is no terminal.
+pub fn credentials(
+    user: String,
+    password: impl FnOnce() -> Option<String>,
+    advice: &str,
+) -> Result<Credentials, CliError> {
+    if let Some((name, password)) = user.split_once(':') {
+        return Ok(Credentials { name: name.to_owned(), password: password.to_owned() });
+    }
+    let password = match password() {
+        Some(password) => password,
+        None => password::ask(&format!("Password of {user}"), advice)?,
+    };
+    Ok(Credentials { name: user, password })
+}
+
+/// The entries of a list. Empty ones are skipped.
+fn split(list: &str) -> Vec<String> {
+    list.split(',').map(str::trim).filter(|part| !part.is_empty()).map(String::from).collect()
+}
+
+/// Reads every endpoint of a list.
+pub fn parse(endpoints: &[String]) -> Result<Vec<Endpoint>, ClientError> {
+    endpoints.iter().map(|text| text.trim().parse()).collect()
+}
+
+/// A time with its unit, as Go writes it.
+pub fn time(text: &str) -> Result<Duration, String> {
+    let time = read_duration(text).filter(|time| !time.is_zero());
+    time.ok_or_else(|| "write a time with its unit, such as 5s or 500ms".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_endpoints_are_those_of_five_local_nodes() {
+        let ports: Vec<String> =
+            parse(&split(UP_ENDPOINTS)).unwrap().iter().map(Endpoint::to_string).collect();
+        let expected: Vec<String> =
+            (0..5).map(|k| format!("127.0.0.1:{}", 2379 + 10 * k)).collect();
+        assert_eq!(ports, expected);
+    }
+}

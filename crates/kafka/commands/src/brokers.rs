@@ -1,0 +1,578 @@
+//! A small client of the Kafka API, for `quorate topic`, `quorate group` and `quorate acl`.
+
+pub(crate) mod committed;
+mod login;
+mod source;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use clap::Args;
+use futures_util::future::join_all;
+use quorate_client::Credentials;
+use quorate_command::endpoints::{TlsChoice, credentials};
+use quorate_command::error::CliError;
+use quorate_kafka_wire::messages::{
+    ApiVersion, ApiVersionsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
+};
+use quorate_kafka_wire::{ErrorCode, Request, Response};
+use quorate_quoting::printable;
+use quorate_tls::{Dialer, Stream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use login::{Mechanism, log_in};
+pub(crate) use source::SourceArgs;
+
+/// What ListOffsets takes for the start of a partition, and for its end.
+pub(crate) const EARLIEST: i64 = -2;
+pub(crate) const LATEST: i64 = -1;
+/// How long a broker may work on a request.
+pub(crate) const TIMEOUT_MS: i32 = 15_000;
+
+const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+/// Brokers and load balancers close a connection that is idle for some minutes.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// How long a broker gets for Metadata while others remain to be asked.
+const NEXT_BROKER_AFTER: Duration = Duration::from_secs(5);
+const RETRY_FOR: Duration = Duration::from_secs(30);
+/// How long a description waits for leaders. It outlasts an election, and still answers soon during an outage.
+const DESCRIBE_WITHIN: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const REPLY_BYTES_MAX: u32 = 128 << 20;
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "The cluster")]
+pub(crate) struct KafkaArgs {
+    /// Kafka ports, HOST:PORT,…; any one that answers will do
+    #[arg(long, short, global = true, value_name = "LIST", env = "QUORATE_BROKERS")]
+    #[arg(value_delimiter = ',', default_value = "127.0.0.1:9092")]
+    brokers: Vec<String>,
+
+    /// The user, if authentication is on; without a password, the command asks for it
+    #[arg(long, global = true, value_name = "NAME[:PASSWORD]")]
+    #[arg(env = "QUORATE_USER", hide_env_values = true)]
+    user: Option<String>,
+
+    /// The password of --user
+    #[arg(long, global = true, env = "QUORATE_PASSWORD", hide_env_values = true)]
+    password: Option<String>,
+
+    /// How --user logs in. `plain` sends the password as it is
+    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(default_value = "scram-sha-256", ignore_case = true)]
+    mechanism: Mechanism,
+
+    /// Use TLS, and trust the authorities of this machine
+    #[arg(long, global = true)]
+    tls: bool,
+
+    /// Use TLS, and trust the authorities in this file
+    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_CACERT")]
+    cacert: Option<PathBuf>,
+
+    /// Use TLS, and show this certificate
+    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_CERT")]
+    cert: Option<PathBuf>,
+
+    /// The key of --cert
+    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_KEY")]
+    key: Option<PathBuf>,
+}
+
+/// Connections to the brokers of one cluster.
+pub(crate) struct Brokers {
+    seeds: Vec<String>,
+    user: Option<Credentials>,
+    mechanism: Mechanism,
+    dialer: Option<Dialer>,
+    /// Whether this is another cluster, which may be an older Kafka.
+    is_source: bool,
+    connections: BTreeMap<String, Connection>,
+}
+
+struct Connection {
+    stream: Stream,
+    /// What a broker of a source serves. A request is sent in an older version if the broker needs that.
+    versions: Vec<ApiVersion>,
+    /// From then on it is not used, because the broker may have closed it.
+    stale_at: Instant,
+}
+
+/// Why a broker has given no response.
+enum Failure {
+    Unreachable(io::Error),
+    Handshake(io::Error),
+    Broken(io::Error),
+    /// It has refused the login, as every other would.
+    Refused(CliError),
+}
+
+/// A topic with its leaders and offsets, by partition. A partition whose leader does not answer has no offsets.
+pub(crate) struct Description {
+    pub(crate) topic: MetadataResponseTopic,
+    pub(crate) leaders: BTreeMap<i32, String>,
+    pub(crate) starts: BTreeMap<i32, i64>,
+    pub(crate) ends: BTreeMap<i32, i64>,
+}
+
+/// Paces the attempts of a request that may be repeated.
+pub(crate) struct Retry(Instant);
+
+impl KafkaArgs {
+    /// Connects to the first broker that answers.
+    pub(crate) async fn connect(self) -> Result<Brokers, CliError> {
+        let KafkaArgs { brokers: seeds, user, password, mechanism, tls, cacert, cert, key } = self;
+        if let Some(bad) = seeds.iter().find(|seed| host_of(seed).is_none()) {
+            return Err(CliError::Misuse(format!("--brokers {}: write HOST:PORT", printable(bad))));
+        }
+        let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
+        let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
+        let files =
+            TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
+        let dialer = files.dialer(tls, &[])?;
+        let connections = BTreeMap::new();
+        Brokers { seeds, user, mechanism, dialer, is_source: false, connections }.discover().await
+    }
+}
+
+impl Brokers {
+    async fn discover(mut self) -> Result<Self, CliError> {
+        let cluster = self.metadata(Some(&[])).await?;
+        let others = cluster.brokers.iter().map(|it| address(&it.host, it.port));
+        self.seeds.extend(others.filter(|it| !self.seeds.contains(it)).collect::<Vec<_>>());
+        Ok(self)
+    }
+
+    /// Sends a request to a broker that has answered before. It is sent once.
+    pub(crate) async fn any<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, CliError> {
+        if self.connections.is_empty() {
+            self.metadata(Some(&[])).await?;
+        }
+        let broker = self.connections.keys().next().cloned().unwrap_or_default();
+        self.at(&broker, version, request).await
+    }
+
+    /// Sends a request to the broker at `HOST:PORT`. After an error, the request may have happened.
+    pub(crate) async fn at<R: Request>(
+        &mut self,
+        broker: &str,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, CliError> {
+        let outcome = self.attempt(broker, version, request).await;
+        outcome.map_err(|failure| self.explain(broker, failure))
+    }
+
+    /// Sends each broker its request, all at one time. The responses are in their order.
+    pub(crate) async fn at_each<R: Request>(
+        &mut self,
+        version: i16,
+        requests: &BTreeMap<String, R>,
+    ) -> Vec<Result<R::Response, CliError>> {
+        let known = Vec::from_iter(requests.keys().map(|it| self.connections.remove(it)));
+        let calls = requests.iter().zip(known);
+        let calls =
+            calls.map(|((broker, request), known)| self.call(broker, known, version, request));
+        let outcomes = join_all(calls).await;
+        let answers = requests.keys().zip(outcomes).map(|(broker, outcome)| {
+            let (connection, response) = outcome.map_err(|it| self.explain(broker, it))?;
+            self.connections.insert(broker.clone(), connection);
+            Ok(response)
+        });
+        answers.collect()
+    }
+
+    /// The brokers, and these topics or all, from the first broker that answers. It creates no topic.
+    pub(crate) async fn metadata(
+        &mut self,
+        topics: Option<&[&str]>,
+    ) -> Result<MetadataResponse, CliError> {
+        let named =
+            |name: &&str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
+        let request = MetadataRequest {
+            topics: topics.map(|names| names.iter().map(named).collect()),
+            allow_auto_topic_creation: false,
+            ..Default::default()
+        };
+        let candidates = Vec::from_iter(self.connections.keys().chain(&self.seeds).cloned());
+        let mut failures = Vec::new();
+        for (number, broker) in (1..).zip(&candidates) {
+            let attempt = self.attempt(broker, 12, &request);
+            let outcome = match number < candidates.len() {
+                true => timeout(NEXT_BROKER_AFTER, attempt).await,
+                false => Ok(attempt.await),
+            };
+            match outcome {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(Failure::Refused(error))) => return Err(error),
+                Ok(Err(failure)) => failures.push((broker, failure)),
+                Err(_) => failures.push((broker, Failure::Broken(io::ErrorKind::TimedOut.into()))),
+            }
+        }
+        // A broker that runs says more about the cause than one that is down.
+        match failures.into_iter().min_by_key(|(_, it)| matches!(it, Failure::Unreachable(_))) {
+            Some((broker, failure)) => Err(self.explain(broker, failure)),
+            None => Err(CliError::Misuse("--brokers names no broker".into())),
+        }
+    }
+
+    /// A topic, and the address of the leader of each partition that has one.
+    pub(crate) async fn topic(
+        &mut self,
+        name: &str,
+    ) -> Result<(MetadataResponseTopic, BTreeMap<i32, String>), CliError> {
+        let mut cluster = self.metadata(Some(&[name])).await?;
+        let topic = cluster.topics.pop().unwrap_or_default();
+        check(topic.error_code, &format!("topic {name}"))?;
+        let leaders = leaders(&cluster, &topic);
+        Ok((topic, leaders))
+    }
+
+    /// Describes a topic. While a partition has no leader that answers, it asks again until `retry` is over.
+    pub(crate) async fn describe(
+        &mut self,
+        name: &str,
+        retry: &Retry,
+    ) -> Result<Description, CliError> {
+        let (mut topic, mut leaders) = self.topic(name).await?;
+        loop {
+            let starts = self.offsets_at(name, &leaders, EARLIEST).await;
+            // A broker that hangs costs one timeout, not two.
+            let mut answering = leaders.clone();
+            answering.retain(|partition, _| starts.contains_key(partition));
+            let ends = self.offsets_at(name, &answering, LATEST).await;
+            if ends.len() == topic.partitions.len() || retry.is_over() {
+                return Ok(Description { topic, leaders, starts, ends });
+            }
+            sleep(RETRY_PAUSE).await;
+            match self.topic(name).await {
+                Ok(newer) => (topic, leaders) = newer,
+                Err(_) => return Ok(Description { topic, leaders, starts, ends }),
+            }
+        }
+    }
+
+    /// Each partition of a topic or `only` one, with its first offset from a time on, or at [`EARLIEST`] or [`LATEST`].
+    pub(crate) async fn offsets(
+        &mut self,
+        name: &str,
+        only: Option<i32>,
+        timestamp: i64,
+    ) -> Result<Vec<(i32, i64)>, CliError> {
+        let retry = Retry::begin();
+        let is_wanted = |partition: &i32| only.is_none_or(|it| it == *partition);
+        loop {
+            let (topic, mut leaders) = self.topic(name).await?;
+            check_partition(name, only, topic.partitions.len())?;
+            leaders.retain(|partition, _| is_wanted(partition));
+            let found = self.offsets_at(name, &leaders, timestamp).await;
+            let mut wanted = topic.partitions.iter().map(|it| it.partition_index).filter(is_wanted);
+            match wanted.find(|it| !found.contains_key(it)) {
+                Some(partition) => retry.after(no_leader(name, partition)).await?,
+                None => return Ok(found.into_iter().collect()),
+            }
+        }
+    }
+
+    /// The same in one attempt. Partitions whose leader does not answer are left out.
+    pub(crate) async fn offsets_at(
+        &mut self,
+        name: &str,
+        leaders: &BTreeMap<i32, String>,
+        timestamp: i64,
+    ) -> BTreeMap<i32, i64> {
+        let mut found = BTreeMap::new();
+        for (leader, partitions) in by_leader(leaders) {
+            let partitions = partitions.into_iter().map(|partition_index| ListOffsetsPartition {
+                partition_index,
+                timestamp,
+                ..Default::default()
+            });
+            let topic = ListOffsetsTopic { name: name.into(), partitions: partitions.collect() };
+            let request =
+                ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+            let topics = self.at(leader, 7, &request).await.into_iter().flat_map(|it| it.topics);
+            let answers =
+                topics.flat_map(|it| it.partitions).filter(|it| !it.error_code.is_error());
+            found.extend(answers.map(|it| (it.partition_index, it.offset)));
+        }
+        found
+    }
+
+    async fn attempt<R: Request>(
+        &mut self,
+        broker: &str,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, Failure> {
+        let known = self.connections.remove(broker);
+        let (connection, response) = self.call(broker, known, version, request).await?;
+        self.connections.insert(broker.into(), connection);
+        Ok(response)
+    }
+
+    async fn call<R: Request>(
+        &self,
+        broker: &str,
+        known: Option<Connection>,
+        version: i16,
+        request: &R,
+    ) -> Result<(Connection, R::Response), Failure> {
+        let mut connection = match known.filter(|it| Instant::now() < it.stale_at) {
+            Some(connection) => connection,
+            None => self.open(broker).await?,
+        };
+        let served = connection.versions.iter().find(|it| it.api_key == R::KEY.code());
+        let version = served.map_or(version, |it| version.min(it.max_version));
+        if !R::KEY.versions().contains(&version) {
+            let why = format!("the source's version of {} is too old", R::KEY.name());
+            return Err(Failure::Refused(CliError::NotDone(why)));
+        }
+        let response = exchange(&mut connection.stream, version, request).await;
+        connection.stale_at = Instant::now() + IDLE_MAX;
+        Ok((connection, response.map_err(Failure::Broken)?))
+    }
+
+    /// Connects to a broker, and logs in.
+    async fn open(&self, broker: &str) -> Result<Connection, Failure> {
+        let tcp = within(CONNECT_WITHIN, TcpStream::connect(broker)).await;
+        let tcp = tcp.map_err(Failure::Unreachable)?;
+        tcp.set_nodelay(true).map_err(Failure::Broken)?;
+        let mut stream = match &self.dialer {
+            Some(dialer) => {
+                let handshake = dialer.connect(host_of(broker).unwrap_or_default(), tcp);
+                within(CONNECT_WITHIN, handshake).await.map_err(Failure::Handshake)?
+            }
+            None => Stream::Plain(tcp),
+        };
+        let mut versions = Vec::new();
+        if self.is_source {
+            let answer = exchange(&mut stream, 0, &ApiVersionsRequest::default()).await;
+            versions = answer.map_err(Failure::Broken)?.api_keys;
+        }
+        if let Some(user) = &self.user {
+            log_in(&mut stream, self.mechanism, user).await?;
+        }
+        Ok(Connection { stream, versions, stale_at: Instant::now() + IDLE_MAX })
+    }
+
+    fn explain(&self, broker: &str, failure: Failure) -> CliError {
+        let broker = printable(broker);
+        if self.is_source {
+            return source::explain(&broker, failure);
+        }
+        CliError::NotDone(match failure {
+            Failure::Refused(error) => return error,
+            Failure::Unreachable(error) => format!(
+                "cannot connect to {broker}: {error}\nDoes the cluster run with --kafka? --brokers names its Kafka ports."
+            ),
+            Failure::Handshake(error) => {
+                let hint = match error.kind() {
+                    io::ErrorKind::InvalidData => {
+                        "--cacert names the authorities that are trusted."
+                    }
+                    _ => "If the port has no TLS, leave out --tls, --cacert and --cert.",
+                };
+                format!("no TLS connection to {broker}: {error}\n{hint}")
+            }
+            // A broker closes the connection without a word for each of these causes.
+            Failure::Broken(error) => {
+                let hint = match (&self.user, &self.dialer) {
+                    (None, None) => "If it needs a login or TLS, give --user or --cacert. ",
+                    (None, Some(_)) => "If it needs a login, give --user. ",
+                    (Some(_), None) => "If it needs TLS, give --cacert. ",
+                    (Some(_), Some(_)) => "",
+                };
+                format!(
+                    "{broker} did not answer: {error}\n{hint}`quorate health` shows whether it hangs or lacks a majority."
+                )
+            }
+        })
+    }
+}
+
+impl Retry {
+    pub(crate) fn begin() -> Self {
+        Retry(Instant::now() + RETRY_FOR)
+    }
+
+    /// For [`Brokers::describe`].
+    pub(crate) fn for_description() -> Self {
+        Retry(Instant::now() + DESCRIBE_WITHIN)
+    }
+
+    fn is_over(&self) -> bool {
+        Instant::now() >= self.0
+    }
+
+    /// Pauses before the next attempt, or returns the error of the last one if the time is over.
+    pub(crate) async fn after(&self, error: CliError) -> Result<(), CliError> {
+        if self.is_over() {
+            return Err(error);
+        }
+        sleep(RETRY_PAUSE).await;
+        Ok(())
+    }
+}
+
+/// Fails with Kafka's name for an error. `what` is the thing that the request was about.
+pub(crate) fn check(code: ErrorCode, what: &str) -> Result<(), CliError> {
+    check_message(code, None, what)
+}
+
+/// The same, with the broker's explanation.
+pub(crate) fn check_message(
+    code: ErrorCode,
+    message: Option<String>,
+    what: &str,
+) -> Result<(), CliError> {
+    let said = match (code, message) {
+        (ErrorCode::NONE, _) => return Ok(()),
+        (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, _) => {
+            format!("{what} does not exist; `quorate topic list` shows the topics")
+        }
+        (
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED
+            | ErrorCode::GROUP_AUTHORIZATION_FAILED
+            | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            _,
+        ) => format!("{what}: the user may not do that ({code}); `quorate acl add` allows it"),
+        (_, Some(message)) => format!("{what}: {message} ({code})"),
+        (_, None) => format!("{what}: {code}"),
+    };
+    Err(CliError::NotDone(printable(&said)))
+}
+
+/// Refuses a partition that a topic does not have.
+pub(crate) fn check_partition(
+    topic: &str,
+    partition: Option<i32>,
+    count: usize,
+) -> Result<(), CliError> {
+    match partition {
+        Some(partition) if !(0..count as i32).contains(&partition) => {
+            let topic = printable(topic);
+            let why =
+                format!("topic {topic} has no such partition: it has {count}, which count from 0");
+            Err(CliError::NotDone(why))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The error for a partition that does not serve.
+pub(crate) fn no_leader(topic: &str, partition: i32) -> CliError {
+    CliError::NotDone(format!(
+        "partition {partition} of topic {} has no leader that answers; `quorate health` says why",
+        printable(topic)
+    ))
+}
+
+/// Whether a node on this machine serves Kafka clients. It does once it is a broker. The request needs no login.
+pub async fn is_ready(port: u16) -> bool {
+    let Ok(tcp) = TcpStream::connect(("127.0.0.1", port)).await else { return false };
+    exchange(&mut Stream::Plain(tcp), 0, &ApiVersionsRequest::default()).await.is_ok()
+}
+
+/// The address of the leader of each partition that has one.
+pub(crate) fn leaders(
+    cluster: &MetadataResponse,
+    topic: &MetadataResponseTopic,
+) -> BTreeMap<i32, String> {
+    let leaders = topic.partitions.iter().filter_map(|partition| {
+        let leader = cluster.brokers.iter().find(|it| it.node_id == partition.leader_id)?;
+        Some((partition.partition_index, address(&leader.host, leader.port)))
+    });
+    leaders.collect()
+}
+
+/// The partitions of each leader.
+pub(crate) fn by_leader(leaders: &BTreeMap<i32, String>) -> BTreeMap<&str, Vec<i32>> {
+    let mut led = BTreeMap::<&str, Vec<i32>>::new();
+    for (partition, leader) in leaders {
+        led.entry(leader).or_default().push(*partition);
+    }
+    led
+}
+
+/// `HOST:PORT`, with an IPv6 address in brackets.
+pub(crate) fn address(host: &str, port: i32) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+fn host_of(address: &str) -> Option<&str> {
+    let (host, port) = address.rsplit_once(':')?;
+    (port.parse::<u16>().is_ok() && !host.is_empty() && !host.contains('/')).then_some(host)
+}
+
+async fn exchange<R: Request>(
+    stream: &mut Stream,
+    version: i16,
+    request: &R,
+) -> io::Result<R::Response> {
+    // One request is in flight at a time, and a connection is dropped after an error. So all have the same correlation id.
+    let frame = round_trip(stream, request.to_frame(version, 0, "quorate")).await?;
+    Ok(Response::from_frame(frame, version).map_err(io::Error::other)?.1)
+}
+
+async fn round_trip(stream: &mut Stream, request: Bytes) -> io::Result<Bytes> {
+    within(ANSWER_WITHIN, async {
+        stream.write_all(&request).await?;
+        stream.flush().await?;
+        let length = stream.read_u32().await?;
+        if length > REPLY_BYTES_MAX {
+            return Err(io::Error::other("it is no Kafka port"));
+        }
+        let mut frame = vec![0; length as usize];
+        stream.read_exact(&mut frame).await?;
+        Ok(frame.into())
+    })
+    .await
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(limit, work).await.map_err(|_| io::ErrorKind::TimedOut)?
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_was_idle_for_long_is_replaced() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let broker = listener.local_addr().unwrap().to_string();
+        let mut brokers = Brokers {
+            seeds: Vec::new(),
+            user: None,
+            mechanism: Mechanism::Plain,
+            dialer: None,
+            is_source: false,
+            connections: BTreeMap::new(),
+        };
+        let Ok(idle) = brokers.open(&broker).await else { panic!("the listener refuses") };
+        drop(listener.accept().await.unwrap());
+        brokers.connections.insert(broker.clone(), Connection { stale_at: Instant::now(), ..idle });
+        tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            let mut request = vec![0; socket.read_u32().await.unwrap() as usize];
+            socket.read_exact(&mut request).await.unwrap();
+            // The length, the correlation id, no error and no versions.
+            socket.write_all(&[0, 0, 0, 10, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]).await.unwrap();
+        });
+        assert!(brokers.at(&broker, 0, &ApiVersionsRequest::default()).await.is_ok());
+    }
+}

@@ -1,0 +1,96 @@
+//! The flags that name another cluster, which may be any Kafka.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use quorate_command::endpoints::{TlsChoice, credentials};
+use quorate_command::error::CliError;
+use quorate_quoting::printable;
+
+use super::login::Mechanism;
+use super::{Brokers, Failure, host_of};
+
+#[derive(Debug, Args)]
+pub(crate) struct SourceArgs {
+    /// Brokers of the source; any one that answers will do
+    #[arg(value_name = "HOST:PORT,…", value_delimiter = ',', num_args = 1, required = true)]
+    #[arg(action = clap::ArgAction::Set)]
+    source: Vec<String>,
+
+    /// The user at the source; without a password, the command asks for it
+    #[arg(long, value_name = "NAME[:PASSWORD]", help_heading = "The source")]
+    source_user: Option<String>,
+
+    /// The password of --source-user
+    #[arg(long, env = "QUORATE_SOURCE_PASSWORD", hide_env_values = true)]
+    #[arg(value_name = "PASSWORD", help_heading = "The source")]
+    source_password: Option<String>,
+
+    /// How --source-user logs in. `plain` sends the password as it is
+    #[arg(long, value_name = "NAME", help_heading = "The source")]
+    #[arg(default_value = "scram-sha-256", ignore_case = true)]
+    source_mechanism: Mechanism,
+
+    /// Use TLS, and trust the authorities of this machine
+    #[arg(long, help_heading = "The source")]
+    source_tls: bool,
+
+    /// Use TLS, and trust the authorities in this file
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_cacert: Option<PathBuf>,
+
+    /// Use TLS, and show this certificate
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_cert: Option<PathBuf>,
+
+    /// The key of --source-cert
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_key: Option<PathBuf>,
+}
+
+impl SourceArgs {
+    /// Connects to the first broker that answers.
+    pub(crate) async fn connect(self) -> Result<Brokers, CliError> {
+        if let Some(bad) = self.source.iter().find(|seed| host_of(seed).is_none()) {
+            return Err(CliError::Misuse(format!(
+                "the source {}: write HOST:PORT",
+                printable(bad)
+            )));
+        }
+        let advice =
+            "give the password with --source-user NAME:PASSWORD or QUORATE_SOURCE_PASSWORD";
+        let user = self.source_user.map(|user| credentials(user, || self.source_password, advice));
+        let files = TlsChoice {
+            cacert: self.source_cacert,
+            cert: self.source_cert,
+            key: self.source_key,
+            trusts_anyone: false,
+            is_plain: true,
+            flags: "--source-",
+        };
+        let brokers = Brokers {
+            seeds: self.source,
+            user: user.transpose()?,
+            mechanism: self.source_mechanism,
+            dialer: files.dialer(self.source_tls, &[])?,
+            is_source: true,
+            connections: Default::default(),
+        };
+        brokers.discover().await
+    }
+}
+
+pub(super) fn explain(broker: &str, failure: Failure) -> CliError {
+    CliError::NotDone(match failure {
+        Failure::Refused(error) => format!("the source {broker}: {error}"),
+        Failure::Unreachable(error) => format!("cannot connect to the source {broker}: {error}"),
+        Failure::Handshake(error) => format!(
+            "no TLS connection to the source {broker}: {error}\n\
+             --source-cacert names the authorities that are trusted. Leave it out if the port has no TLS."
+        ),
+        Failure::Broken(error) => format!(
+            "the source {broker} did not answer: {error}\n\
+             If it needs a login or TLS, give --source-user or --source-cacert."
+        ),
+    })
+}

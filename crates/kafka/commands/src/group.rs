@@ -1,0 +1,365 @@
+//! `quorate group`: the consumer groups of the Kafka API, and their offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Buf;
+use clap::{ArgGroup, Args, Subcommand, value_parser};
+use quorate_command::error::CliError;
+use quorate_command::{print, wait_for};
+use quorate_kafka_wire::messages::{
+    DeleteGroupsRequest, DescribeGroupsRequest, DescribedGroup, DescribedGroupMember,
+    ListGroupsRequest, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    OffsetFetchRequest,
+};
+use quorate_kafka_wire::{ErrorCode, Request};
+use quorate_quoting::printable;
+use quorate_terminal::table::{self, Align};
+use serde_json::json;
+
+use crate::brokers::{Brokers, EARLIEST, KafkaArgs, LATEST, Retry, address, check};
+use crate::rows::{self, Format};
+
+/// A topic, and the number of a partition.
+type Partition = (String, i32);
+
+/// Show the consumer groups of the Kafka API with their lag, and change their offsets
+#[derive(Debug, Args)]
+#[command(after_help = "  quorate group describe billing\n  \
+quorate group reset-offsets billing --topic orders --to-earliest")]
+pub struct GroupArgs {
+    #[command(subcommand)]
+    command: GroupCommand,
+
+    #[command(flatten)]
+    cluster: KafkaArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum GroupCommand {
+    /// List the groups
+    List(Format),
+    /// Show a group's members, offsets and lag
+    Describe {
+        /// The group
+        group: String,
+        #[command(flatten)]
+        format: Format,
+    },
+    /// Delete a group that has no members, with its offsets
+    Delete {
+        /// The group
+        group: String,
+    },
+    /// Set the offsets of a group that has no members
+    ResetOffsets(ResetArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("target").required(true)))]
+struct ResetArgs {
+    /// The group
+    #[arg(value_name = "GROUP")]
+    name: String,
+
+    /// A topic; may be repeated [default: all for which the group has offsets]
+    #[arg(long)]
+    topic: Vec<String>,
+
+    /// Only this partition of each topic
+    #[arg(long, value_name = "N", requires = "topic", value_parser = value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+
+    /// Go to the oldest record
+    #[arg(long, group = "target")]
+    to_earliest: bool,
+
+    /// Skip all present records
+    #[arg(long, group = "target")]
+    to_latest: bool,
+
+    /// Go to this offset, or to the nearest that the partition has
+    #[arg(long, group = "target", value_name = "N", value_parser = value_parser!(i64).range(0..))]
+    to_offset: Option<i64>,
+
+    /// Go to the first record from this time on, in milliseconds since 1970
+    #[arg(long, group = "target", value_name = "MS", value_parser = value_parser!(i64).range(0..))]
+    to_time: Option<i64>,
+
+    /// Go so many records forward, or back if it is negative
+    #[arg(long, group = "target", value_name = "N", allow_negative_numbers = true)]
+    shift_by: Option<i64>,
+
+    /// Show the new offsets, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// `quorate group`
+pub fn run(GroupArgs { command, cluster }: GroupArgs) -> Result<(), CliError> {
+    wait_for(async {
+        let brokers = &mut cluster.connect().await?;
+        match command {
+            GroupCommand::List(format) => list(brokers, format).await,
+            GroupCommand::Describe { group, format } => describe(brokers, &group, format).await,
+            GroupCommand::Delete { group } => delete(brokers, &group).await,
+            GroupCommand::ResetOffsets(args) => reset(brokers, &args).await,
+        }
+    })
+}
+
+async fn list(brokers: &mut Brokers, format: Format) -> Result<(), CliError> {
+    let retry = Retry::begin();
+    let rows = loop {
+        match list_once(brokers).await {
+            Ok(rows) => break rows,
+            Err(error) => retry.after(error).await?,
+        }
+    };
+    let header = [("group", Align::Left), ("state", Align::Left), ("type", Align::Left)];
+    let row =
+        |[group, state, kind]: [String; 3]| json!({ "group": group, "state": state, "type": kind });
+    format.print(&header, rows.into_iter().map(row).collect())
+}
+
+/// Any broker may list groups.
+async fn list_once(brokers: &mut Brokers) -> Result<BTreeSet<[String; 3]>, CliError> {
+    let mut rows = BTreeSet::new();
+    for broker in brokers.metadata(Some(&[])).await?.brokers {
+        let answer = brokers
+            .at(&address(&broker.host, broker.port), 4, &ListGroupsRequest::default())
+            .await?;
+        check(answer.error_code, "the list of groups")?;
+        let groups = answer.groups.into_iter();
+        rows.extend(groups.map(|it| [it.group_id, it.group_state, it.protocol_type]));
+    }
+    Ok(rows)
+}
+
+async fn describe(brokers: &mut Brokers, name: &str, format: Format) -> Result<(), CliError> {
+    let (group, committed) = (description(brokers, name).await?, committed(brokers, name).await?);
+    let members = || group.members.iter().filter(|_| group.protocol_type == "consumer");
+    let owners: BTreeMap<Partition, &DescribedGroupMember> = members()
+        .flat_map(|member| {
+            partitions_in(&member.member_assignment)
+                .into_iter()
+                .flatten()
+                .map(move |it| (it, member))
+        })
+        .collect();
+    let partitions: BTreeSet<_> = committed.keys().chain(owners.keys()).collect();
+    let (mut ends, retry) = (BTreeMap::new(), Retry::for_description());
+    for topic in partitions.iter().map(|(topic, _)| topic).collect::<BTreeSet<_>>() {
+        // A member may still have a topic that was deleted.
+        if let Ok(described) = brokers.describe(topic, &retry).await {
+            ends.insert(topic, described.ends);
+        }
+    }
+    let row = |partition @ (topic, index): &Partition| {
+        let offset = committed.get(partition).copied();
+        let end = ends.get(topic).and_then(|it| it.get(index)).copied();
+        let lag = end.zip(offset).map(|(end, offset)| end.saturating_sub(offset).max(0));
+        let owner = owners.get(partition).map(|it| &it.member_id);
+        json!({ "topic": topic, "partition": index, "offset": offset, "end": end, "lag": lag, "member": owner })
+    };
+    let partitions: Vec<_> = partitions.into_iter().map(row).collect();
+    let members = Vec::from_iter(group.members.iter().map(|it| {
+        let host = it.client_host.trim_start_matches('/');
+        json!({ "member": it.member_id, "instance": it.group_instance_id, "client": it.client_id, "host": host })
+    }));
+    let mut summary =
+        json!({ "group": name, "state": group.group_state, "protocol": group.protocol_data });
+    if format.json {
+        (summary["members"], summary["partitions"]) = (members.into(), partitions.into());
+        return print(&format!("{summary}\n"));
+    }
+    summary["members"] = members.len().into();
+    let (left, right) = (Align::Left, Align::Right);
+    let header = [("group", left), ("state", left), ("protocol", left), ("members", right)];
+    let mut tables = vec![rows::render(&header, &[summary])];
+    if !members.is_empty() {
+        let header = [("member", left), ("instance", left), ("client", left), ("host", left)];
+        tables.push(rows::render(&header, &members));
+    }
+    if !partitions.is_empty() {
+        let header = [
+            ("topic", left),
+            ("partition", right),
+            ("offset", right),
+            ("end", right),
+            ("lag", right),
+            ("member", left),
+        ];
+        tables.push(rows::render(&header, &partitions));
+    }
+    print(&tables.join("\n"))
+}
+
+async fn delete(brokers: &mut Brokers, name: &str) -> Result<(), CliError> {
+    let request = DeleteGroupsRequest { groups_names: vec![name.into()] };
+    ask(brokers, name, 2, &request, |it| it.results.first().map(|it| it.error_code)).await?;
+    print(&format!("Group {} deleted\n", printable(name)))
+}
+
+async fn reset(brokers: &mut Brokers, args: &ResetArgs) -> Result<(), CliError> {
+    let committed = committed(brokers, &args.name).await?;
+    let names: BTreeSet<_> = match &args.topic[..] {
+        [] => committed.keys().map(|(topic, _)| topic).collect(),
+        given => given.iter().collect(),
+    };
+    if names.is_empty() {
+        return Err(CliError::NotDone(format!(
+            "group {} has no offsets; name a --topic",
+            printable(&args.name)
+        )));
+    }
+    let (mut rows, mut topics) = (Vec::new(), Vec::new());
+    for name in names {
+        let mut partitions = Vec::new();
+        for (partition_index, committed_offset) in targets(brokers, args, name, &committed).await? {
+            let old = committed.get(&(name.clone(), partition_index)).copied();
+            rows.push(vec![
+                text(name),
+                partition_index.to_string(),
+                number(old),
+                committed_offset.to_string(),
+            ]);
+            partitions.push(OffsetCommitRequestPartition {
+                partition_index,
+                committed_offset,
+                ..Default::default()
+            });
+        }
+        topics.push(OffsetCommitRequestTopic { name: name.clone(), partitions });
+    }
+    if !args.dry_run {
+        let request =
+            OffsetCommitRequest { group_id: args.name.clone(), topics, ..Default::default() };
+        ask(brokers, &args.name, 8, &request, |response| {
+            let codes =
+                response.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code);
+            codes.max_by_key(|code| code.is_error())
+        })
+        .await?;
+    }
+    let header = [
+        ("topic", Align::Left),
+        ("partition", Align::Right),
+        ("old", Align::Right),
+        ("new", Align::Right),
+    ];
+    let note = if args.dry_run { "\nNothing was changed.\n" } else { "" };
+    print(&format!("{}{note}", table::render(&header, &rows)))
+}
+
+/// The partitions of a topic that are reset, with their new offsets.
+async fn targets(
+    brokers: &mut Brokers,
+    args: &ResetArgs,
+    topic: &str,
+    committed: &BTreeMap<Partition, i64>,
+) -> Result<Vec<(i32, i64)>, CliError> {
+    let starts = brokers.offsets(topic, args.partition, EARLIEST).await?;
+    let ends = brokers.offsets(topic, args.partition, LATEST).await?;
+    let by_time = match args.to_time {
+        Some(time) => BTreeMap::from_iter(brokers.offsets(topic, args.partition, time).await?),
+        None => BTreeMap::new(),
+    };
+    let mut targets = Vec::new();
+    for ((index, start), (_, end)) in starts.into_iter().zip(ends) {
+        let wanted = match (args.to_offset, args.shift_by) {
+            (Some(offset), _) => offset,
+            (_, Some(shift)) => {
+                let why = || {
+                    format!(
+                        "partition {index} of topic {} has no offset to shift",
+                        printable(topic)
+                    )
+                };
+                committed
+                    .get(&(topic.into(), index))
+                    .ok_or_else(|| CliError::NotDone(why()))?
+                    .saturating_add(shift)
+            }
+            _ if args.to_earliest => start,
+            _ if args.to_latest => end,
+            // No record may be that new.
+            _ => by_time.get(&index).copied().filter(|it| *it >= 0).unwrap_or(end),
+        };
+        targets.push((index, wanted.max(start).min(end)));
+    }
+    Ok(targets)
+}
+
+async fn description(brokers: &mut Brokers, name: &str) -> Result<DescribedGroup, CliError> {
+    let request = DescribeGroupsRequest { groups: vec![name.into()], ..Default::default() };
+    let mut response =
+        ask(brokers, name, 6, &request, |it| it.groups.first().map(|it| it.error_code)).await?;
+    Ok(response.groups.pop().unwrap_or_default())
+}
+
+async fn committed(
+    brokers: &mut Brokers,
+    name: &str,
+) -> Result<BTreeMap<Partition, i64>, CliError> {
+    let request = OffsetFetchRequest { group_id: name.into(), topics: None, ..Default::default() };
+    let topics = ask(brokers, name, 7, &request, |it| Some(it.error_code)).await?.topics;
+    let offsets = topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|it| ((topic.name.clone(), it.partition_index), it.committed_offset))
+    });
+    Ok(offsets.filter(|(_, offset)| *offset >= 0).collect())
+}
+
+/// Sends a request about a group, and repeats it while the group has no coordinator. Any broker forwards it.
+async fn ask<R: Request>(
+    brokers: &mut Brokers,
+    group: &str,
+    version: i16,
+    request: &R,
+    code_of: impl Fn(&R::Response) -> Option<ErrorCode>,
+) -> Result<R::Response, CliError> {
+    let (retry, what) = (Retry::begin(), format!("group {}", printable(group)));
+    loop {
+        let response = brokers.any(version, request).await?;
+        let why = match code_of(&response).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR) {
+            ErrorCode::COORDINATOR_NOT_AVAILABLE | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => {
+                let why = format!("{what} has no coordinator that answers; see `quorate status`");
+                retry.after(CliError::NotDone(why)).await?;
+                continue;
+            }
+            ErrorCode::GROUP_ID_NOT_FOUND => {
+                "does not exist; `quorate group list` shows the groups"
+            }
+            ErrorCode::NON_EMPTY_GROUP | ErrorCode::UNKNOWN_MEMBER_ID => {
+                "has members; stop its consumers first"
+            }
+            code => return check(code, &what).map(|()| response),
+        };
+        return Err(CliError::NotDone(format!("{what} {why}")));
+    }
+}
+
+/// The partitions in a consumer's assignment; none if it is invalid. All versions begin alike.
+fn partitions_in(assignment: &[u8]) -> Option<Vec<Partition>> {
+    let (mut rest, mut partitions) = (assignment.get(2..)?, Vec::new());
+    for _ in 0..rest.try_get_u32().ok()? {
+        // No topic has a longer name, and each partition gets a copy.
+        let length = rest.try_get_u16().ok().filter(|length| *length < 256)?;
+        let topic = str::from_utf8(rest.split_off(..length.into())?).ok()?;
+        for _ in 0..rest.try_get_u32().ok()? {
+            partitions.push((topic.into(), rest.try_get_i32().ok()?));
+        }
+    }
+    Some(partitions)
+}
+
+/// A name as a cell of a table.
+fn text(name: &str) -> String {
+    if name.is_empty() { "-".into() } else { name.into() }
+}
+
+fn number(number: Option<i64>) -> String {
+    number.map_or("-".into(), |it| it.to_string())
+}

@@ -1,0 +1,133 @@
+//! `quorate eventual`: declares and lists the prefixes of eventual keys. It calls the Redis API.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
+use clap::{Args, Subcommand};
+use quorate_client::eventual::{Prefix, Quorums};
+use quorate_command::endpoints::positive_seconds;
+use quorate_command::error::CliError;
+use quorate_command::output::print_json;
+use quorate_command::{print, wait_for};
+use quorate_quoting as quoting;
+use quorate_terminal::table::{self, Align};
+use serde_json::{Map, Value};
+
+use crate::login::LoginArgs;
+use crate::task::show::add_bytes;
+
+/// How long a node may take, in seconds. A declaration looks at the names of all keys twice.
+const DECLARED_WITHIN: f64 = 600.0;
+const LISTED_WITHIN: f64 = 5.0;
+
+/// Declare and list prefixes of Redis keys that stay writable without a majority
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The cluster must serve the Redis API:\n\n  quorate eventual declare cart: -n 3 -r 1 -w 1\n  \
+quorate eventual list"
+)]
+pub struct EventualArgs {
+    #[command(subcommand)]
+    command: EventualCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum EventualCommand {
+    /// Make the keys of an empty prefix eventual; this cannot be changed or undone
+    Declare(DeclareArgs),
+    /// List the eventual prefixes
+    List(ClusterArgs),
+}
+
+#[derive(Debug, Args)]
+struct DeclareArgs {
+    /// What the keys begin with; it is no pattern
+    prefix: OsString,
+
+    /// How many nodes keep a key
+    #[arg(short, long, value_name = "COUNT", default_value_t = 3)]
+    n: u32,
+
+    /// How many nodes a read waits for [default: a majority of N]
+    #[arg(short, long, value_name = "COUNT")]
+    r: Option<u32>,
+
+    /// How many disks a write waits for [default: a majority of N]
+    #[arg(short, long, value_name = "COUNT")]
+    w: Option<u32>,
+
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Debug, Args)]
+struct ClusterArgs {
+    /// Print JSON; bytes that are not UTF-8 are also given in base64
+    #[arg(long)]
+    json: bool,
+
+    /// Redis ports, HOST:PORT,…; the other nodes are learned from them
+    #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "127.0.0.1:6379")]
+    #[arg(env = "QUORATE_REDIS_ENDPOINTS", help_heading = "The cluster")]
+    redis: Vec<String>,
+
+    /// How long to wait for each node, in seconds [default: 600 to declare, 5 to list]
+    #[arg(long, value_name = "SECONDS", value_parser = positive_seconds, help_heading = "The cluster")]
+    timeout: Option<f64>,
+
+    #[command(flatten)]
+    login: LoginArgs,
+}
+
+/// `quorate eventual`
+pub fn run(args: EventualArgs) -> Result<(), CliError> {
+    match args.command {
+        EventualCommand::Declare(args) => declare(args),
+        EventualCommand::List(args) => list(args),
+    }
+}
+
+fn declare(DeclareArgs { prefix, n, r, w, cluster }: DeclareArgs) -> Result<(), CliError> {
+    let [r, w] = [r, w].map(|it| it.unwrap_or(n / 2 + 1));
+    let (prefix, quorums) = (prefix.as_bytes(), Quorums { n, r, w });
+    let client =
+        cluster.login.client(&cluster.redis, cluster.timeout.unwrap_or(DECLARED_WITHIN))?;
+    wait_for(async { Ok(client.declare_eventual(prefix, quorums).await?) })?;
+    match cluster.json {
+        true => print_json(fields(prefix, quorums, "active")),
+        false => print(&format!(
+            "the keys that begin with {} are eventual: N {n}, R {r}, W {w}\n",
+            quoting::bytes(prefix)
+        )),
+    }
+}
+
+fn list(cluster: ClusterArgs) -> Result<(), CliError> {
+    let client = cluster.login.client(&cluster.redis, cluster.timeout.unwrap_or(LISTED_WITHIN))?;
+    let prefixes = wait_for(async { Ok(client.eventual_prefixes().await?) })?;
+    if cluster.json {
+        return print_json(
+            prefixes.iter().map(|it| fields(&it.prefix, it.quorums, &it.state)).collect(),
+        );
+    }
+    let row = |Prefix { prefix, quorums: Quorums { n, r, w }, state, .. }: &Prefix| {
+        vec![
+            quoting::bytes(prefix),
+            n.to_string(),
+            r.to_string(),
+            w.to_string(),
+            quoting::bytes(state.as_bytes()),
+        ]
+    };
+    let header = ["prefix", "N", "R", "W", "state"].map(|title| (title, Align::Left));
+    print(&table::render(&header, &Vec::from_iter(prefixes.iter().map(row))))
+}
+
+fn fields(prefix: &[u8], Quorums { n, r, w }: Quorums, state: &str) -> Value {
+    let mut fields = Map::from_iter(
+        [("n", n), ("r", r), ("w", w)].map(|(name, count)| (name.to_owned(), count.into())),
+    );
+    add_bytes(&mut fields, "prefix", Some(prefix));
+    fields.insert("state".into(), state.into());
+    fields.into()
+}

@@ -1,0 +1,142 @@
+//! `quorate redis`: moves the data of a Redis or a Valkey into a cluster, through the Redis port of any node.
+
+use std::fs::File;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use quorate_command::endpoints::{TlsChoice, credentials};
+use quorate_command::error::CliError;
+use quorate_command::print;
+use quorate_quoting as quoting;
+use quorate_redis_migrate::{self as migrate, Choice, Server, Target};
+
+use crate::login::LoginArgs;
+
+/// Move the data of a Redis or a Valkey into the cluster
+#[derive(Debug, Args)]
+#[command(after_help = "The cluster must serve the Redis API, and have no keys in it yet:\n\n  \
+quorate redis import dump.rdb --to 127.0.0.1:6379\n  quorate redis follow old-redis:6379 --to 127.0.0.1:6379")]
+pub struct RedisArgs {
+    #[command(subcommand)]
+    command: RedisCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum RedisCommand {
+    /// Check an RDB file, and write its keys
+    Import(ImportArgs),
+    /// Copy the keys of a running server, and then each change, until Ctrl-C
+    Follow(FollowArgs),
+}
+
+#[derive(Debug, Args)]
+struct ImportArgs {
+    /// The RDB file
+    file: PathBuf,
+
+    /// Only check the file, and print what it holds
+    #[arg(long)]
+    check: bool,
+
+    #[command(flatten)]
+    choice: Choice,
+
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+#[derive(Debug, Args)]
+struct FollowArgs {
+    /// The Redis or Valkey to follow
+    #[arg(value_name = "HOST:PORT")]
+    source: String,
+
+    /// The user at the source; `default` if it has only a password
+    #[arg(long, value_name = "NAME[:PASSWORD]", help_heading = "The source")]
+    source_user: Option<String>,
+
+    /// The password of --source-user
+    #[arg(long, env = "QUORATE_SOURCE_PASSWORD", hide_env_values = true)]
+    #[arg(value_name = "PASSWORD", help_heading = "The source")]
+    source_password: Option<String>,
+
+    /// Use TLS, and trust the authorities of this machine
+    #[arg(long, help_heading = "The source")]
+    source_tls: bool,
+
+    /// Use TLS, and trust the authorities in this file
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_cacert: Option<PathBuf>,
+
+    /// Use TLS, and show this certificate
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_cert: Option<PathBuf>,
+
+    /// The key of --source-cert
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_key: Option<PathBuf>,
+
+    #[command(flatten)]
+    choice: Choice,
+
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "The cluster")]
+struct TargetArgs {
+    /// Redis ports for plain clients, HOST:PORT or unix://PATH; the next one is used when one fails
+    #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "127.0.0.1:6379")]
+    to: Vec<String>,
+
+    #[command(flatten)]
+    login: LoginArgs,
+}
+
+impl TargetArgs {
+    /// Connects, and refuses a cluster that has keys unless they may be replaced.
+    fn connect(self, choice: &Choice) -> Result<Target, CliError> {
+        let TargetArgs { to, login } = self;
+        let (user, dialer) = login.resolve(false)?;
+        let server = |address| Server::new(address, user.clone(), dialer.clone());
+        Ok(migrate::connect(to.into_iter().map(server).collect::<Result<_, _>>()?, choice)?)
+    }
+}
+
+/// `quorate redis`
+pub fn run(args: RedisArgs) -> Result<(), CliError> {
+    match args.command {
+        RedisCommand::Import(args) => import(args),
+        RedisCommand::Follow(args) => follow(args),
+    }
+}
+
+fn import(ImportArgs { file: path, check, choice, target }: ImportArgs) -> Result<(), CliError> {
+    let opened = File::open(&path);
+    let file =
+        opened.map_err(|error| CliError::File { action: "read", path: path.clone(), error })?;
+    let contents = migrate::check(&file, &quoting::path(&path), &choice)?;
+    print(&contents.to_string())?;
+    if check {
+        return Ok(());
+    }
+    Ok(migrate::import(&file, &contents, target.connect(&choice)?, &choice)?)
+}
+
+fn follow(args: FollowArgs) -> Result<(), CliError> {
+    let advice = "give the password with --source-user NAME:PASSWORD or QUORATE_SOURCE_PASSWORD";
+    let password = args.source_password;
+    let user = args.source_user.or_else(|| password.is_some().then(|| "default".into()));
+    let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
+    let files = TlsChoice {
+        cacert: args.source_cacert,
+        cert: args.source_cert,
+        key: args.source_key,
+        trusts_anyone: false,
+        is_plain: true,
+        flags: "--source-",
+    };
+    let source = Server::new(args.source, user, files.dialer(args.source_tls, &[])?)?;
+    Ok(migrate::follow(&source, args.target.connect(&args.choice)?, &args.choice)?)
+}

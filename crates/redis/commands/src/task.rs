@@ -1,0 +1,306 @@
+//! `quorate task`: a worker for programs in any language, and the operator's commands on a queue. It calls the Redis API.
+
+mod program;
+pub(crate) mod show;
+mod work;
+
+use std::ffi::OsString;
+use std::io::Read;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::{Args, Subcommand};
+use quorate_client::ServiceError;
+use quorate_client::tasks::{Queue, Schedule, Start, State, Task};
+use quorate_command::endpoints::positive_seconds;
+use quorate_command::error::CliError;
+use quorate_command::output::print_json;
+use quorate_command::read_duration;
+use quorate_command::{print, wait_for};
+use quorate_quoting as quoting;
+use serde_json::json;
+
+use crate::login::LoginArgs;
+
+/// The most bytes of a payload, and of a result.
+const DATA_BYTES_MAX: usize = 1 << 20;
+/// How many tasks one request lists.
+const PAGE_TASKS: usize = 1000;
+
+/// Run a worker for a queue of tasks; add, inspect, retry and cancel tasks
+#[derive(Debug, Args)]
+#[command(after_help = "The cluster must serve the Redis API:\n\n  \
+quorate task add mail welcome-17 ann@example.com\n  quorate task work mail -- ./send-mail")]
+pub struct TaskArgs {
+    #[command(subcommand)]
+    command: TaskCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum TaskCommand {
+    /// Run a program for each task of a queue, until Ctrl-C
+    Work(work::WorkArgs),
+    /// Add a task, unless its id is known
+    Add(AddArgs),
+    /// List the tasks of a queue
+    List(ListArgs),
+    /// Describe a task, or count the tasks of a queue by state
+    Info(InfoArgs),
+    /// Give a dead or stuck task new tries
+    Retry(OneTaskArgs),
+    /// Give a task up; a saga that has begun is undone
+    Cancel(OneTaskArgs),
+}
+
+/// A queue, and how its cluster is reached.
+#[derive(Debug, Args)]
+struct QueueArgs {
+    /// The key of the queue
+    queue: OsString,
+
+    /// Redis ports, HOST:PORT,…; the other nodes are learned from them
+    #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "127.0.0.1:6379")]
+    #[arg(env = "QUORATE_REDIS_ENDPOINTS", help_heading = "The cluster")]
+    redis: Vec<String>,
+
+    /// How long to wait for each node, in seconds
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = positive_seconds)]
+    #[arg(help_heading = "The cluster")]
+    timeout: f64,
+
+    #[command(flatten)]
+    login: LoginArgs,
+}
+
+#[derive(Debug, Args)]
+struct JsonArgs {
+    /// Print JSON; bytes that are not UTF-8 are also given in base64
+    #[arg(long, help_heading = None)]
+    json: bool,
+}
+
+#[derive(Debug, Args)]
+struct AddArgs {
+    #[command(flatten)]
+    target: QueueArgs,
+
+    /// The id of the task
+    #[arg(help_heading = None)]
+    id: OsString,
+
+    /// What its workers get [default: the standard input]
+    #[arg(help_heading = None)]
+    payload: Option<OsString>,
+
+    #[command(flatten)]
+    plan: PlanArgs,
+
+    #[command(flatten)]
+    output: JsonArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "The task")]
+struct PlanArgs {
+    /// It is first due at this time, in milliseconds since 1970
+    #[arg(long, value_name = "UNIX-MS", conflicts_with = "delay")]
+    at: Option<u64>,
+
+    /// It is first due after this time, as in 10m
+    #[arg(long = "in", value_name = "TIME", value_parser = time)]
+    delay: Option<Duration>,
+
+    /// It is due again at this interval
+    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "cron")]
+    every: Option<Duration>,
+
+    /// It is due by a cron expression of five fields, in UTC
+    #[arg(long, value_name = "EXPRESSION")]
+    cron: Option<String>,
+
+    /// The tries of each step [default: 5]
+    #[arg(long, value_name = "COUNT")]
+    tries: Option<u32>,
+
+    /// The pause after the first failed try; it doubles with each further one [default: 1s]
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    backoff: Option<Duration>,
+
+    /// How long its id is known after it has finished [default: 24h]
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    keep: Option<Duration>,
+
+    /// The steps that make it a saga, NAME,…
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    steps: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+struct ListArgs {
+    #[command(flatten)]
+    output: JsonArgs,
+
+    /// Only those in this state: waiting, running, done, dead, undone, stuck or cancelled
+    #[arg(long)]
+    state: Option<State>,
+
+    /// At most so many of each state
+    #[arg(long, value_name = "COUNT", default_value_t = 100)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    limit: u32,
+
+    #[command(flatten)]
+    target: QueueArgs,
+}
+
+#[derive(Debug, Args)]
+struct InfoArgs {
+    #[command(flatten)]
+    output: JsonArgs,
+
+    #[command(flatten)]
+    target: QueueArgs,
+
+    /// The id of a task
+    #[arg(help_heading = None)]
+    id: Option<OsString>,
+
+    /// Exit with 1 if the queue has a dead or stuck task
+    #[arg(long, conflicts_with = "id", help_heading = None)]
+    check: bool,
+}
+
+#[derive(Debug, Args)]
+struct OneTaskArgs {
+    #[command(flatten)]
+    output: JsonArgs,
+
+    #[command(flatten)]
+    target: QueueArgs,
+
+    /// The id of the task
+    #[arg(help_heading = None)]
+    id: OsString,
+}
+
+impl QueueArgs {
+    /// Nothing is connected yet.
+    fn open(self) -> Result<Queue, CliError> {
+        Ok(self.login.client(&self.redis, self.timeout)?.queue(self.queue.as_bytes()))
+    }
+}
+
+/// `quorate task`
+pub fn run(args: TaskArgs) -> Result<(), CliError> {
+    match args.command {
+        TaskCommand::Work(args) => work::run(args),
+        TaskCommand::Add(args) => add(args),
+        TaskCommand::List(args) => list(args),
+        TaskCommand::Info(args) => info(args),
+        TaskCommand::Retry(args) => change(args, async |queue, id| queue.retry(id).await),
+        TaskCommand::Cancel(args) => change(args, async |queue, id| queue.cancel(id).await),
+    }
+}
+
+fn add(AddArgs { target, id, payload, plan, output }: AddArgs) -> Result<(), CliError> {
+    let queue = target.open()?;
+    let payload = payload.map_or_else(read_payload, |payload| Ok(payload.into_vec()))?;
+    let mut task = Task::new(id.into_vec(), payload);
+    let at = plan.at.map(|ms| Start::At(UNIX_EPOCH + Duration::from_millis(ms)));
+    task.start = at.or(plan.delay.map(Start::In));
+    task.schedule = plan.every.map(Schedule::Every).or(plan.cron.map(Schedule::Cron));
+    (task.tries, task.backoff, task.keep) = (plan.tries, plan.backoff, plan.keep);
+    task.steps = plan.steps.into_iter().map(Into::into).collect();
+    match wait_for(async { Ok(queue.add(&task).await?) })? {
+        is_new if output.json => print_json(json!({ "added": is_new })),
+        true => print("added\n"),
+        false => print("the id is known already; its task stays as it is\n"),
+    }
+}
+
+fn read_payload() -> Result<Vec<u8>, CliError> {
+    let mut payload = Vec::new();
+    let mut input = std::io::stdin().take(DATA_BYTES_MAX as u64 + 1);
+    match input.read_to_end(&mut payload).map_err(CliError::Input)? {
+        0..=DATA_BYTES_MAX => Ok(payload),
+        _ => Err(CliError::NotDone("a payload has at most 1 MiB".into())),
+    }
+}
+
+fn list(ListArgs { output, state: only, limit, target }: ListArgs) -> Result<(), CliError> {
+    let (queue, mut tasks) = (target.open()?, Vec::new());
+    wait_for(async {
+        for state in State::ALL.into_iter().filter(|state| only.is_none_or(|only| only == *state)) {
+            let (mut cursor, mut left) = (None, limit as usize);
+            while left > 0 {
+                let page = queue.list(state, cursor.as_deref(), left.min(PAGE_TASKS)).await?;
+                (cursor, left) = (page.next, left.saturating_sub(page.tasks.len()));
+                tasks.extend(page.tasks);
+                if cursor.is_none() {
+                    break;
+                }
+            }
+            if cursor.is_some() {
+                quorate_command::complain(&format!(
+                    "only the first {limit} {state} tasks are listed; --limit shows more"
+                ));
+            }
+        }
+        Ok(())
+    })?;
+    match output.json {
+        true => print_json(tasks.iter().map(show::info_fields).collect()),
+        false => print(&show::table(&tasks)),
+    }
+}
+
+fn info(InfoArgs { output, target, id, check }: InfoArgs) -> Result<(), CliError> {
+    let queue = target.open()?;
+    let Some(id) = id else { return count(&queue, &output, check) };
+    let task = wait_for(async { Ok(queue.info(id.as_bytes()).await?) })?.ok_or_else(|| {
+        let id = quoting::bytes(id.as_bytes());
+        CliError::NotDone(format!(
+            "the queue has no task {id}; `quorate task list` shows its tasks"
+        ))
+    })?;
+    if !output.json {
+        return print(&show::description(&task));
+    }
+    let mut fields = show::info_fields(&task);
+    show::add_contents(&mut fields, &task);
+    print_json(fields.into())
+}
+
+fn count(queue: &Queue, output: &JsonArgs, check: bool) -> Result<(), CliError> {
+    let counts = wait_for(async { Ok(queue.counts().await?) })?;
+    let named = counts.iter().map(|&(state, count)| (state.name(), count));
+    match output.json {
+        true => print_json(named.collect())?,
+        false => print(&show::lines(named.map(|(name, count)| (name, count.to_string()))))?,
+    }
+    let needs_operator =
+        |&&(state, count): &&(State, u64)| count > 0 && matches!(state, State::Dead | State::Stuck);
+    match counts.iter().find(needs_operator) {
+        Some((state, _)) if check => Err(CliError::NotDone(format!(
+            "the queue has {state} tasks; `quorate task list` shows why, and `retry` or `cancel` resolves them"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn change(
+    OneTaskArgs { output, target, id }: OneTaskArgs,
+    call: impl AsyncFnOnce(&Queue, &[u8]) -> Result<State, ServiceError>,
+) -> Result<(), CliError> {
+    let queue = target.open()?;
+    let state = wait_for(async { Ok(call(&queue, id.as_bytes()).await?) })?;
+    match output.json {
+        true => print_json(json!({ "state": state.name() })),
+        false => print(&format!("{state}\n")),
+    }
+}
+
+/// It may be 0. The cluster refuses that where it has no meaning.
+fn time(text: &str) -> Result<Duration, String> {
+    read_duration(text).ok_or_else(|| "write a time in ms, s, m or h, such as 90s or 48h".into())
+}

@@ -1,0 +1,319 @@
+//! `quorate task work`: claims tasks, runs a program for each, and keeps its lease meanwhile.
+//!
+//! A lease counts from before the request that has granted or extended it. The cluster began to count later, so the program is
+//! killed before another worker can get its task. One case remains: this process may be paused. The token is for that.
+//!
+//! All output is written by other threads, because a reader that stalls would pause this one.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use futures_util::future::{Fuse, FusedFuture};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use quorate_client::tasks::{Claim, Queue, State};
+use quorate_client::{ClientError, Outcome, ServiceError};
+use quorate_command::endpoints::time;
+use quorate_command::error::CliError;
+use quorate_command::{complain, print, wait_for};
+use quorate_quoting as quoting;
+use quorate_terminal::Stop;
+use rustix::process::Signal;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tonic::Code;
+
+use super::program::{self, Program, Verdict};
+use super::{QueueArgs, show};
+
+/// How long one claim waits. A worker that is told to stop lets it end, since dropping it could cost a task a try.
+const CLAIM_WAIT: Duration = Duration::from_secs(1);
+/// The pause after a request has failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The longest time between SIGTERM and SIGKILL.
+const KILL_AFTER_MAX: Duration = Duration::from_secs(5);
+/// The worker ends when the program did not start for so many different tasks in a row.
+const NOT_STARTED_MAX: usize = 3;
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The program gets the payload on its standard input, and the variables QUORATE_TASK_QUEUE, _ID, _STEP, \
+_ACTION (do or undo), _TOKEN, _TRY and _DUE. QUORATE_TASK_FILE names a JSON file with these and the results of earlier steps.\n\n\
+Exit code 0: the try is done, and the standard output is its result, at most 1 MiB. 65: it has failed, and gets no further \
+try. Any other: it has failed. The standard error is shown, and its end is the reason.\n\n\
+The first Ctrl-C or SIGTERM lets the running programs finish. The second stops them."
+)]
+pub(super) struct WorkArgs {
+    /// How many programs run at a time
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=256))]
+    concurrency: u16,
+
+    /// How long a task waits for another worker if this one dies; the lease is extended while the program runs
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = lease)]
+    lease: Duration,
+
+    /// Stop a program after this time, as in 10m, and fail its try
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    time_limit: Option<Duration>,
+
+    #[command(flatten)]
+    target: QueueArgs,
+
+    /// The program and its arguments; no shell is involved
+    #[arg(last = true, required = true, help_heading = None)]
+    program: Vec<OsString>,
+}
+
+struct Worker {
+    queue: Queue,
+    name: OsString,
+    program: Vec<OsString>,
+    lease: Duration,
+    time_limit: Option<Duration>,
+    /// Whether the running programs are to be stopped.
+    is_aborted: watch::Sender<bool>,
+}
+
+/// Why a worker claims no more tasks.
+#[derive(Default)]
+struct Ending {
+    signals: usize,
+    error: Option<CliError>,
+    /// The tasks for which the program did not start, since it last did.
+    not_started: BTreeSet<Bytes>,
+}
+
+/// `quorate task work`
+pub(super) fn run(args: WorkArgs) -> Result<(), CliError> {
+    let WorkArgs { concurrency, lease, time_limit, target, program } = args;
+    program::check(&program[0])?;
+    let (name, is_aborted) = (target.queue.clone(), watch::Sender::new(false));
+    let worker = Worker { queue: target.open()?, name, program, lease, time_limit, is_aborted };
+    wait_for(worker.serve(concurrency.into()))
+}
+
+impl Worker {
+    async fn serve(&self, concurrency: usize) -> Result<(), CliError> {
+        let (mut stop, mut ending) = (Stop::listen()?, Ending::default());
+        let (mut running, mut claiming) = (FuturesUnordered::new(), pin!(Fuse::terminated()));
+        let mut is_cut_off = false;
+        loop {
+            let is_ending = ending.signals > 0 || ending.error.is_some();
+            if claiming.is_terminated() && !is_ending && running.len() < concurrency {
+                claiming.set(self.claim(is_cut_off).fuse());
+            }
+            if claiming.is_terminated() && running.is_empty() {
+                return ending.error.map_or(Ok(()), Err);
+            }
+            tokio::select! {
+                claimed = &mut claiming, if !claiming.is_terminated() => {
+                    match &claimed {
+                        Err(error) if is_lasting(error) => ending.error = Some(error.clone().into()),
+                        Err(error) if !is_cut_off => {
+                            warn(format!("cannot claim a task, and will try again: {}", CliError::from(error.clone())));
+                        }
+                        Ok(_) if is_cut_off => warn("the cluster answers again".into()),
+                        _ => {}
+                    }
+                    is_cut_off = claimed.is_err();
+                    if let Ok(Some((claim, since))) = claimed {
+                        let started = Program::start(&self.program, self.name.as_bytes(), &claim);
+                        let started = started.map_err(|error| ending.cannot_start(&self.program[0], &error));
+                        running.push(self.work(claim, since, started));
+                    }
+                }
+                Some((id, has_started)) = running.next() => ending.note(id, has_started),
+                _ = stop.asked() => {
+                    ending.signals += 1;
+                    if ending.signals > 1 {
+                        self.is_aborted.send_replace(true);
+                    } else if !running.is_empty() {
+                        warn("waiting for the running programs; another signal stops them".into());
+                    }
+                    if ending.signals > 1 || is_cut_off {
+                        claiming.set(Fuse::terminated());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns a claim, with the time from which its lease counts.
+    async fn claim(&self, after_failure: bool) -> Result<Option<(Claim, Instant)>, ServiceError> {
+        if after_failure {
+            sleep(RETRY_PAUSE).await;
+        }
+        let Some(claim) = self.queue.claim(self.lease, CLAIM_WAIT).await? else { return Ok(None) };
+        let since = Instant::from_std(claim.asked_at);
+        if since.elapsed() < self.lease / 3 {
+            return Ok(Some((claim, since)));
+        }
+        // The claim has waited, so it is not known how much of its lease is left.
+        let since = Instant::now();
+        match self.queue.extend(&claim, self.lease).await {
+            Err(ServiceError::StaleToken(_)) => Ok(None),
+            extended => extended.map(|()| Some((claim, since))),
+        }
+    }
+
+    /// Sees one try to its end. Returns the task's id, and whether the program has started.
+    async fn work(
+        &self,
+        claim: Claim,
+        mut since: Instant,
+        started: Result<Program, String>,
+    ) -> (Bytes, bool) {
+        let mut verdict = match started {
+            Ok(program) => self.supervise(program, &claim, &mut since).await,
+            Err(why) => Verdict::NotStarted(why.into()),
+        };
+        let mut recorded = self.record(&claim, &verdict, since).await;
+        // The results of a saga have a limit together. Each further try would be refused too.
+        if let (
+            Verdict::Done(_),
+            Err(ServiceError::Client(ClientError::Refused {
+                code: Code::InvalidArgument,
+                message,
+                ..
+            })),
+        ) = (&verdict, &recorded)
+        {
+            verdict = Verdict::Final(format!("the result was refused: {message}").into());
+            recorded = self.record(&claim, &verdict, since).await;
+        }
+        let outcome = match &verdict {
+            Verdict::Done(_) => "succeeded".into(),
+            Verdict::Failed(why) | Verdict::Final(why) | Verdict::NotStarted(why) => {
+                format!("failed: {}", quoting::bytes(why))
+            }
+        };
+        let line = format!("{} {outcome}", show::label(&claim.work));
+        let report = move || match recorded {
+            Ok(state) => drop(print(&format!("{line}; the task is {state}\n"))),
+            Err(error) if error.outcome() == Outcome::DidNotHappen => {
+                complain(&format!("{line}; that was not recorded: {error}"));
+            }
+            Err(error) => complain(&format!("{line}; that may not be recorded: {error}")),
+        };
+        // A closed output is no reason to abandon the other programs.
+        let _ = spawn_blocking(report).await;
+        (claim.work.id, !matches!(verdict, Verdict::NotStarted(_)))
+    }
+
+    /// Waits for a program, and stops it if its lease is lost, its time is up, or the worker is told to.
+    async fn supervise(&self, program: Program, claim: &Claim, since: &mut Instant) -> Verdict {
+        let (group, mut finished) = (program.group(), pin!(program.finish()));
+        let mut is_aborted = self.is_aborted.subscribe();
+        let why = tokio::select! {
+            biased;
+            verdict = &mut finished => return verdict,
+            why = self.keep_lease(claim, since) => why,
+            () = sleep(self.time_limit.unwrap_or(Duration::MAX)) => "it has reached the time limit".into(),
+            _ = is_aborted.wait_for(|is_aborted| *is_aborted) => "the worker was told to stop".into(),
+        };
+        group.send(Signal::TERM);
+        let has_ended = timeout(self.kill_after(), &mut finished).await.is_ok();
+        // The processes that it has started may have outlived it.
+        group.send(Signal::KILL);
+        if !has_ended {
+            finished.await;
+        }
+        Verdict::Failed(format!("the program was stopped: {why}").into())
+    }
+
+    fn kill_after(&self) -> Duration {
+        KILL_AFTER_MAX.min(self.lease / 6)
+    }
+
+    /// Extends a lease again and again. Returns the cause once it is lost, or will be when a program has had its time to stop.
+    async fn keep_lease(&self, claim: &Claim, since: &mut Instant) -> String {
+        let mut next = *since + self.lease / 3;
+        loop {
+            let last_moment = *since + self.lease - self.kill_after();
+            sleep_until(next.min(last_moment)).await;
+            let asked_at = Instant::now();
+            match timeout_at(last_moment, self.queue.extend(claim, self.lease)).await {
+                Ok(Ok(())) => (*since, next) = (asked_at, asked_at + self.lease / 3),
+                Ok(Err(ServiceError::StaleToken(why))) => {
+                    return format!("its lease is lost: {why}");
+                }
+                Ok(Err(_)) if Instant::now() < last_moment => next = Instant::now() + RETRY_PAUSE,
+                _ => return "its lease could not be extended in time".into(),
+            }
+        }
+    }
+
+    /// Tells the cluster how a try has ended. It keeps trying while the lease may last.
+    async fn record(
+        &self,
+        claim: &Claim,
+        verdict: &Verdict,
+        since: Instant,
+    ) -> Result<State, ServiceError> {
+        let mut unknown = None;
+        loop {
+            let recorded = match verdict {
+                Verdict::Done(result) => self.queue.done(claim, result).await,
+                Verdict::Failed(why) | Verdict::NotStarted(why) => {
+                    self.queue.fail(claim, why).await
+                }
+                Verdict::Final(why) => self.queue.fail_finally(claim, why).await,
+            };
+            let Err(error) = recorded else { return recorded };
+            if is_lasting(&error) || since.elapsed() > self.lease || *self.is_aborted.borrow() {
+                return Err(unknown.unwrap_or(error));
+            }
+            if error.outcome() == Outcome::MayHaveHappened {
+                unknown = Some(error);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+impl Ending {
+    /// Ends the worker, since the next task would fail in the same way. Returns the reason for the present one.
+    fn cannot_start(&mut self, program: &OsString, error: &std::io::Error) -> String {
+        let why = format!("cannot run {}: {error}", quoting::path(program));
+        self.error = Some(CliError::NotDone(why.clone()));
+        why
+    }
+
+    fn note(&mut self, id: Bytes, has_started: bool) {
+        if has_started {
+            return self.not_started.clear();
+        }
+        self.not_started.insert(id);
+        if self.not_started.len() >= NOT_STARTED_MAX {
+            let why = format!(
+                "the program has ended with 126 or 127 for {NOT_STARTED_MAX} tasks in a row; is a command missing?"
+            );
+            self.error.get_or_insert(CliError::NotDone(why));
+        }
+    }
+}
+
+fn warn(what: String) {
+    drop(spawn_blocking(move || complain(&what)));
+}
+
+/// Whether a later request would fail in the same way. A full cluster may get room again.
+fn is_lasting(error: &ServiceError) -> bool {
+    match error {
+        ServiceError::Client(ClientError::Refused { code, .. }) => *code != Code::ResourceExhausted,
+        ServiceError::Client(_) => false,
+        _ => true,
+    }
+}
+
+fn lease(text: &str) -> Result<Duration, String> {
+    let is_allowed = |lease: &Duration| (1..=86_400).contains(&lease.as_secs());
+    Some(time(text)?).filter(is_allowed).ok_or("a lease lasts from 1s to 24h".into())
+}
