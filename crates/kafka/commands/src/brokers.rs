@@ -1,7 +1,5 @@
-//! A small client of the Kafka API, for `quorate topic`, `quorate group` and `quorate acl`.
+//! The brokers of a cluster as a command sees them: flags, open connections, leaders, and advice after an error.
 
-pub(crate) mod committed;
-mod login;
 mod source;
 
 use std::collections::BTreeMap;
@@ -9,24 +7,22 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
 use quorate_client::Credentials;
 use quorate_command::endpoints::{TlsChoice, credentials};
 use quorate_command::error::CliError;
+use quorate_kafka_client::{
+    BrokerConnection, BrokerError, BrokerOptions, SaslLogin, ScramHash, host_of,
+};
 use quorate_kafka_wire::messages::{
-    ApiVersion, ApiVersionsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    ApiVersionsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
-use quorate_kafka_wire::{ErrorCode, Request, Response};
+use quorate_kafka_wire::{ErrorCode, Request};
 use quorate_quoting::printable;
-use quorate_tls::{Dialer, Stream};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use login::{Mechanism, log_in};
 pub(crate) use source::SourceArgs;
 
 /// What ListOffsets takes for the start of a partition, and for its end.
@@ -35,8 +31,6 @@ pub(crate) const LATEST: i64 = -1;
 /// How long a broker may work on a request.
 pub(crate) const TIMEOUT_MS: i32 = 15_000;
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 /// Brokers and load balancers close a connection that is idle for some minutes.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// How long a broker gets for Metadata while others remain to be asked.
@@ -45,7 +39,6 @@ const RETRY_FOR: Duration = Duration::from_secs(30);
 /// How long a description waits for leaders. It outlasts an election, and still answers soon during an outage.
 const DESCRIBE_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-const REPLY_BYTES_MAX: u32 = 128 << 20;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "The cluster")]
@@ -86,32 +79,26 @@ pub(crate) struct KafkaArgs {
     key: Option<PathBuf>,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Mechanism {
+    #[value(name = "scram-sha-256")]
+    ScramSha256,
+    #[value(name = "scram-sha-512")]
+    ScramSha512,
+    Plain,
+}
+
 /// Connections to the brokers of one cluster.
 pub(crate) struct Brokers {
     seeds: Vec<String>,
-    user: Option<Credentials>,
-    mechanism: Mechanism,
-    dialer: Option<Dialer>,
-    /// Whether this is another cluster, which may be an older Kafka.
-    is_source: bool,
-    connections: BTreeMap<String, Connection>,
+    options: BrokerOptions,
+    connections: BTreeMap<String, IdleConnection>,
 }
 
-struct Connection {
-    stream: Stream,
-    /// What a broker of a source serves. A request is sent in an older version if the broker needs that.
-    versions: Vec<ApiVersion>,
-    /// From then on it is not used, because the broker may have closed it.
+struct IdleConnection {
+    connection: BrokerConnection,
+    /// From then on the connection is not used, because the broker may have closed it.
     stale_at: Instant,
-}
-
-/// Why a broker has given no response.
-enum Failure {
-    Unreachable(io::Error),
-    Handshake(io::Error),
-    Broken(io::Error),
-    /// It has refused the login, as every other would.
-    Refused(CliError),
 }
 
 /// A topic with its leaders and offsets, by partition. A partition whose leader does not answer has no offsets.
@@ -137,17 +124,29 @@ impl KafkaArgs {
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         let dialer = files.dialer(tls, &[])?;
-        let connections = BTreeMap::new();
-        Brokers { seeds, user, mechanism, dialer, is_source: false, connections }.discover().await
+        let login = user.map(|user| mechanism.login(user));
+        Brokers::discover(seeds, BrokerOptions { dialer, login, is_source: false }).await
+    }
+}
+
+impl Mechanism {
+    fn login(self, Credentials { name, password }: Credentials) -> SaslLogin {
+        let hash = match self {
+            Mechanism::ScramSha256 => Some(ScramHash::Sha256),
+            Mechanism::ScramSha512 => Some(ScramHash::Sha512),
+            Mechanism::Plain => None,
+        };
+        SaslLogin { name, password, hash }
     }
 }
 
 impl Brokers {
-    async fn discover(mut self) -> Result<Self, CliError> {
-        let cluster = self.metadata(Some(&[])).await?;
+    async fn discover(seeds: Vec<String>, options: BrokerOptions) -> Result<Self, CliError> {
+        let mut brokers = Brokers { seeds, options, connections: BTreeMap::new() };
+        let cluster = brokers.metadata(Some(&[])).await?;
         let others = cluster.brokers.iter().map(|it| address(&it.host, it.port));
-        self.seeds.extend(others.filter(|it| !self.seeds.contains(it)).collect::<Vec<_>>());
-        Ok(self)
+        brokers.seeds.extend(others.filter(|it| !brokers.seeds.contains(it)).collect::<Vec<_>>());
+        Ok(brokers)
     }
 
     /// Sends a request to a broker that has answered before. It is sent once.
@@ -215,13 +214,17 @@ impl Brokers {
             };
             match outcome {
                 Ok(Ok(response)) => return Ok(response),
-                Ok(Err(Failure::Refused(error))) => return Err(error),
+                Ok(Err(BrokerError::Refused(why))) => {
+                    return Err(CliError::NotDone(printable(&why)));
+                }
                 Ok(Err(failure)) => failures.push((broker, failure)),
-                Err(_) => failures.push((broker, Failure::Broken(io::ErrorKind::TimedOut.into()))),
+                Err(_) => {
+                    failures.push((broker, BrokerError::Broken(io::ErrorKind::TimedOut.into())))
+                }
             }
         }
         // A broker that runs says more about the cause than one that is down.
-        match failures.into_iter().min_by_key(|(_, it)| matches!(it, Failure::Unreachable(_))) {
+        match failures.into_iter().min_by_key(|(_, it)| matches!(it, BrokerError::Unreachable(_))) {
             Some((broker, failure)) => Err(self.explain(broker, failure)),
             None => Err(CliError::Misuse("--brokers names no broker".into())),
         }
@@ -315,7 +318,7 @@ impl Brokers {
         broker: &str,
         version: i16,
         request: &R,
-    ) -> Result<R::Response, Failure> {
+    ) -> Result<R::Response, BrokerError> {
         let known = self.connections.remove(broker);
         let (connection, response) = self.call(broker, known, version, request).await?;
         self.connections.insert(broker.into(), connection);
@@ -325,59 +328,29 @@ impl Brokers {
     async fn call<R: Request>(
         &self,
         broker: &str,
-        known: Option<Connection>,
+        known: Option<IdleConnection>,
         version: i16,
         request: &R,
-    ) -> Result<(Connection, R::Response), Failure> {
+    ) -> Result<(IdleConnection, R::Response), BrokerError> {
         let mut connection = match known.filter(|it| Instant::now() < it.stale_at) {
-            Some(connection) => connection,
-            None => self.open(broker).await?,
+            Some(idle) => idle.connection,
+            None => BrokerConnection::open(broker, &self.options).await?,
         };
-        let served = connection.versions.iter().find(|it| it.api_key == R::KEY.code());
-        let version = served.map_or(version, |it| version.min(it.max_version));
-        if !R::KEY.versions().contains(&version) {
-            let why = format!("the source's version of {} is too old", R::KEY.name());
-            return Err(Failure::Refused(CliError::NotDone(why)));
-        }
-        let response = exchange(&mut connection.stream, version, request).await;
-        connection.stale_at = Instant::now() + IDLE_MAX;
-        Ok((connection, response.map_err(Failure::Broken)?))
+        let response = connection.call(version, request).await?;
+        Ok((IdleConnection { connection, stale_at: Instant::now() + IDLE_MAX }, response))
     }
 
-    /// Connects to a broker, and logs in.
-    async fn open(&self, broker: &str) -> Result<Connection, Failure> {
-        let tcp = within(CONNECT_WITHIN, TcpStream::connect(broker)).await;
-        let tcp = tcp.map_err(Failure::Unreachable)?;
-        tcp.set_nodelay(true).map_err(Failure::Broken)?;
-        let mut stream = match &self.dialer {
-            Some(dialer) => {
-                let handshake = dialer.connect(host_of(broker).unwrap_or_default(), tcp);
-                within(CONNECT_WITHIN, handshake).await.map_err(Failure::Handshake)?
-            }
-            None => Stream::Plain(tcp),
-        };
-        let mut versions = Vec::new();
-        if self.is_source {
-            let answer = exchange(&mut stream, 0, &ApiVersionsRequest::default()).await;
-            versions = answer.map_err(Failure::Broken)?.api_keys;
-        }
-        if let Some(user) = &self.user {
-            log_in(&mut stream, self.mechanism, user).await?;
-        }
-        Ok(Connection { stream, versions, stale_at: Instant::now() + IDLE_MAX })
-    }
-
-    fn explain(&self, broker: &str, failure: Failure) -> CliError {
+    fn explain(&self, broker: &str, failure: BrokerError) -> CliError {
         let broker = printable(broker);
-        if self.is_source {
+        if self.options.is_source {
             return source::explain(&broker, failure);
         }
         CliError::NotDone(match failure {
-            Failure::Refused(error) => return error,
-            Failure::Unreachable(error) => format!(
+            BrokerError::Refused(why) => printable(&why),
+            BrokerError::Unreachable(error) => format!(
                 "cannot connect to {broker}: {error}\nDoes the cluster run with --kafka? --brokers names its Kafka ports."
             ),
-            Failure::Handshake(error) => {
+            BrokerError::Handshake(error) => {
                 let hint = match error.kind() {
                     io::ErrorKind::InvalidData => {
                         "--cacert names the authorities that are trusted."
@@ -387,8 +360,8 @@ impl Brokers {
                 format!("no TLS connection to {broker}: {error}\n{hint}")
             }
             // A broker closes the connection without a word for each of these causes.
-            Failure::Broken(error) => {
-                let hint = match (&self.user, &self.dialer) {
+            BrokerError::Broken(error) => {
+                let hint = match (&self.options.login, &self.options.dialer) {
                     (None, None) => "If it needs a login or TLS, give --user or --cacert. ",
                     (None, Some(_)) => "If it needs a login, give --user. ",
                     (Some(_), None) => "If it needs TLS, give --cacert. ",
@@ -481,8 +454,10 @@ pub(crate) fn no_leader(topic: &str, partition: i32) -> CliError {
 
 /// Whether a node on this machine serves Kafka clients. It does once it is a broker. The request needs no login.
 pub async fn is_ready(port: u16) -> bool {
-    let Ok(tcp) = TcpStream::connect(("127.0.0.1", port)).await else { return false };
-    exchange(&mut Stream::Plain(tcp), 0, &ApiVersionsRequest::default()).await.is_ok()
+    let opened =
+        BrokerConnection::open(&format!("127.0.0.1:{port}"), &BrokerOptions::default()).await;
+    let Ok(mut connection) = opened else { return false };
+    connection.call(0, &ApiVersionsRequest::default()).await.is_ok()
 }
 
 /// The address of the leader of each partition that has one.
@@ -511,42 +486,9 @@ pub(crate) fn address(host: &str, port: i32) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-fn host_of(address: &str) -> Option<&str> {
-    let (host, port) = address.rsplit_once(':')?;
-    (port.parse::<u16>().is_ok() && !host.is_empty() && !host.contains('/')).then_some(host)
-}
-
-async fn exchange<R: Request>(
-    stream: &mut Stream,
-    version: i16,
-    request: &R,
-) -> io::Result<R::Response> {
-    // One request is in flight at a time, and a connection is dropped after an error. So all have the same correlation id.
-    let frame = round_trip(stream, request.to_frame(version, 0, "quorate")).await?;
-    Ok(Response::from_frame(frame, version).map_err(io::Error::other)?.1)
-}
-
-async fn round_trip(stream: &mut Stream, request: Bytes) -> io::Result<Bytes> {
-    within(ANSWER_WITHIN, async {
-        stream.write_all(&request).await?;
-        stream.flush().await?;
-        let length = stream.read_u32().await?;
-        if length > REPLY_BYTES_MAX {
-            return Err(io::Error::other("it is no Kafka port"));
-        }
-        let mut frame = vec![0; length as usize];
-        stream.read_exact(&mut frame).await?;
-        Ok(frame.into())
-    })
-    .await
-}
-
-async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(limit, work).await.map_err(|_| io::ErrorKind::TimedOut)?
-}
-
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -557,15 +499,14 @@ mod tests {
         let broker = listener.local_addr().unwrap().to_string();
         let mut brokers = Brokers {
             seeds: Vec::new(),
-            user: None,
-            mechanism: Mechanism::Plain,
-            dialer: None,
-            is_source: false,
+            options: BrokerOptions::default(),
             connections: BTreeMap::new(),
         };
-        let Ok(idle) = brokers.open(&broker).await else { panic!("the listener refuses") };
+        let connection = BrokerConnection::open(&broker, &brokers.options).await.unwrap();
         drop(listener.accept().await.unwrap());
-        brokers.connections.insert(broker.clone(), Connection { stale_at: Instant::now(), ..idle });
+        brokers
+            .connections
+            .insert(broker.clone(), IdleConnection { connection, stale_at: Instant::now() });
         tokio::spawn(async move {
             let (mut socket, _) = listener.accept().await.unwrap();
             let mut request = vec![0; socket.read_u32().await.unwrap() as usize];

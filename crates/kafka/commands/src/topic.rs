@@ -1,5 +1,6 @@
 //! `quorate topic`: the topics of the Kafka API, and their records.
 
+mod committed;
 mod consume;
 mod follow;
 mod produce;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_command::endpoints::{TlsChoice, credentials};
 use quorate_command::error::CliError;
+use quorate_kafka_client::{BrokerError, BrokerOptions, host_of};
 use quorate_quoting::printable;
 
-use super::login::Mechanism;
-use super::{Brokers, Failure, host_of};
+use super::{Brokers, Mechanism};
 
 #[derive(Debug, Args)]
 pub(crate) struct SourceArgs {
@@ -68,27 +68,23 @@ impl SourceArgs {
             is_plain: true,
             flags: "--source-",
         };
-        let brokers = Brokers {
-            seeds: self.source,
-            user: user.transpose()?,
-            mechanism: self.source_mechanism,
-            dialer: files.dialer(self.source_tls, &[])?,
-            is_source: true,
-            connections: Default::default(),
-        };
-        brokers.discover().await
+        let login = user.transpose()?.map(|user| self.source_mechanism.login(user));
+        let dialer = files.dialer(self.source_tls, &[])?;
+        Brokers::discover(self.source, BrokerOptions { dialer, login, is_source: true }).await
     }
 }
 
-pub(super) fn explain(broker: &str, failure: Failure) -> CliError {
+pub(super) fn explain(broker: &str, failure: BrokerError) -> CliError {
     CliError::NotDone(match failure {
-        Failure::Refused(error) => format!("the source {broker}: {error}"),
-        Failure::Unreachable(error) => format!("cannot connect to the source {broker}: {error}"),
-        Failure::Handshake(error) => format!(
+        BrokerError::Refused(why) => format!("the source {broker}: {}", printable(&why)),
+        BrokerError::Unreachable(error) => {
+            format!("cannot connect to the source {broker}: {error}")
+        }
+        BrokerError::Handshake(error) => format!(
             "no TLS connection to the source {broker}: {error}\n\
              --source-cacert names the authorities that are trusted. Leave it out if the port has no TLS."
         ),
-        Failure::Broken(error) => format!(
+        BrokerError::Broken(error) => format!(
             "the source {broker} did not answer: {error}\n\
              If it needs a login or TLS, give --source-user or --source-cacert."
         ),

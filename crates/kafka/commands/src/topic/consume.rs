@@ -11,8 +11,8 @@ use quorate_kafka_wire::batch::{BatchError, Record, Records};
 use quorate_kafka_wire::messages::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 
 use super::is_transient;
-use crate::brokers::committed::{Committed, READ_COMMITTED};
 use crate::brokers::{Brokers, EARLIEST, LATEST, Retry, by_leader, check, no_leader};
+use crate::topic::committed::{Committed, READ_COMMITTED};
 
 /// How long one round over all leaders waits for new records.
 const ROUND_MS: i32 = 300;

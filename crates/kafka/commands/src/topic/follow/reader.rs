@@ -11,8 +11,8 @@ use quorate_kafka_wire::{ErrorCode, Uuid};
 
 use super::records::BY_NAME_VERSION;
 use super::{Fault, Place, describe};
-use crate::brokers::committed::{Committed, READ_COMMITTED, holes_end};
 use crate::brokers::{Brokers, EARLIEST};
+use crate::topic::committed::{Committed, READ_COMMITTED, holes_end};
 
 /// What the first fetch takes. Each later one takes twice as much, up to the second value.
 const FETCH_BYTES_MIN: i32 = 64 << 10;

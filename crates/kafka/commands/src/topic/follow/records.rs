@@ -12,8 +12,8 @@ use quorate_kafka_wire::{ErrorCode, Uuid};
 use super::reader::{Side, entries};
 use super::tombstones::{Compaction, Moment};
 use super::{Fault, Follower, Place, defer, describe};
-use crate::brokers::committed::{Committed, READ_COMMITTED, cut_to, headers, holes_end};
 use crate::brokers::{EARLIEST, LATEST, TIMEOUT_MS};
+use crate::topic::committed::{Committed, READ_COMMITTED, cut_to, headers, holes_end};
 
 /// What a round fetches from all brokers together, and from one partition.
 const ROUND_BYTES: usize = 16 << 20;

@@ -2,20 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use quorate_kafka_client::{BrokerConnection, BrokerOptions};
+use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::batch::{self, BatchError, Builder, Compression, Records};
 use quorate_kafka_wire::messages::{
     CreatableTopic, CreateTopicsRequest, FetchPartition, FetchRequest, FetchTopic,
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, MetadataRequest, MetadataResponse,
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
-use quorate_kafka_wire::{ErrorCode, Response};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use super::{Failure, stored, unsupported};
 use crate::run::ANSWER_WITHIN;
@@ -23,20 +21,13 @@ use crate::run::workload::{LOGS, Request};
 
 const TOPIC: &str = "torture";
 const POLL_BYTES: i32 = 64 << 10;
-const REPLY_BYTES_MAX: u32 = 16 << 20;
 
 /// Connections to the brokers, and what the client's own node has last said about the leaders.
 pub(in crate::run) struct Connection {
     own: u16,
     /// By port.
-    streams: BTreeMap<u16, TcpStream>,
+    streams: BTreeMap<u16, BrokerConnection>,
     leaders: BTreeMap<i32, u16>,
-}
-
-impl From<io::Error> for Failure {
-    fn from(error: io::Error) -> Self {
-        Failure::unknown(error)
-    }
 }
 
 impl Connection {
@@ -171,21 +162,13 @@ impl Connection {
                 none.insert(dial(port).await.inspect_err(|_| self.leaders.clear())?)
             }
         };
-        stream.write_all(&request.to_frame(version, 0, "quorate-torture")).await?;
-        let length = stream.read_u32().await?;
-        if length > REPLY_BYTES_MAX {
-            return Err(Failure::unknown("the reply is too long"));
-        }
-        let mut frame = vec![0; length as usize];
-        stream.read_exact(&mut frame).await?;
-        Ok(Response::from_frame(frame.into(), version).map_err(Failure::unknown)?.1)
+        stream.call(version, request).await.map_err(Failure::unknown)
     }
 }
 
-async fn dial(port: u16) -> Result<TcpStream, Failure> {
-    let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.map_err(Failure::refused)?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
+async fn dial(port: u16) -> Result<BrokerConnection, Failure> {
+    let broker = format!("127.0.0.1:{port}");
+    BrokerConnection::open(&broker, &BrokerOptions::default()).await.map_err(Failure::refused)
 }
 
 fn only<T>(element: Option<T>) -> Result<T, Failure> {

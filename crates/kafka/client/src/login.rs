@@ -2,43 +2,32 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use clap::ValueEnum;
-use quorate_client::Credentials;
-use quorate_command::error::CliError;
+pub use quorate_frontend::scram::Mechanism as ScramHash;
 use quorate_frontend::scram::{self, ITERATIONS_MAX, ITERATIONS_MIN, Keys};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use quorate_tls::Stream;
 
-use super::{Failure, check, check_message, exchange};
+use crate::{BrokerError, exchange};
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum Mechanism {
-    #[value(name = "scram-sha-256")]
-    ScramSha256,
-    #[value(name = "scram-sha-512")]
-    ScramSha512,
-    Plain,
+/// A user, and the mechanism of its login.
+pub struct SaslLogin {
+    /// The user's name.
+    pub name: String,
+    /// The password.
+    pub password: String,
+    /// The hash for SCRAM. Without a hash the mechanism is PLAIN, which sends the password as it is.
+    pub hash: Option<ScramHash>,
 }
 
-pub(super) async fn log_in(
-    stream: &mut Stream,
-    mechanism: Mechanism,
-    user: &Credentials,
-) -> Result<(), Failure> {
-    let hash = match mechanism {
-        Mechanism::ScramSha256 => Some(scram::Mechanism::Sha256),
-        Mechanism::ScramSha512 => Some(scram::Mechanism::Sha512),
-        Mechanism::Plain => None,
-    };
-    let mechanism = hash.map_or("PLAIN", scram::Mechanism::name).into();
-    let answer = exchange(stream, 1, &SaslHandshakeRequest { mechanism }).await;
-    match answer.map_err(Failure::Broken)?.error_code {
+pub(crate) async fn log_in(stream: &mut Stream, user: &SaslLogin) -> Result<(), BrokerError> {
+    let mechanism = user.hash.map_or("PLAIN", ScramHash::name).into();
+    match exchange(stream, 1, &SaslHandshakeRequest { mechanism }).await?.error_code {
         // This is the answer of a cluster whose authentication is off.
         ErrorCode::ILLEGAL_SASL_STATE => return Ok(()),
-        code => check(code, "login").map_err(Failure::Refused)?,
+        code => check(code, None)?,
     }
-    match hash {
+    match user.hash {
         Some(hash) => prove(stream, hash, user).await,
         None => send(stream, format!("\0{}\0{}", user.name, user.password)).await.map(|_| ()),
     }
@@ -46,10 +35,10 @@ pub(super) async fn log_in(
 
 async fn prove(
     stream: &mut Stream,
-    hash: scram::Mechanism,
-    Credentials { name, password }: &Credentials,
-) -> Result<(), Failure> {
-    let failure = |why| Failure::Refused(CliError::NotDone(format!("login: {why}")));
+    hash: ScramHash,
+    SaslLogin { name, password, .. }: &SaslLogin,
+) -> Result<(), BrokerError> {
+    let failure = |why| BrokerError::Refused(format!("login: {why}"));
     let nonce = BASE64.encode(scram::random().ok_or_else(|| failure("no random bytes"))?);
     let first = format!("n={},r={nonce}", name.replace('=', "=3D").replace(',', "=2C"));
     let challenge = send(stream, format!("n,,{first}")).await?;
@@ -75,9 +64,17 @@ fn parse<'a>(challenge: &'a str, own_nonce: &str) -> Option<(&'a str, Vec<u8>, u
 }
 
 /// Sends a token, and returns the broker's.
-async fn send(stream: &mut Stream, token: String) -> Result<String, Failure> {
+async fn send(stream: &mut Stream, token: String) -> Result<String, BrokerError> {
     let request = SaslAuthenticateRequest { auth_bytes: token.into() };
-    let answer = exchange(stream, 0, &request).await.map_err(Failure::Broken)?;
-    check_message(answer.error_code, answer.error_message, "login").map_err(Failure::Refused)?;
+    let answer = exchange(stream, 0, &request).await?;
+    check(answer.error_code, answer.error_message)?;
     Ok(String::from_utf8_lossy(&answer.auth_bytes).into_owned())
+}
+
+fn check(code: ErrorCode, message: Option<String>) -> Result<(), BrokerError> {
+    match (code, message) {
+        (ErrorCode::NONE, _) => Ok(()),
+        (_, Some(message)) => Err(BrokerError::Refused(format!("login: {message} ({code})"))),
+        (_, None) => Err(BrokerError::Refused(format!("login: {code}"))),
+    }
 }
