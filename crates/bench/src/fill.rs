@@ -1,6 +1,6 @@
 //! Writes the keys for the reads, with as many keys per transaction as every server accepts.
 
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use quorate_client::proto::etcdserverpb::{
     PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
 };
 use quorate_client::{Client, ClientError, Endpoint, Options};
+use quorate_resp_client::{RespConnection, RespValue, Words};
 
 use crate::BenchError;
 use crate::keys::{Keys, Random, Values};
@@ -43,29 +44,26 @@ fn keys_per_request(value_bytes: usize) -> u64 {
 }
 
 /// Writes the keys that are missing, in pipelines.
-fn fill_redis(plan: &Plan, endpoint: &Endpoint) -> redis::RedisResult<u64> {
-    let endpoint = endpoint.to_string();
-    let scheme = if endpoint.starts_with("unix://") { "" } else { "redis://" };
-    let client = redis::Client::open(format!("{scheme}{endpoint}"))?;
-    let mut connection = client.get_connection_with_timeout(plan.timeout)?;
-    connection.set_read_timeout(Some(plan.timeout))?;
-    connection.set_write_timeout(Some(plan.timeout))?;
+fn fill_redis(plan: &Plan, endpoint: &Endpoint) -> io::Result<u64> {
+    let mut connection =
+        RespConnection::open(&endpoint.to_string(), None, plan.timeout, plan.timeout)?;
+    let mut pipeline = |requests: Vec<Words>| -> io::Result<Vec<bool>> {
+        let is_missing = |reply| match reply {
+            RespValue::Error(said) => Err(io::Error::other(said)),
+            reply => Ok(reply == RespValue::Integer(0)),
+        };
+        connection.ask_all(&requests)?.into_iter().map(is_missing).collect()
+    };
     let (values, mut random) = (Values::new(plan.value_bytes), Random::new(0));
     let (step, mut written) = (keys_per_request(plan.value_bytes), 0);
     for first in (0..plan.keys.count()).step_by(step as usize) {
         let keys = (first..plan.keys.count()).take(step as usize).map(|index| plan.keys.key(index));
-        let (mut asking, mut writing) = (redis::pipe(), redis::pipe());
-        for key in keys.clone() {
-            asking.cmd("EXISTS").arg(&key[..]);
+        let missing = pipeline(keys.clone().map(|key| vec!["EXISTS".into(), key]).collect())?;
+        let mut writes = Vec::new();
+        for (key, _) in keys.zip(missing).filter(|(_, is_missing)| *is_missing) {
+            writes.push(vec!["SET".into(), key, values.pick(&mut random)]);
         }
-        let found: Vec<bool> = asking.query(&mut connection)?;
-        for (key, _) in keys.zip(found).filter(|(_, is_there)| !is_there) {
-            writing.cmd("SET").arg(&key[..]).arg(&values.pick(&mut random)[..]);
-            written += 1;
-        }
-        if !writing.is_empty() {
-            writing.exec(&mut connection)?;
-        }
+        written += pipeline(writes)?.len() as u64;
     }
     Ok(written)
 }

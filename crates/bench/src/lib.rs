@@ -5,7 +5,7 @@
 //! and the end of the measured window, and divided by the operations completed in between. On a machine that the generator
 //! shares with the servers, it is the steadiest figure.
 //!
-//! The generator often shares its cores with the servers, so it has its own small codecs: `grpc.rs` and `resp.rs`.
+//! The generator often shares its cores with the servers, so `grpc.rs` and `resp.rs` read no more of a reply than they must.
 //!
 //! [`watches`] and [`leases`] measure the effect of a very large number of them on a node. [`new_keys`] is the load of
 //! `quorate check`.

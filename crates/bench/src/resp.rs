@@ -1,10 +1,10 @@
 //! The client's side of `SET` and `GET` in RESP2, without I/O.
 
 use std::collections::VecDeque;
-use std::io::Write;
 use std::time::Instant;
 
 use bytes::{Buf, BytesMut};
+use quorate_resp_client::{RespLine, put_command};
 
 use crate::connection::{Answer, Call, REPLY_BYTES_MAX, Request};
 
@@ -59,13 +59,16 @@ impl Resp {
     pub(crate) fn send(&mut self, call: Call, request: Request, out: &mut Vec<u8>) {
         let expected = match request {
             Request::Get { key, .. } => {
-                put_command(&[b"GET", &key], out);
+                put_command::<&[u8]>(&[b"GET", &key], out);
                 Expected::Value
             }
             Request::Put { key, value } => {
-                put_command(&[b"SET", &key, &value], out);
+                put_command::<&[u8]>(&[b"SET", &key, &value], out);
                 self.wait_aof.map_or(Expected::Ok, |replicas| {
-                    put_command(&[b"WAITAOF", b"1", replicas.to_string().as_bytes(), b"0"], out);
+                    put_command::<&[u8]>(
+                        &[b"WAITAOF", b"1", replicas.to_string().as_bytes(), b"0"],
+                        out,
+                    );
                     Expected::OkThenCopies
                 })
             }
@@ -124,39 +127,27 @@ impl Resp {
     }
 }
 
-fn put_command(words: &[&[u8]], out: &mut Vec<u8>) {
-    let room = "a vector has room for any command";
-    write!(out, "*{}\r\n", words.len()).expect(room);
-    for word in words {
-        write!(out, "${}\r\n", word.len()).expect(room);
-        out.extend_from_slice(word);
-        out.extend_from_slice(b"\r\n");
-    }
-}
-
 fn take_reply(input: &mut &[u8]) -> Result<Reply, Fault> {
     if input.first().is_some_and(|kind| !b"+-$*".contains(kind)) {
         return Err(Fault::Malformed);
     }
     match take_line(input)? {
-        b"+OK" => Ok(Reply::Ok),
-        b"$-1" => Ok(Reply::Value { is_found: false }),
-        b"*2" => {
-            let mut count =
-                || number(take_line(input)?.strip_prefix(b":").ok_or(Fault::Malformed)?);
-            Ok(Reply::Copies(count()?, count()?))
-        }
-        [b'-', said @ ..] => Ok(Reply::Error(String::from_utf8_lossy(said).into_owned())),
-        [b'$', length @ ..] => {
-            let length = usize::try_from(number(length)?).ok().filter(|it| *it <= REPLY_BYTES_MAX);
-            input.split_off(..length.ok_or(Fault::Malformed)? + 2).ok_or(Fault::Incomplete)?;
+        RespLine::Simple(b"OK") => Ok(Reply::Ok),
+        RespLine::Null => Ok(Reply::Value { is_found: false }),
+        RespLine::Array(2) => match (take_line(input)?, take_line(input)?) {
+            (RespLine::Integer(own), RespLine::Integer(others)) => Ok(Reply::Copies(own, others)),
+            _ => Err(Fault::Malformed),
+        },
+        RespLine::Error(said) => Ok(Reply::Error(String::from_utf8_lossy(said).into_owned())),
+        RespLine::Bulk(length @ 0..=REPLY_BYTES_MAX) => {
+            input.split_off(..length + 2).ok_or(Fault::Incomplete)?;
             Ok(Reply::Value { is_found: true })
         }
         _ => Err(Fault::Malformed),
     }
 }
 
-fn take_line<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], Fault> {
+fn take_line<'a>(input: &mut &'a [u8]) -> Result<RespLine<'a>, Fault> {
     let Some(end) = memchr::memchr(b'\n', input) else {
         return Err(if input.len() > LINE_BYTES_MAX {
             Fault::Malformed
@@ -165,11 +156,7 @@ fn take_line<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], Fault> {
         });
     };
     let line = input.split_off(..=end).and_then(|line| line.strip_suffix(b"\r\n"));
-    line.ok_or(Fault::Malformed)
-}
-
-fn number(digits: &[u8]) -> Result<i64, Fault> {
-    str::from_utf8(digits).ok().and_then(|text| text.parse().ok()).ok_or(Fault::Malformed)
+    line.and_then(RespLine::parse).ok_or(Fault::Malformed)
 }
 
 #[cfg(test)]

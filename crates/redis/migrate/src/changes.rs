@@ -11,12 +11,13 @@ use quorate_rdb::read::{Key, Payload};
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::database::Database;
 use quorate_redis::number::parse_integer;
+use quorate_resp_client::{RespValue, Words, words};
 use quorate_terminal::print;
 
 use crate::deadlines::Held;
 use crate::error::MigrateError;
 use crate::keys::{self, KeyFinder, UsedKey};
-use crate::link::{Frame, Server, Words, words};
+use crate::server::Server;
 use crate::skipped::{ADVICE, Line, Skipped};
 use crate::snapshot::{
     Choice, Contents, Loader, STRING_BYTES_MAX, check_name, load_library, obstacle,
@@ -377,7 +378,9 @@ impl<'a> Changes<'a> {
                 self.target.ask(request.concat()).map(drop)
             }
             (b"delete", _) => match self.target.ask_all(vec![command.clone()])?.remove(0) {
-                Frame::Error(why) if why != "ERR Library not found" => Err(refused(&command, &why)),
+                RespValue::Error(why) if why != "ERR Library not found" => {
+                    Err(refused(&command, &why))
+                }
                 _ => Ok(()),
             },
             _ => Err(refused(&command, "it is not known; --skip-functions skips all")),

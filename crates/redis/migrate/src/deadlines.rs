@@ -6,9 +6,9 @@
 
 use bytes::Bytes;
 use quorate_redis::number::parse_integer;
+use quorate_resp_client::{RespValue, Words, number, words};
 
 use crate::error::MigrateError;
-use crate::link::{Frame, Words, number, words};
 use crate::target::{Target, page, refused, unexpected};
 
 /// What is added to a deadline, in milliseconds. The deadlines from this to twice this are held ones.
@@ -99,7 +99,7 @@ fn hold(deadline: u64) -> u64 {
 }
 
 /// The true deadline, if a reply is a held one.
-fn released(reply: &Frame) -> Result<Option<Bytes>, MigrateError> {
+fn released(reply: &RespValue) -> Result<Option<Bytes>, MigrateError> {
     let time = u64::try_from(reply.integer().ok_or_else(unexpected)?).unwrap_or(0);
     Ok((SHIFT_MS..2 * SHIFT_MS).contains(&time).then(|| number(time - SHIFT_MS)))
 }
@@ -147,8 +147,8 @@ fn release_fields(target: &mut Target, keys: Words) -> Result<(), MigrateError> 
         }
         for (request, reply) in requests.iter().zip(target.ask_all(requests.clone())?) {
             let times = match reply {
-                Frame::Array(times) => times,
-                Frame::Error(why) => return Err(refused(request, &why)),
+                RespValue::Array(times) => times,
+                RespValue::Error(why) => return Err(refused(request, &why)),
                 _ => return Err(unexpected()),
             };
             for (name, time) in request[4..].iter().zip(&times) {

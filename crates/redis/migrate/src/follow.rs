@@ -5,13 +5,14 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
+use quorate_resp_client::{RespConnection, RespValue, no_resp, read_frame};
 use quorate_terminal::{Stop, complain, print, waiting_runtime};
 use tokio::runtime::Runtime;
 
 use crate::backlog::Backlog;
 use crate::changes::Changes;
 use crate::error::MigrateError;
-use crate::link::{Frame, Link, Server, no_resp, read_frame};
+use crate::server::Server;
 use crate::snapshot::{self, Choice, Loader};
 use crate::source::{Progress, Replica, offset_at};
 use crate::target::Target;
@@ -102,7 +103,7 @@ fn apply(
 }
 
 fn next_command(input: &mut dyn BufRead) -> io::Result<crate::link::Words> {
-    read_frame(input).map(Frame::texts)?.filter(|words| !words.is_empty()).ok_or_else(no_resp)
+    read_frame(input).map(RespValue::texts)?.filter(|words| !words.is_empty()).ok_or_else(no_resp)
 }
 
 /// Gives the keys their deadlines, also after a failure: else they would never expire.
@@ -142,7 +143,7 @@ fn report(source: &Server, progress: &Progress, runtime: &Runtime, stop: &mut St
 }
 
 /// How far the cluster is behind what the source has carried out until now.
-fn lag(source: &Server, link: &mut Option<Link>, progress: &Progress) -> String {
+fn lag(source: &Server, link: &mut Option<RespConnection>, progress: &Progress) -> String {
     let connected = link.take().map_or_else(|| source.connect(), Ok);
     let asked = connected.and_then(|mut it| Ok((offset_at(&mut it)?, it)));
     let (applied, commands) = (progress.applied.load(SeqCst), progress.commands.load(SeqCst));

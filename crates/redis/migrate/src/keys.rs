@@ -4,8 +4,9 @@ use bytes::Bytes;
 use quorate_api_redis::keys_of;
 use quorate_redis::database::Database;
 use quorate_redis::number::parse_integer;
+use quorate_resp_client::{RespConnection, RespValue, words};
 
-use crate::link::{Frame, Link, Server, words};
+use crate::server::Server;
 
 /// A key of a command.
 pub(crate) struct UsedKey {
@@ -42,7 +43,7 @@ pub(crate) fn database_named(word: &[u8]) -> Option<Database> {
 /// Asks the source for the keys of the commands that only it knows, such as those of modules.
 pub(crate) struct KeyFinder<'a> {
     source: &'a Server,
-    link: Option<Link>,
+    link: Option<RespConnection>,
 }
 
 impl<'a> KeyFinder<'a> {
@@ -59,11 +60,11 @@ impl<'a> KeyFinder<'a> {
         // Redis 6 and older tell no flags.
         let keys =
             self.ask("GETKEYSANDFLAGS", command).or_else(|_| self.ask("GETKEYS", command))?;
-        let used = |key: Frame| {
+        let used = |key: RespValue| {
             let (name, is_written) = match key {
-                Frame::Text(name) => (name, true),
-                Frame::Array(parts) => match <[Frame; 2]>::try_from(parts).ok()? {
-                    [Frame::Text(name), flags] => {
+                RespValue::Text(name) => (name, true),
+                RespValue::Array(parts) => match <[RespValue; 2]>::try_from(parts).ok()? {
+                    [RespValue::Text(name), flags] => {
                         (name, !flags.texts()?.iter().any(|flag| flag == "RO"))
                     }
                     _ => return None,
@@ -75,17 +76,17 @@ impl<'a> KeyFinder<'a> {
         keys.into_iter().map(used).collect::<Option<_>>().ok_or_else(|| UNEXPECTED.into())
     }
 
-    fn ask(&mut self, subcommand: &str, command: &[Bytes]) -> Result<Vec<Frame>, String> {
+    fn ask(&mut self, subcommand: &str, command: &[Bytes]) -> Result<Vec<RespValue>, String> {
         let request = [[&words(&["COMMAND", subcommand])[..], command].concat()];
-        let ask = |mut link: Link| link.ask_all(&request).map(|replies| (link, replies));
+        let ask = |mut link: RespConnection| link.ask_all(&request).map(|replies| (link, replies));
         // The source may have closed an idle connection.
         let asked = self.link.take().and_then(|link| ask(link).ok());
         let asked = asked.map_or_else(|| self.source.connect().and_then(ask), Ok);
         let (link, mut replies) = asked.map_err(|error| error.to_string())?;
         self.link = Some(link);
         match replies.pop() {
-            Some(Frame::Array(keys)) => Ok(keys),
-            Some(Frame::Error(why)) => Err(why),
+            Some(RespValue::Array(keys)) => Ok(keys),
+            Some(RespValue::Error(why)) => Err(why),
             _ => Err(UNEXPECTED.into()),
         }
     }

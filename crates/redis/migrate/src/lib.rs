@@ -9,7 +9,7 @@
 //! | `skipped`, `keys` | list the keys that the cluster can't take, and find the commands that use them |
 //! | `source`, `backlog` | receive both as a replica does, and keep them on disk until they are applied |
 //! | `deadlines` | keeps keys from expiring here while the source decides on that |
-//! | `link` | a connection in RESP2 |
+//! | `server` | the address and the login of a server |
 //!
 //! What must never live here: access to a store. The cluster is written to as any client does.
 //!
@@ -21,8 +21,8 @@ mod deadlines;
 mod error;
 mod follow;
 mod keys;
-mod link;
 mod rewrite;
+mod server;
 mod skipped;
 mod snapshot;
 mod source;
@@ -35,7 +35,7 @@ use quorate_terminal::print;
 
 pub use error::MigrateError;
 pub use follow::run as follow;
-pub use link::Server;
+pub use server::Server;
 use snapshot::Loader;
 pub use snapshot::{Choice, Contents, check};
 pub use target::Target;

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use quorate_redis::number::parse_integer;
-
-use crate::link::Words;
+use quorate_resp_client::Words;
 
 /// What becomes of an option that has so many words.
 enum Fate {
@@ -83,7 +82,7 @@ fn put_fields_last(command: &mut Words, words_per_field: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::link::words;
+    use quorate_resp_client::words;
 
     #[test]
     fn options_are_rewritten_and_values_that_look_like_them_are_not() {

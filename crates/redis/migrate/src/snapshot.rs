@@ -13,10 +13,10 @@ use quorate_rdb::{Element, Kind, write};
 use quorate_redis::command::{BITMAP_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_redis::database::Database;
 use quorate_redis::number::parse_integer;
+use quorate_resp_client::number;
 
 use crate::deadlines::Held;
 use crate::error::MigrateError;
-use crate::link::number;
 use crate::shown;
 use crate::skipped::{ADVICE, Line, Skipped};
 use crate::target::Target;

@@ -10,10 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use quorate_redis::number::parse_integer;
+use quorate_resp_client::{RespConnection, RespValue, closed, no_resp, read_line, words};
 use quorate_terminal::complain;
 
 use crate::backlog::Backlog;
-use crate::link::{Frame, Link, SILENCE_MAX, Server, closed, no_resp, read_line, words};
+use crate::server::{SILENCE_MAX, Server};
 
 /// How long a read waits before the thread looks whether there is something to acknowledge.
 const POLL: Duration = Duration::from_millis(20);
@@ -41,7 +42,7 @@ pub(crate) struct Progress {
 /// A connection on which the source sends its commands.
 pub(crate) struct Replica<'a> {
     source: &'a Server,
-    link: Link,
+    link: RespConnection,
     history: String,
     /// The offset up to which all was received.
     pub(crate) offset: u64,
@@ -155,19 +156,25 @@ impl<'a> Replica<'a> {
 }
 
 /// The offset of the last command that a source has carried out.
-pub(crate) fn offset_at(link: &mut Link) -> io::Result<u64> {
-    let Frame::Text(info) = link.ask(&["INFO", "replication"])? else { return Err(no_resp()) };
+pub(crate) fn offset_at(link: &mut RespConnection) -> io::Result<u64> {
+    let RespValue::Text(info) = link.ask(&["INFO", "replication"])? else { return Err(no_resp()) };
     let info = String::from_utf8_lossy(&info);
     let offset = info.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));
     offset.and_then(|offset| offset.parse().ok()).ok_or_else(no_resp)
 }
 
-fn ask_to_follow(source: &Server, history: &str, offset: &str) -> io::Result<(Link, String)> {
+fn ask_to_follow(
+    source: &Server,
+    history: &str,
+    offset: &str,
+) -> io::Result<(RespConnection, String)> {
     let mut link = source.connect()?;
     link.ask(&["REPLCONF", "capa", "eof", "capa", "psync2"])?;
     // Without this, Valkey 9 does not send fields that expire. Redis does not know the option.
     link.ask_all(&[words(&["REPLCONF", "version", "9.0.0"])])?;
-    let Frame::Text(answer) = link.ask(&["PSYNC", history, offset])? else { return Err(no_resp()) };
+    let RespValue::Text(answer) = link.ask(&["PSYNC", history, offset])? else {
+        return Err(no_resp());
+    };
     Ok((link, String::from_utf8_lossy(&answer).into_owned()))
 }
 

@@ -13,9 +13,10 @@ use quorate_redis::Slot;
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::database::Database;
 use quorate_redis::extended::BEFORE_UPGRADE;
+use quorate_resp_client::{RespConnection, RespValue, Words, number, words};
 
 use crate::error::MigrateError;
-use crate::link::{Frame, Link, Server, Words, number, words};
+use crate::server::Server;
 use crate::shown_command;
 
 /// For how long requests are repeated while none of them succeeds, and how long the pause is.
@@ -34,7 +35,7 @@ const COMMAND_WORDS_MAX: usize = (1 << 20) - 8;
 pub struct Target {
     /// The first one is used.
     servers: VecDeque<Server>,
-    link: Option<Link>,
+    link: Option<RespConnection>,
     /// The time of a node when the import began, in microseconds. It is the number of the import.
     run: u64,
     /// How many commands each slot has carried out.
@@ -166,15 +167,15 @@ impl Target {
     }
 
     /// The reply to a request that may be repeated, unless it is an error.
-    pub(crate) fn ask(&mut self, request: Words) -> Result<Frame, MigrateError> {
+    pub(crate) fn ask(&mut self, request: Words) -> Result<RespValue, MigrateError> {
         match self.ask_all(vec![request.clone()])?.remove(0) {
-            Frame::Error(why) => Err(refused(&request, &why)),
+            RespValue::Error(why) => Err(refused(&request, &why)),
             frame => Ok(frame),
         }
     }
 
     /// The replies to requests that may be repeated in any order. Each is repeated until it has an answer.
-    pub(crate) fn ask_all(&mut self, requests: Vec<Words>) -> Result<Vec<Frame>, MigrateError> {
+    pub(crate) fn ask_all(&mut self, requests: Vec<Words>) -> Result<Vec<RespValue>, MigrateError> {
         self.ask_in(self.database, requests)
     }
 
@@ -183,9 +184,9 @@ impl Target {
         let (mut sizes, request) = (BTreeMap::new(), words(&["DBSIZE"]));
         for database in Database::all() {
             match self.ask_in(database, vec![request.clone()])?.remove(0) {
-                Frame::Integer(keys) => sizes.extend((keys > 0).then_some((database, keys))),
-                Frame::Error(why) if is_without_databases(&why) => break,
-                Frame::Error(why) => return Err(refused(&request, &why)),
+                RespValue::Integer(keys) => sizes.extend((keys > 0).then_some((database, keys))),
+                RespValue::Error(why) if is_without_databases(&why) => break,
+                RespValue::Error(why) => return Err(refused(&request, &why)),
                 _ => return Err(unexpected()),
             }
         }
@@ -210,7 +211,7 @@ impl Target {
             // This waits for the shards to have leaders, and replaces a connection that has failed unnoticed.
             self.ask(probe.clone())?;
             match self.try_once(self.database, std::slice::from_ref(request)).as_deref() {
-                Ok([Frame::Error(why)])
+                Ok([RespValue::Error(why)])
                     if is_passing(why)
                         && why.ends_with("did not happen")
                         && !is_without_databases(why) =>
@@ -218,8 +219,8 @@ impl Target {
                     self.prepare_retry(began, why)?;
                     self.repeated += 1;
                 }
-                Ok([Frame::Error(why)]) if is_about_size(why) => return Ok(Some(why.clone())),
-                Ok([Frame::Error(why)]) => return Err(refused(request, why)),
+                Ok([RespValue::Error(why)]) if is_about_size(why) => return Ok(Some(why.clone())),
+                Ok([RespValue::Error(why)]) => return Err(refused(request, why)),
                 Ok(_) => return Ok(None),
                 Err(error) => {
                     self.link = None;
@@ -233,20 +234,20 @@ impl Target {
         &mut self,
         database: Database,
         mut requests: Vec<Words>,
-    ) -> Result<Vec<Frame>, MigrateError> {
-        let mut replies = vec![Frame::Null; requests.len()];
+    ) -> Result<Vec<RespValue>, MigrateError> {
+        let mut replies = vec![RespValue::Null; requests.len()];
         let mut places: Vec<usize> = (0..requests.len()).collect();
         let mut last_success = Instant::now();
         while !requests.is_empty() {
             let told = self.try_once(database, &requests).unwrap_or_else(|error| {
                 let address = &self.servers[0].address;
-                vec![Frame::Error(format!("TRYAGAIN {address}: {error}")); requests.len()]
+                vec![RespValue::Error(format!("TRYAGAIN {address}: {error}")); requests.len()]
             });
             let mut fault = None;
             let asked = std::mem::take(&mut places).into_iter().zip(std::mem::take(&mut requests));
             for ((place, request), reply) in asked.zip(told) {
                 match reply {
-                    Frame::Error(why) if is_passing(&why) && !is_without_databases(&why) => {
+                    RespValue::Error(why) if is_passing(&why) && !is_without_databases(&why) => {
                         fault = Some(why);
                         places.push(place);
                         requests.push(request);
@@ -280,7 +281,11 @@ impl Target {
         self.flush()
     }
 
-    fn try_once(&mut self, database: Database, requests: &[Words]) -> std::io::Result<Vec<Frame>> {
+    fn try_once(
+        &mut self,
+        database: Database,
+        requests: &[Words],
+    ) -> std::io::Result<Vec<RespValue>> {
         let link = match self.link.take() {
             Some(link) => link,
             None => self.servers[0].connect()?,
@@ -290,7 +295,7 @@ impl Target {
             return link.ask_all(requests);
         }
         let replies = match link.ask_all(&[vec!["SELECT".into(), number(database)]])?.remove(0) {
-            refusal @ Frame::Error(_) => vec![refusal; requests.len()],
+            refusal @ RespValue::Error(_) => vec![refusal; requests.len()],
             _ => link.ask_all(requests)?,
         };
         link.ask(&["SELECT", "0"])?;
@@ -329,14 +334,18 @@ impl Target {
     }
 
     /// Takes the commands off a slot's queue that its reply counts.
-    fn take_count(&mut self, slot: Slot, reply: &Frame) -> Result<Option<Oversized>, MigrateError> {
+    fn take_count(
+        &mut self,
+        slot: Slot,
+        reply: &RespValue,
+    ) -> Result<Option<Oversized>, MigrateError> {
         let (count, refusal) = match reply {
-            Frame::Integer(count) => (*count, None),
-            Frame::Array(told) => match &told[..] {
-                [Frame::Integer(count), Frame::Error(why)] => (*count, Some(why)),
+            RespValue::Integer(count) => (*count, None),
+            RespValue::Array(told) => match &told[..] {
+                [RespValue::Integer(count), RespValue::Error(why)] => (*count, Some(why)),
                 _ => return Err(unexpected()),
             },
-            Frame::Error(why) => return Err(refused(&self.queues[&slot][0].1, why)),
+            RespValue::Error(why) => return Err(refused(&self.queues[&slot][0].1, why)),
             _ => return Err(unexpected()),
         };
         let (queue, known) =
@@ -365,23 +374,25 @@ impl Target {
 }
 
 /// Connects to a node, and returns its time in microseconds.
-fn begin(server: &Server) -> std::io::Result<(Link, u64)> {
+fn begin(server: &Server) -> std::io::Result<(RespConnection, u64)> {
     let mut link = server.connect()?;
     let known = link.ask(&["COMMAND", "INFO", "import"])?;
-    if known == Frame::Array(vec![Frame::Null]) {
+    if known == RespValue::Array(vec![RespValue::Null]) {
         return Err(std::io::Error::other("it is no node of Quorate, or one of an older version"));
     }
-    let Frame::Array(time) = link.ask(&["TIME"])? else { return Err(crate::link::no_resp()) };
+    let RespValue::Array(time) = link.ask(&["TIME"])? else { return Err(crate::link::no_resp()) };
     let part = |place: usize| u64::try_from(time.get(place)?.integer()?).ok();
     let run = part(0).and_then(|seconds| seconds.checked_mul(1_000_000)?.checked_add(part(1)?));
     Ok((link, run.ok_or_else(crate::link::no_resp)?))
 }
 
 /// The reply to `SCAN` or `HSCAN`: where to go on, and what was found.
-pub(crate) fn page(reply: Frame) -> Result<(Option<Bytes>, Words), MigrateError> {
-    let Frame::Array(mut parts) = reply else { return Err(unexpected()) };
-    match (parts.pop().and_then(Frame::texts), parts.pop()) {
-        (Some(found), Some(Frame::Text(cursor))) => Ok(((cursor != "0").then_some(cursor), found)),
+pub(crate) fn page(reply: RespValue) -> Result<(Option<Bytes>, Words), MigrateError> {
+    let RespValue::Array(mut parts) = reply else { return Err(unexpected()) };
+    match (parts.pop().and_then(RespValue::texts), parts.pop()) {
+        (Some(found), Some(RespValue::Text(cursor))) => {
+            Ok(((cursor != "0").then_some(cursor), found))
+        }
         _ => Err(unexpected()),
     }
 }
