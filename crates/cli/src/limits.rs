@@ -101,7 +101,6 @@ fn node() -> Vec<Row> {
             "they wait; a read that has waited for 2 s before it begins gets `etcdserver: too many requests`";
         "the etcd keys on the disk", "what the disk has", "`--quota-backend-bytes`", "`etcdserver: mvcc: database space exceeded`";
         "the Redis keys on the disk", "what the disk has", "`--redis-quota-bytes`", "`OOM the keyspace has reached its quota`";
-        "Kafka's partitions on the disk", "what the disk has", "`--kafka-quota-bytes`", "`KAFKA_STORAGE_ERROR`";
         "a file for `--config` or `--config-file`", format!("{}, with aliases written out", bytes(FILE_BYTES_MAX)), "",
             "the node does not start";
         "lists and sections of YAML in each other", DEPTH_MAX, "", "the node does not start";
@@ -143,30 +142,8 @@ fn lab() -> Vec<Row> {
     }
 }
 
-const ELSEWHERE: &str = "
-## Shards and the other APIs
-
-The requests above are those of the etcd API. These pages have the other limits:
-
-| what | page |
-|---|---|
-| reads and writes of the etcd API with `--shards` | [etcd/shards.md](../etcd/shards.md#what-differs), and its \
-[reservations](../etcd/shards.md#contention) |
-| placement, splits and backups of shards | [operate/shards.md](../operate/shards.md#limits) |
-| Redis: keys, values, requests, transactions, replies | [redis/start.md](../redis/start.md#limits) |
-| scripts and functions | [redis/scripts.md](../redis/scripts.md#limits) |
-| streams | [redis/streams.md](../redis/streams.md#limits) |
-| bitmaps, HyperLogLog and geo | [redis/types.md](../redis/types.md#limits) |
-| messages | [redis/pubsub.md](../redis/pubsub.md#limits) |
-| the slow log and `MONITOR` | [redis/monitoring.md](../redis/monitoring.md#slowlog-and-latency) |
-| Redis users and their rules | [redis/users.md](../redis/users.md#rules) |
-| locks and rate limits | [redis/locks.md](../redis/locks.md#limits) |
-| eventual keys | [redis/eventual.md](../redis/eventual.md#limits) |
-| tasks and sagas | [services/tasks.md](../services/tasks.md#limits) |
-| imports and exports | [redis/migration.md](../redis/migration.md#limits) |
-| the service registry | [internals/registry.md](../internals/registry.md#limits) |
-| DNS and probes | [services/dns.md](../services/dns.md#limits), [services/checks.md](../services/checks.md#which-node-probes) |
-";
+/// From this heading on, the page has no number from the code, and is edited directly.
+const ELSEWHERE: &str = "\n## Shards and the other APIs\n";
 
 fn page() -> String {
     let short = format!(
@@ -177,7 +154,7 @@ fn page() -> String {
     let conditions = number(Allowance::IN_LOG.keys);
     let mut page = format!(
         "# Limits\n\n\
-         Made from the limits themselves; `QUORATE_RECORD=1 cargo test -p quorate limits` writes this page. Limits without \
+         Made from the limits themselves; `QUORATE_RECORD=1 cargo test -p quorate limits` writes this page, except its last section. Limits without \
          a flag are fixed. [reference/flags.md](flags.md) has the flags.\n\n\
          A read is long if it answers with {short}. The conditions of a transaction that writes are long if they pass \
          over more than {conditions} keys. All of them count, reached or not, and so do deleted keys that the engine \
@@ -201,7 +178,8 @@ fn page() -> String {
 #[test]
 fn the_page_of_limits_says_what_the_limits_are() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/limits.md");
-    let page = page();
+    let old = std::fs::read_to_string(&path).unwrap();
+    let page = page() + old.split_once(ELSEWHERE).expect("the page has its last section").1;
     if std::env::var_os("QUORATE_RECORD").is_some() {
         std::fs::write(&path, &page).unwrap();
     }

@@ -57,18 +57,19 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_allocator as _;
 use quorate_api_etcd::ETCD_VERSION;
+use quorate_command::advice::Adviser;
 use quorate_command::{
     counted, diagnosis, endpoints, error, is_called, is_etcdctl, numbers, output, password, print,
     print_bytes, survey, wait_for, waiting_runtime, write,
 };
-use quorate_kafka_commands::{acl, feed, group, topic};
+use quorate_kafka_commands::{KafkaAdviser, acl, feed, group, topic};
 #[cfg(feature = "lab")]
 use quorate_lab_commands::{
     ExploreArgs, HistoryArgs, LabArgs, SimulateArgs, TortureArgs, check_history, explore, lab,
     simulate, torture,
 };
 use quorate_quoting as quoting;
-use quorate_redis_commands::{eventual, migration, task};
+use quorate_redis_commands::{EventualAdviser, eventual, migration, task};
 use quorate_terminal::{complain, table};
 
 use crate::error::CliError;
@@ -78,6 +79,9 @@ use crate::without_lab::{
     AnyArgs as TortureArgs, refuse as explore, refuse as lab, refuse as check_history,
     refuse as torture, refuse as simulate,
 };
+
+/// The keyspaces that add advice to the commands about the whole cluster, in the order of their lines.
+const ADVISERS: &[&dyn Adviser] = &[&KafkaAdviser, &EventualAdviser];
 
 /// A distributed database in one binary, for the clients of etcd v3, Redis, Kafka and Consul.
 #[derive(Debug, Parser)]

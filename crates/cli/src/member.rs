@@ -14,7 +14,7 @@ use crate::output::{CallArgs, OutputArgs, WriteOut, print_json, with_header};
 use crate::quoting::{printable, shell_value, shell_word};
 use crate::table::{self, Align};
 use crate::topology::{self, Topology};
-use crate::{complain, print};
+use crate::{ADVISERS, complain, print};
 
 /// List, add, remove, move and promote the members of a cluster
 #[derive(Debug, Args)]
@@ -250,14 +250,14 @@ async fn add(client: &Client, args: &AddArgs) -> Result<(), CliError> {
     let topology = Topology::of(client).await;
     let zone =
         if topology.has_zones() { "\nThis cluster has zones: also give --zone." } else { "" };
-    let kafka = match topology.keyspaces().iter().any(|it| it.name == "kafka-coordinators") {
-        true => "\nThis cluster serves Kafka: also give --kafka.",
-        false => "",
-    };
+    let advice = ADVISERS.iter().filter_map(|adviser| {
+        topology.keyspaces().iter().find_map(|it| adviser.new_member(&it.name))
+    });
+    let advice = String::from_iter(advice.flat_map(|sentence| ["\n", sentence]));
     let said = format!(
         "{name} ({id:x}) is taken in. Start it with an empty data directory and\n  \
          --name {name} --initial-cluster-state existing --listen-peer-urls {} \\\n  \
-         --initial-advertise-peer-urls {} --initial-cluster {}{redis}{kafka}{zone}",
+         --initial-advertise-peer-urls {} --initial-cluster {}{redis}{advice}{zone}",
         shell_word(&urls),
         shell_word(&urls),
         shell_word(&listed),

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use quorate_client::proto::etcdserverpb::{Member, MemberListRequest};
 use quorate_client::proto::shards::{KeyspaceHealth, ShardHealth};
 use quorate_client::{Client, ClientError};
-use quorate_node::directory::TOPIC_PREFIX;
-use quorate_node::health::EVENTUAL_KEYSPACE;
+use quorate_command::advice::Obstacle;
 use serde_json::{Value, json};
 
+use crate::ADVISERS;
 use crate::quoting::printable;
 
 /// How many shards one line names. JSON has all.
@@ -18,12 +18,6 @@ const TOPICS_NAMED_MAX: usize = 5;
 
 const ADVICE: &str = "start the members that are down. If they are lost for good, see quorate shards recover --all; or quorate recover \
      --help if most members are";
-const EVENTUAL_ADVICE: &str = "an eventual prefix still serves if R and W members run; see quorate eventual list. If the cluster has \
-     fewer members, add or undrain some";
-const SETTLING_NOTE: &str = "note: eventual keys are served while they settle after a declaration or a change of members. No replica \
-     counts as working until each member has heard from all others, so start or remove those that are down";
-const KAFKA_ADVICE: &str =
-    "a partition needs a member that runs with --kafka: give that flag to one that has a replica";
 
 /// The health of a cluster's shards, as one node knows it.
 #[derive(Debug, Default)]
@@ -64,19 +58,13 @@ impl ShardReport {
     /// A line for each keyspace that has unavailable shards, and then what to do.
     pub(crate) fn outages(&self) -> Vec<String> {
         let mut lines = self.lines("unavailable", UNAVAILABLE);
-        let shards = || self.keyspaces.iter().flat_map(UNAVAILABLE);
-        if shards().any(|it| !it.missing.is_empty() || it.without_kafka.is_empty()) {
+        let mut shards = self.keyspaces.iter().flat_map(UNAVAILABLE);
+        if shards.any(|it| !it.missing.is_empty() || obstacles(it).all(|it| it.members.is_empty()))
+        {
             lines.push(ADVICE.into());
         }
-        if shards().any(|it| !it.without_kafka.is_empty()) {
-            lines.push(KAFKA_ADVICE.into());
-        }
-        if self
-            .keyspaces
-            .iter()
-            .any(|it| it.name == EVENTUAL_KEYSPACE && !it.unavailable.is_empty())
-        {
-            lines.push(EVENTUAL_ADVICE.into());
+        for adviser in ADVISERS {
+            lines.extend(self.keyspaces.iter().find_map(|it| adviser.outage(it)).map(String::from));
         }
         lines
     }
@@ -84,9 +72,9 @@ impl ShardReport {
     /// A line for each keyspace that has under-replicated shards.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut lines = self.lines("warning: under-replicated", UNDER_REPLICATED);
-        let eventual = self.keyspaces.iter().filter(|it| it.name == EVENTUAL_KEYSPACE);
-        if eventual.flat_map(UNDER_REPLICATED).any(|ring| ring.working_replicas == 0) {
-            lines.push(SETTLING_NOTE.into());
+        for adviser in ADVISERS {
+            let note = self.keyspaces.iter().find_map(|it| adviser.under_replication(it));
+            lines.extend(note.map(String::from));
         }
         lines
     }
@@ -109,12 +97,17 @@ impl ShardReport {
                 line += &format!(" and {} more", shards.len() - ids.len());
             }
             line += &self.cause("no working replica", shards.iter().flat_map(|it| &it.missing));
-            line += &self.cause("no Kafka API", shards.iter().flat_map(|it| &it.without_kafka));
+            for adviser in ADVISERS {
+                let found = || shards.iter().filter_map(|it| adviser.obstacle(it));
+                if let Some(Obstacle { text, .. }) = found().next() {
+                    line += &self.cause(text, found().flat_map(|it| it.members));
+                }
+            }
             printable(&line)
         };
         let affected = self.keyspaces.iter().filter(|it| !in_state(it).is_empty());
         let (topics, others): (Vec<_>, Vec<_>) =
-            affected.partition(|it| it.name.starts_with(TOPIC_PREFIX));
+            affected.partition(|it| ADVISERS.iter().any(|adviser| adviser.is_topic(&it.name)));
         let named =
             if topics.len() > TOPICS_NAMED_MAX + 1 { TOPICS_NAMED_MAX } else { topics.len() };
         let (topics, rest) = topics.split_at(named);
@@ -140,18 +133,23 @@ impl ShardReport {
     fn as_json(&self, in_state: InState) -> Value {
         let shards = self.keyspaces.iter().flat_map(|keyspace| {
             in_state(keyspace).iter().map(|shard| {
-                json!({
+                let mut fields = json!({
                     "keyspace": keyspace.name,
                     "id": shard.id,
                     "working_replicas": shard.working_replicas,
                     "wanted_replicas": shard.wanted_replicas,
                     "missing": shard.missing,
-                    "without_kafka": shard.without_kafka,
-                })
+                });
+                obstacles(shard).for_each(|it| fields[it.field] = json!(it.members));
+                fields
             })
         });
         shards.collect()
     }
+}
+
+fn obstacles(shard: &ShardHealth) -> impl Iterator<Item = Obstacle<'_>> {
+    ADVISERS.iter().filter_map(move |it| it.obstacle(shard))
 }
 
 /// A member's name, or its id if it has none.

@@ -1,6 +1,5 @@
 //! `quorate shards`: the shards of the hash keyspace, of etcd's, and of the Kafka API.
 
-mod partitions;
 mod placement;
 mod ranges;
 mod recover;
@@ -10,13 +9,14 @@ use std::os::unix::ffi::OsStringExt;
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::Client;
-use quorate_client::proto::shards::Shard;
+use quorate_client::proto::shards::{Partition, Shard};
 use serde_json::{Value, json};
 
 use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
 use crate::output::{bytes, print_json};
 use crate::print;
+use crate::quoting::printable;
 use crate::shard_health::ShardReport;
 use crate::table::Align;
 use crate::topology::{self, Topology, TopologyArgs};
@@ -159,7 +159,7 @@ fn split(SplitArgs { id, before, at, endpoints }: &SplitArgs) -> Result<(), CliE
 
 fn list(ListArgs { json, keyspace, endpoints }: &ListArgs) -> Result<(), CliError> {
     if *keyspace == Some(Keyspace::Kafka) {
-        return partitions::list(*json, endpoints);
+        return list_partitions(*json, endpoints);
     }
     let keyspace = keyspace.or(json.then_some(Keyspace::Hash));
     let (ranges, shards, topology, health) = endpoints.call(async |client| {
@@ -258,6 +258,61 @@ fn as_table(shards: &[Shard], topology: &Topology, health: &ShardReport) -> Stri
         ("state", Align::Left),
     ];
     topology.table(&header, "zones", shards.iter().map(|it| (row(it), it.members.clone())))
+}
+
+/// `quorate shards list --keyspace kafka`
+fn list_partitions(json: bool, endpoints: &EndpointArgs) -> Result<(), CliError> {
+    let (all, topology, health) = endpoints.call(async |client| {
+        Ok((client.partitions().await?, Topology::of(client).await, health_for(json, client).await))
+    })?;
+    if json {
+        return print_json(
+            all.iter().map(|it| topology.with_zones(partition_json(it), &it.members)).collect(),
+        );
+    }
+    if all.is_empty() {
+        return print("The Kafka API has no shards. For that, start all members with --kafka.\n");
+    }
+    print(&(partition_table(&all, &topology, &health) + &topology.warnings()))
+}
+
+fn partition_json(partition: &Partition) -> Value {
+    json!({
+        "id": partition.id,
+        "keyspace": partition.keyspace,
+        "partition": partition.number,
+        "leader": partition.leader,
+        "members": partition.members,
+        "leaving": partition.leaving,
+        "is_moving": partition.is_moving,
+        "is_pinned": partition.is_pinned,
+        "preferred_leader": partition.preferred_leader,
+    })
+}
+
+fn partition_table(partitions: &[Partition], topology: &Topology, health: &ShardReport) -> String {
+    let row = |it: &Partition| {
+        vec![
+            it.id.to_string(),
+            printable(&it.keyspace),
+            it.number.to_string(),
+            leader_cell(it.leader),
+            members_cell(&it.members),
+            state_cell(
+                health.state_of(it.id),
+                &[(it.is_moving, "moving"), (it.is_pinned, "pinned")],
+            ),
+        ]
+    };
+    let header = [
+        ("shard", Align::Right),
+        ("keyspace", Align::Left),
+        ("partition", Align::Right),
+        ("leader", Align::Left),
+        ("members", Align::Left),
+        ("state", Align::Left),
+    ];
+    topology.table(&header, "zones", partitions.iter().map(|it| (row(it), it.members.clone())))
 }
 
 #[cfg(test)]

@@ -7,10 +7,10 @@ use crate::error::ClientError;
 use crate::proto::shards::configure_request::Change;
 use crate::proto::shards::shards_client::ShardsClient;
 use crate::proto::shards::{
-    AddDataNodeRequest, ConfigureRequest, CreateRequest, GiveUpMemberRequest, HealthRequest,
-    KeyspaceHealth, ListRequest, MoveRequest, Partition, PartitionsRequest, PlacementRequest,
-    PlacementResponse, Range, RangesRequest, RecoverRequest, RecoverResponse, SetReplicasRequest,
-    Shard, SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse, VersionRequest,
+    AddDataNodeRequest, ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth,
+    ListRequest, MoveRequest, Partition, PartitionsRequest, PlacementRequest, PlacementResponse,
+    Range, RangesRequest, RecoverRequest, RecoverResponse, SetReplicasRequest, Shard,
+    SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse, VersionRequest,
     VersionResponse,
 };
 
@@ -38,7 +38,7 @@ impl Client {
         })
     }
 
-    /// Lists the shards of the Kafka API. There are none if no node has served it, or the node is of a version without it.
+    /// Lists the partitions of topics, and the coordinators. There are none if no node has been a broker, or the node is too old.
     pub fn partitions(&self) -> BoxFuture<'_, Result<Vec<Partition>, ClientError>> {
         Box::pin(async move {
             let list = |connection| async move {
@@ -193,16 +193,6 @@ impl Client {
                 async move { ShardsClient::new(connection).add_data_node(request).await }
             };
             Ok(self.change(call).await?.id)
-        })
-    }
-
-    /// Removes a member, also if it is down and may have the last copy of eventual keys.
-    pub fn give_up_member(&self, id: u64) -> BoxFuture<'_, Result<(), ClientError>> {
-        Box::pin(async move {
-            let call = |connection| async move {
-                ShardsClient::new(connection).give_up_member(GiveUpMemberRequest { id }).await
-            };
-            self.change(call).await.map(|_| ())
         })
     }
 

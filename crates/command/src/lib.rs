@@ -6,6 +6,7 @@
 //!
 //! Open first: [`endpoints`], [`error`], [`output`].
 
+pub mod advice;
 pub mod diagnosis;
 pub mod endpoints;
 pub mod error;

@@ -4,22 +4,20 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::Client;
-use quorate_client::proto::shards::KeyspaceHealth;
 use quorate_client::proto::shards::configure_request::Change;
-use quorate_node::health::EVENTUAL_KEYSPACE;
 use serde_json::json;
 
 use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
 use crate::member::{find, shown};
 use crate::output::{bytes, print_json};
-use crate::print;
 use crate::quoting::printable;
 use crate::topology::Topology;
+use crate::{ADVISERS, print};
 
 /// How often a drain is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long a drain waits for eventual keys before it says what may hold them up.
+/// How long a drain waits before it says what may hold it up.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
@@ -142,19 +140,17 @@ fn drain(DrainArgs { named, wait }: &DrainArgs) -> Result<(), CliError> {
         Ok(ranges.iter().any(|it| it.is_beginning || is_among(&it.members, &it.leaving))
             || client.shards().await?.iter().any(|it| is_among(&it.members, &it.leaving)))
     };
-    let has_eventual_keys = async |client: &Client| {
-        let has_keys =
-            |it: &KeyspaceHealth| it.name == EVENTUAL_KEYSPACE && !it.emptied.contains(&id);
-        Ok(client.shard_health().await?.iter().any(has_keys))
+    let waits_for = async |client: &Client| {
+        let keyspaces = client.shard_health().await?;
+        Ok(ADVISERS
+            .iter()
+            .find_map(|adviser| keyspaces.iter().find_map(|it| adviser.drain(it, id))))
     };
     let mut explain_at = Some(Instant::now() + EXPLAIN_AFTER);
     loop {
-        if named.endpoints.call(has_eventual_keys)? {
+        if let Some(why) = named.endpoints.call(waits_for)? {
             if explain_at.take_if(|at| *at <= Instant::now()).is_some() {
-                eprintln!(
-                    "note: {name} has not yet handed over its eventual keys. That needs this member and all their new homes: \
-                     start the members that are down, or remove those that are lost for good; see quorate status"
-                );
+                eprintln!("note: {name} {why}");
             }
         } else if !named.endpoints.call(has_replicas)? {
             break;

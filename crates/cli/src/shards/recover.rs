@@ -6,16 +6,15 @@ use quorate_client::proto::etcdserverpb::{Member, MemberListRequest};
 use quorate_client::proto::shards::{
     RangeRecovery, RecoverRequest, RecoverResponse, ShardRecovery,
 };
-use quorate_server::backup::{COORDINATOR_KEYSPACE, TOPIC_PREFIX};
 use serde_json::{Value, json};
 
 use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
 use crate::output::print_json;
-use crate::print;
 use crate::quoting::{self, printable};
 use crate::shard_health::name_of;
 use crate::snapshot::contents::unit;
+use crate::{ADVISERS, print};
 
 /// Let shards go on from their best replica, after their majority is lost for good
 ///
@@ -83,7 +82,7 @@ fn as_json(shard: &ShardRecovery) -> Value {
         "unapplied_entries": shard.unapplied_entries,
         "prepared_transactions": shard.prepared_transactions,
         "last_token": shard.last_token,
-        "warnings": kafka_warnings(shard),
+        "warnings": warnings(shard),
         "range": shard.range.as_ref().map(|range| json!({
             "start": BASE64_STANDARD.encode(&range.start),
             "end": BASE64_STANDARD.encode(&range.end),
@@ -106,14 +105,12 @@ fn as_text(answer: &RecoverResponse, members: &[Member], is_done: bool) -> Strin
         "writes that only the lost replicas have are lost; a transaction across shards may keep only a part of its writes"
             .into(),
     );
-    for warning in shards.iter().flat_map(|it| kafka_warnings(it)) {
+    for warning in shards.iter().flat_map(|it| warnings(it)) {
         if !lines.iter().any(|it| it == warning) {
-            lines.push((*warning).into());
+            lines.push(warning.into());
         }
     }
-    if let Some(shard) =
-        shards.iter().find(|it| it.range.is_none() && kafka_warnings(it).is_empty())
-    {
+    if let Some(shard) = shards.iter().find(|it| it.range.is_none() && warnings(it).is_empty()) {
         lines.push(format!("new fencing tokens of these shards are above {}", shard.last_token));
     }
     if shards.iter().any(|it| it.range.is_some()) {
@@ -132,23 +129,10 @@ fn as_text(answer: &RecoverResponse, members: &[Member], is_done: bool) -> Strin
     lines.iter().map(|line| printable(line) + "\n").collect()
 }
 
-/// What the recovery of a shard means for Kafka's clients.
-fn kafka_warnings(shard: &ShardRecovery) -> &'static [&'static str] {
-    const TORN: &str = "a committed Kafka transaction may stay in only some of its partitions, or without its group offsets; \
-                        compare the last records with what their producers have sent";
-    match shard.keyspace.as_str() {
-        _ if !shard.refusal.is_empty() => &[],
-        COORDINATOR_KEYSPACE => &[
-            TORN,
-            "below feature level 14, a Kafka transaction whose abort was lost may be committed where it had no marker yet",
-            "Kafka groups may go back to earlier offsets; undecided transactions are aborted, so restart transactional producers",
-        ],
-        name if name.starts_with(TOPIC_PREFIX) => &[
-            TORN,
-            "the offsets of lost Kafka records are used again, so run quorate group reset-offsets for their readers",
-        ],
-        _ => &[],
-    }
+/// What the recovery of a shard means for the clients of its API.
+fn warnings(shard: &ShardRecovery) -> Vec<&'static str> {
+    let advisers = ADVISERS.iter().filter(|_| shard.refusal.is_empty());
+    advisers.flat_map(|it| it.recovery(&shard.keyspace)).copied().collect()
 }
 
 fn describe(shard: &ShardRecovery, members: &[Member]) -> Vec<String> {

@@ -6,7 +6,10 @@ use redis::Value;
 use super::replies::{Fields, bytes, list, number, parsed};
 use super::request::Request;
 use super::{RedisClient, ServiceError};
-use crate::client::Repeat;
+use crate::client::{BoxFuture, Client, Repeat};
+use crate::error::ClientError;
+use crate::proto::shards::GiveUpMemberRequest;
+use crate::proto::shards::shards_client::ShardsClient;
 
 /// How the keys of a prefix are replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +59,18 @@ impl RedisClient {
     pub async fn eventual_prefixes(&self) -> Result<Vec<Prefix>, ServiceError> {
         let request = Request::Shared(redis::cmd("EVENTUAL.LIST"));
         self.ask(&[], request, Repeat::Harmless, |reply| list(reply, prefix)).await
+    }
+}
+
+impl Client {
+    /// Removes a member, also if it is down and may have the last copy of eventual keys.
+    pub fn give_up_member(&self, id: u64) -> BoxFuture<'_, Result<(), ClientError>> {
+        Box::pin(async move {
+            let call = |connection| async move {
+                ShardsClient::new(connection).give_up_member(GiveUpMemberRequest { id }).await
+            };
+            self.change(call).await.map(|_| ())
+        })
     }
 }
 

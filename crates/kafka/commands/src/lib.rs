@@ -5,10 +5,12 @@
 //! Open first: `brokers.rs`, [`topic`], `topic/follow.rs`.
 
 pub mod acl;
+mod advice;
 mod brokers;
 pub mod feed;
 pub mod group;
 mod rows;
 pub mod topic;
 
+pub use advice::KafkaAdviser;
 pub use brokers::is_ready;

@@ -4,7 +4,10 @@
 //!
 //! Open first: `login.rs`, [`task`], [`migration`].
 
+mod advice;
 pub mod eventual;
 mod login;
 pub mod migration;
 pub mod task;
+
+pub use advice::EventualAdviser;
