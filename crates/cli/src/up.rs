@@ -7,9 +7,9 @@
 //! **No node outlives its `up`.** The standard input of each node is a pipe from this process. The node stops when the pipe
 //! is closed, which happens however this process ends.
 //!
-//! Open first: [`layout`], [`node`].
+//! Open first: [`layout`], [`node`], [`apis`].
 
-mod kafka;
+mod apis;
 pub(crate) mod layout;
 mod node;
 mod redis;
@@ -29,7 +29,8 @@ use tokio::sync::mpsc;
 use crate::error::CliError;
 use crate::quoting::{self, shell_word};
 use crate::table::{self, Align};
-use crate::up::layout::Layout;
+use crate::up::apis::{APIS, ApiFlags, OptionalApi};
+use crate::up::layout::{Layout, Member};
 use crate::up::node::Node;
 use crate::up::roles::Roles;
 use crate::{complain, print, wait_for};
@@ -48,13 +49,7 @@ const RESTART_AFTER: Duration = Duration::from_secs(1);
 /// Run a cluster on this machine, one process a node; Ctrl-C stops it
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Node k has client port base + 10(k - 1), and its peer port is the next one.\n\
-Its Redis port is 4000 higher, and cluster clients use the next one. If one is taken, all nodes get another offset.\n\
-The Kafka ports are 9092, 9102 and so on. With another base port, --kafka serves them 6 above the client ports.\n\
-Consul's HTTP API is on the client ports, and DNS on 8600, 8610 and so on, with 8641 for the lab's 8640.\n\
-With another base port, DNS is 8 above the client ports.\n\
-Everything is under DIR: nK/data, nK/log and cluster.json. A second `up` with the same DIR goes on with the same data.\n\
-Settings of every node can be given by environment variables, such as QUORATE_LOG_LEVEL; see `quorate serve --help`."
+    after_help = apis::AFTER_HELP
 )]
 pub(crate) struct UpArgs {
     /// How many nodes [default: 5, or as many as DIR has]
@@ -74,13 +69,7 @@ pub(crate) struct UpArgs {
     shards: Option<u16>,
 
     #[command(flatten)]
-    redis: redis::RedisFlags,
-
-    #[command(flatten)]
-    kafka: kafka::KafkaFlags,
-
-    #[command(flatten)]
-    services: services::ServicesFlags,
+    apis: ApiFlags,
 
     /// Start a node again when it dies; without this flag, SIGUSR1 starts the dead nodes
     #[arg(long)]
@@ -92,14 +81,10 @@ pub(crate) fn run(args: UpArgs) -> Result<(), CliError> {
     wait_for(async {
         let mut stop = Stop::listen()?;
         let restart_requests = signal(SignalKind::user_defined1()).map_err(CliError::Runtime)?;
-        let UpArgs { nodes, dir, base_port, shards, redis, kafka, services, restart } = args;
+        let UpArgs { nodes, dir, base_port, shards, apis, restart } = args;
         let mut layout = Layout::open(&dir, nodes, base_port)?;
         layout.check_ports()?;
-        let notices =
-            [redis.apply(&mut layout)?, kafka.apply(&mut layout)?, services.apply(&mut layout)?];
-        for notice in notices.into_iter().flatten() {
-            print(&notice)?;
-        }
+        print(&apis.apply(&mut layout)?)?;
         layout.write(&dir)?;
         let binary = std::env::current_exe().map_err(|error| CliError::File {
             action: "find",
@@ -261,39 +246,31 @@ impl Cluster {
                 tokio::time::sleep(ASK_READY_EVERY).await;
             }
         }
-        self.wait_for_redis().await;
-        self.wait_for_kafka().await;
+        self.wait_for_apis().await;
         Ok(())
     }
 
-    /// The Redis keyspace is created after the first election. If it stays unavailable, the cluster still serves the etcd API.
-    async fn wait_for_redis(&self) {
-        let all_ready = async {
-            for port in
-                self.layout.members.iter().filter_map(|member| self.layout.redis_port(member))
-            {
-                while !redis::is_ready(port).await {
-                    tokio::time::sleep(ASK_READY_EVERY).await;
+    /// An API that stays unavailable is no error, because the cluster still serves the etcd API.
+    async fn wait_for_apis(&self) {
+        for api in APIS {
+            let Some(probe) = &api.probe else { continue };
+            let all_ready = async {
+                for port in self.layout.members.iter().filter_map(|it| (api.port)(&self.layout, it))
+                {
+                    while !(probe.is_ready)(port).await {
+                        tokio::time::sleep(ASK_READY_EVERY).await;
+                    }
                 }
+            };
+            if tokio::time::timeout(READY_WITHIN, all_ready).await.is_err() {
+                complain(&format!("{} does not answer yet; {}", api.listener, probe.advice));
             }
-        };
-        if tokio::time::timeout(READY_WITHIN, all_ready).await.is_err() {
-            complain("the Redis API does not answer yet; `quorate shards list` shows its shards");
         }
     }
 
-    /// A topic that is created before all nodes are brokers could get a leader that no client reaches yet.
-    async fn wait_for_kafka(&self) {
-        let all_ready = async {
-            for port in self.layout.members.iter().filter_map(|it| self.layout.kafka_port(it)) {
-                while !quorate_kafka_commands::is_ready(port).await {
-                    tokio::time::sleep(ASK_READY_EVERY).await;
-                }
-            }
-        };
-        if tokio::time::timeout(READY_WITHIN, all_ready).await.is_err() {
-            complain("the Kafka API does not answer yet; the logs of the nodes say why");
-        }
+    /// The APIs that the cluster serves, each with its port on a node.
+    fn ports(&self, member: &Member) -> impl Iterator<Item = (&'static OptionalApi, u16)> {
+        APIS.iter().filter_map(move |api| Some((api, (api.port)(&self.layout, member)?)))
     }
 
     fn late(&self, waiting: &[(usize, String)]) -> String {
@@ -318,9 +295,7 @@ impl Cluster {
             .map(|(at, (member, node))| {
                 let (pid, role) = (node.pid().to_string(), roles.of(at).to_string());
                 let mut row = vec![member.name.clone(), pid, member.client_url(), role];
-                row.extend(self.layout.redis_port(member).map(|port| port.to_string()));
-                row.extend(self.layout.kafka_port(member).map(|port| port.to_string()));
-                row.extend(self.layout.dns_port(member).map(|port| port.to_string()));
+                row.extend(self.ports(member).map(|(_, port)| port.to_string()));
                 row
             })
             .collect();
@@ -330,9 +305,8 @@ impl Cluster {
             ("client URL", Align::Left),
             ("role", Align::Left),
         ];
-        header.extend(self.layout.redis.then_some(("Redis port", Align::Right)));
-        header.extend(self.layout.kafka.then_some(("Kafka port", Align::Right)));
-        header.extend(self.layout.consul.then_some(("DNS port", Align::Right)));
+        header
+            .extend(self.ports(&self.layout.members[0]).map(|(api, _)| (api.column, Align::Right)));
         table::render(&header, &rows)
     }
 
@@ -359,20 +333,15 @@ impl Cluster {
                 restart_command()
             ),
         };
-        let redis = self
-            .layout
-            .redis_port(first)
-            .map_or_else(String::new, |port| format!("  redis-cli -p {port} set greeting hello\n"));
-        let kafka = self.layout.kafka_port(first).map_or_else(String::new, |port| {
-            format!("  echo hello | kcat -b 127.0.0.1:{port} -P -t orders\n")
-        });
-        let (registry, console) = (services::examples(&self.layout), first.client_url());
+        let examples =
+            String::from_iter(self.ports(first).map(|(api, port)| (api.examples)(first, port)));
+        let console = first.client_url();
         format!(
             "{ready} ready after {:.1} s; data and logs are in {} (nK/data, nK/log).\n\n{}\n\
              Try in another terminal:\n  \
              {quorate} put greeting hello{named}\n  {quorate} get greeting{named}\n  \
              etcdctl --endpoints {etcd} put greeting hello\n  \
-             etcdctl --endpoints {etcd} get greeting\n{redis}{kafka}{registry}{kill}\n\
+             etcdctl --endpoints {etcd} get greeting\n{examples}{kill}\n\
              Open {console}/ in a browser to see the cluster.\n\
              Ctrl-C stops all nodes. Changes from here on:\n",
             took.as_secs_f64(),

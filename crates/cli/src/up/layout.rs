@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
 use crate::quoting;
-use crate::up::services;
+use crate::up::apis::ServedApis;
 
 /// Where `up` keeps a cluster, unless told otherwise.
 pub(crate) const DEFAULT_DIR: &str = "./quorate-data";
@@ -32,21 +32,8 @@ pub(crate) struct Layout {
     base_port: u16,
     /// `--initial-cluster-token` of all nodes.
     pub(crate) token: String,
-    /// Whether the nodes serve the Redis API. A file of an earlier release does not say, and its cluster stays without.
-    #[serde(default)]
-    pub(crate) redis: bool,
-    /// `--redis-port-offset` of all nodes, once it is chosen.
-    pub(crate) redis_port_offset: Option<u16>,
-    /// Whether the nodes serve the Kafka API. A file of an earlier release does not say, and its cluster stays without.
-    #[serde(default)]
-    pub(crate) kafka: bool,
-    /// `--kafka-port-offset` of all nodes, once it is chosen.
-    pub(crate) kafka_port_offset: Option<u16>,
-    /// Whether the nodes serve the service registry. A file of an earlier release does not say, and its cluster stays without.
-    #[serde(default)]
-    pub(crate) consul: bool,
-    /// How far above its client port each node's DNS port is, once it is chosen.
-    pub(crate) dns_port_offset: Option<u16>,
+    #[serde(flatten)]
+    pub(super) apis: ServedApis,
     /// One per node, in order.
     pub(crate) members: Vec<Member>,
 }
@@ -182,12 +169,7 @@ impl Layout {
             version: VERSION,
             base_port,
             token: TOKEN.into(),
-            redis: true,
-            redis_port_offset: None,
-            kafka: base_port == DEFAULT_BASE_PORT,
-            kafka_port_offset: None,
-            consul: true,
-            dns_port_offset: None,
+            apis: ServedApis::new(base_port),
             members,
         })
     }
@@ -199,18 +181,7 @@ impl Layout {
 
     /// A node's port for plain Redis clients, if the cluster serves them. Cluster clients use the next port.
     pub(crate) fn redis_port(&self, member: &Member) -> Option<u16> {
-        member.client_port.checked_add(self.redis_port_offset.filter(|_| self.redis)?)
-    }
-
-    /// A node's port for Kafka clients, if the cluster serves them.
-    pub(crate) fn kafka_port(&self, member: &Member) -> Option<u16> {
-        member.client_port.checked_add(self.kafka_port_offset.filter(|_| self.kafka)?)
-    }
-
-    /// A node's port for DNS, if the cluster serves the registry.
-    pub(crate) fn dns_port(&self, member: &Member) -> Option<u16> {
-        let offset = self.dns_port_offset.filter(|_| self.consul)?;
-        member.client_port.checked_add(services::offset_of(member, offset))
+        member.client_port.checked_add(self.apis.redis_port_offset.filter(|_| self.apis.redis)?)
     }
 
     /// The TCP port at an offset from a node's client port, unless it is in use, or is a client, peer or Redis port of the

@@ -13,8 +13,9 @@ use tokio::net::TcpStream;
 
 use crate::error::CliError;
 use crate::quoting;
+use crate::up::apis::APIS;
 use crate::up::layout::{Layout, Member};
-use crate::up::{redis, services};
+use crate::up::redis;
 
 /// How many of its last lines a dead node is quoted with.
 const LAST_LINES: usize = 5;
@@ -181,15 +182,7 @@ fn arguments(layout: &Layout, member: &Member, cluster: &Path) -> Vec<std::ffi::
     ];
     let mut arguments = vec!["serve".into(), "--data-dir".into(), data_dir.into()];
     arguments.extend(texts.into_iter().flat_map(|(flag, value)| [flag.into(), value.into()]));
-    arguments.push(format!("--redis={}", layout.redis).into());
-    arguments.extend(
-        layout.redis_port_offset.map(|offset| format!("--redis-port-offset={offset}").into()),
-    );
-    arguments.push(format!("--kafka={}", layout.kafka).into());
-    arguments.extend(
-        layout.kafka_port_offset.map(|offset| format!("--kafka-port-offset={offset}").into()),
-    );
-    arguments.extend(services::arguments(layout, member).into_iter().map(Into::into));
+    arguments.extend(APIS.iter().flat_map(|api| (api.arguments)(layout, member)).map(Into::into));
     arguments.push("--exit-with-stdin".into());
     arguments
 }
