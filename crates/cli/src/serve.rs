@@ -331,9 +331,8 @@ impl ServeArgs {
         let mut config = Config::for_start(settings)
             .map_err(|error| {
                 let blamed = self.sources.blame(&error.to_string());
-                blamed.map_or_else(|| error.into(), CliError::Misuse)
-            })
-            .map_err(CliError::misuse)?;
+                blamed.map_or_else(|| CliError::misuse(error), CliError::Misuse)
+            })?;
         config.version = crate::version::own();
         if let Some(name) = &self.mutant {
             config.mutants = quorate_server::mutant(name).map_err(CliError::Misuse)?;
