@@ -328,11 +328,10 @@ pub(crate) struct ServeArgs {
 impl ServeArgs {
     /// Checks settings. An error names the variable or the file that is to blame.
     fn config(&self, settings: Settings) -> Result<Config, CliError> {
-        let mut config = Config::for_start(settings)
-            .map_err(|error| {
-                let blamed = self.sources.blame(&error.to_string());
-                blamed.map_or_else(|| CliError::misuse(error), CliError::Misuse)
-            })?;
+        let mut config = Config::for_start(settings).map_err(|error| {
+            let blamed = self.sources.blame(&error.to_string());
+            blamed.map_or_else(|| CliError::misuse(error), CliError::Misuse)
+        })?;
         config.version = crate::version::own();
         if let Some(name) = &self.mutant {
             config.mutants = quorate_server::mutant(name).map_err(CliError::Misuse)?;

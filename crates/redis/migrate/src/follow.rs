@@ -102,7 +102,7 @@ fn apply(
     }
 }
 
-fn next_command(input: &mut dyn BufRead) -> io::Result<crate::link::Words> {
+fn next_command(input: &mut dyn BufRead) -> io::Result<quorate_resp_client::Words> {
     read_frame(input).map(RespValue::texts)?.filter(|words| !words.is_empty()).ok_or_else(no_resp)
 }
 

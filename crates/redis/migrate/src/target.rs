@@ -380,10 +380,12 @@ fn begin(server: &Server) -> std::io::Result<(RespConnection, u64)> {
     if known == RespValue::Array(vec![RespValue::Null]) {
         return Err(std::io::Error::other("it is no node of Quorate, or one of an older version"));
     }
-    let RespValue::Array(time) = link.ask(&["TIME"])? else { return Err(crate::link::no_resp()) };
+    let RespValue::Array(time) = link.ask(&["TIME"])? else {
+        return Err(quorate_resp_client::no_resp());
+    };
     let part = |place: usize| u64::try_from(time.get(place)?.integer()?).ok();
     let run = part(0).and_then(|seconds| seconds.checked_mul(1_000_000)?.checked_add(part(1)?));
-    Ok((link, run.ok_or_else(crate::link::no_resp)?))
+    Ok((link, run.ok_or_else(quorate_resp_client::no_resp)?))
 }
 
 /// The reply to `SCAN` or `HSCAN`: where to go on, and what was found.
