@@ -25,6 +25,7 @@ pub const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// The fields of a question to another process.
 pub trait PeerCall: Message + Default + 'static {
     /// The field that marks this call, and that is always encoded. Of several marks in a question, the highest counts.
+    /// The call with 0 takes all questions without a known mark, and they need not name the cluster.
     const FIELD: u32;
 
     /// The fields of the answer.
@@ -89,16 +90,19 @@ impl PeerServices {
         assert!(self.0.insert(C::FIELD, Box::new(handler)).is_none(), "a field marks one call");
     }
 
-    /// Begins to answer a question. Returns none if the question is invalid or unknown, or does not name `cluster`.
+    /// Begins to answer a question. Returns none if the question is invalid or unknown, or is not for `cluster`.
     pub fn answer(&self, cluster: u64, question: Bytes) -> Option<BoxFuture<'static, Bytes>> {
-        QuestionHead::decode(&*question).ok().filter(|head| head.cluster == cluster)?;
+        let named = QuestionHead::decode(&*question).ok()?.cluster;
         let (mut rest, mut mark) = (&*question, None);
         while !rest.is_empty() {
             let (field, wire_type) = decode_key(&mut rest).ok()?;
             skip_field(wire_type, field, &mut rest, DecodeContext::default()).ok()?;
             mark = mark.max(self.0.contains_key(&field).then_some(field));
         }
-        let answering = self.0[&mark?](question)?;
+        if named != cluster && (named != 0 || mark.is_some()) {
+            return None;
+        }
+        let answering = self.0.get(&mark.unwrap_or(0))?(question)?;
         Some(Box::pin(async move {
             let outcome = answering.await;
             let error = outcome.as_ref().err().map_or(0, number_of);
@@ -141,21 +145,27 @@ impl LocalNode {
         let (cluster, mut question) = (self.cluster_id(), call.encode_to_vec());
         question.extend(QuestionHead { cluster }.encode_to_vec());
         let (answer, took) = self.ask_peer(address, question).await?;
-        check_head(cluster, &answer)?;
+        check_head(Some(cluster), &answer)?;
         Ok((C::Reply::decode(answer).map_err(|_| PeerError::invalid_answer())?, took))
     }
 }
 
-fn check_head(cluster: u64, answer: &[u8]) -> Result<(), PeerError> {
+/// Returns the cluster that an answer comes from.
+///
+/// # Errors
+/// If the answer is invalid, has an error, or is not from the `expected` cluster.
+pub fn check_head(expected: Option<u64>, answer: &[u8]) -> Result<u64, PeerError> {
     match AnswerHead::decode(answer).map_err(|_| PeerError::invalid_answer())? {
-        head if head.cluster != cluster => Err(PeerError::OtherCluster(head.cluster)),
-        AnswerHead { error: 0, .. } => Ok(()),
+        head if expected.is_some_and(|it| it != head.cluster) => {
+            Err(PeerError::OtherCluster(head.cluster))
+        }
+        AnswerHead { error: 0, cluster } => Ok(cluster),
         AnswerHead { error, .. } => Err(PeerError::Refused(error_of(error))),
     }
 }
 
 /// The errors that travel, each with its number, which is never used again.
-pub const ERRORS: &[(u32, Error)] = &[
+const ERRORS: &[(u32, Error)] = &[
     (1, Error::NotLeader),
     (2, Error::NoLeader),
     (3, Error::TooManyRequests),
@@ -178,12 +188,12 @@ pub const ERRORS: &[(u32, Error)] = &[
 ];
 
 /// The number of an error. Any other error travels as a timeout, because its request may have happened.
-pub fn number_of(error: &Error) -> u32 {
+fn number_of(error: &Error) -> u32 {
     ERRORS.iter().find(|(_, known)| known == error).map_or(13, |(number, _)| *number)
 }
 
 /// The error with a number.
-pub fn error_of(number: u32) -> Error {
+fn error_of(number: u32) -> Error {
     let known = ERRORS.iter().find(|(known, _)| *known == number);
     known.map_or(Error::TimedOut, |(_, error)| error.clone())
 }

@@ -49,9 +49,8 @@ pub mod spans;
 pub mod store_readers;
 pub mod subscription;
 pub mod users;
-pub mod version;
-pub mod vitals;
 pub mod watch_server;
 
 pub use quorate_duties::boxed;
+pub use quorate_members::{version, vitals};
 pub use quorate_runtime::tasks;

@@ -11,16 +11,23 @@ use std::time::Duration;
 
 use quorate_kv::request::Revision;
 
-use crate::config::AutoCompaction;
-
-/// How often what is beyond so many revisions is let go.
+/// The interval between compactions by revisions.
 const REVISIONS_EVERY: Duration = Duration::from_secs(5 * 60);
-/// How often what is older than a longer period is let go.
+/// The longest interval between compactions by period.
 const PERIOD_EVERY_MAX: Duration = Duration::from_secs(3600);
 /// How often the revision is noted between two compactions.
 const NOTES: u32 = 10;
 
-/// Decides when to compact. Times are counted from whenever one likes.
+/// How much history is kept when it is compacted automatically.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AutoCompaction {
+    /// So many revisions.
+    Revisions(u64),
+    /// What was written in this time.
+    Period(Duration),
+}
+
+/// Decides when to compact. Times may have any origin.
 #[derive(Debug)]
 pub(crate) struct Compactor {
     how: AutoCompaction,
@@ -43,7 +50,7 @@ impl Compactor {
 
     /// The node has this revision now, and its last compaction was at `compacted`: -1 if there was none. Returns the
     /// revision to compact to, if the node leads and there is one.
-    pub(crate) fn look(
+    pub(crate) fn tick(
         &mut self,
         now: Duration,
         revision: Revision,
@@ -76,7 +83,7 @@ impl Compactor {
         target.filter(|target| leads && *target > compacted.max(Revision(0)))
     }
 
-    /// What [`Compactor::look`] returned is compacted. Until it is, it is tried again when something may be due next.
+    /// What [`Compactor::tick`] returned is compacted. Until it is, it is tried again when something may be due next.
     pub(crate) fn done(&mut self, now: Duration) {
         self.last = now;
     }
@@ -102,7 +109,7 @@ mod tests {
         let mut made = Vec::new();
         for minute in 0..=upto {
             let now = minutes(minute);
-            if let Some(target) = compactor.look(now, Revision(minute + 1), compacted, true) {
+            if let Some(target) = compactor.tick(now, Revision(minute + 1), compacted, true) {
                 compactor.done(now);
                 compacted = target;
                 made.push((minute, target.0));
@@ -136,31 +143,31 @@ mod tests {
     fn one_that_follows_notes_but_does_not_compact_until_it_leads() {
         let mut compactor = Compactor::new(AutoCompaction::Period(10 * MINUTE), Duration::ZERO);
         for minute in 0..15 {
-            assert_eq!(compactor.look(minutes(minute), Revision(minute), NEVER, false), None);
+            assert_eq!(compactor.tick(minutes(minute), Revision(minute), NEVER, false), None);
         }
-        assert_eq!(compactor.look(minutes(15), Revision(15), NEVER, true), Some(Revision(5)));
+        assert_eq!(compactor.tick(minutes(15), Revision(15), NEVER, true), Some(Revision(5)));
     }
 
     #[test]
     fn nothing_is_compacted_twice() {
         let mut compactor = Compactor::new(AutoCompaction::Revisions(5), Duration::ZERO);
-        let mut look = |minute, revision, compacted| {
-            compactor.look(minutes(minute), Revision(revision), Revision(compacted), true)
+        let mut tick = |minute, revision, compacted| {
+            compactor.tick(minutes(minute), Revision(revision), Revision(compacted), true)
         };
-        assert_eq!(look(5, 20, -1), Some(Revision(15)));
-        assert_eq!(look(10, 20, 15), None);
-        assert_eq!(look(15, 21, 15), Some(Revision(16)));
+        assert_eq!(tick(5, 20, -1), Some(Revision(15)));
+        assert_eq!(tick(10, 20, 15), None);
+        assert_eq!(tick(15, 21, 15), Some(Revision(16)));
     }
 
     #[test]
     fn a_compaction_that_failed_is_tried_again_before_the_next_is_due() {
         let mut compactor = Compactor::new(AutoCompaction::Period(10 * MINUTE), Duration::ZERO);
         for minute in 0..10 {
-            assert_eq!(compactor.look(minutes(minute), Revision(9), NEVER, true), None);
+            assert_eq!(compactor.tick(minutes(minute), Revision(9), NEVER, true), None);
         }
-        assert_eq!(compactor.look(minutes(10), Revision(9), NEVER, true), Some(Revision(9)));
-        assert_eq!(compactor.look(minutes(11), Revision(9), NEVER, true), Some(Revision(9)));
+        assert_eq!(compactor.tick(minutes(10), Revision(9), NEVER, true), Some(Revision(9)));
+        assert_eq!(compactor.tick(minutes(11), Revision(9), NEVER, true), Some(Revision(9)));
         compactor.done(minutes(11));
-        assert_eq!(compactor.look(minutes(12), Revision(9), NEVER, true), None);
+        assert_eq!(compactor.tick(minutes(12), Revision(9), NEVER, true), None);
     }
 }

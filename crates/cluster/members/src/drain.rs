@@ -1,10 +1,10 @@
-//! Runs a [planned stop](quorate_node::drain) in all event loops.
+//! Runs a [planned stop](quorate_multiraft::host::drain) in all event loops.
 
 use std::time::Duration;
 
 use quorate_duties::LocalNode;
-use quorate_node::drain::Remaining;
-use quorate_node::event_loops::Drain;
+use quorate_duties::event_loops::Drain;
+use quorate_multiraft::host::drain::Remaining;
 use tracing::warn;
 
 /// The longest that a stopping node waits for its peers.
@@ -13,7 +13,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 
 /// Returns when other nodes need nothing more from this one and `are_clients_gone` says so, or when the time is up. The peers
 /// are reminded of the stop until then.
-pub(crate) async fn run(node: &LocalNode, mut are_clients_gone: impl FnMut() -> bool) {
+pub async fn run(node: &LocalNode, mut are_clients_gone: impl FnMut() -> bool) {
     let mut remaining = Remaining::default();
     let drained = async {
         loop {
@@ -21,10 +21,10 @@ pub(crate) async fn run(node: &LocalNode, mut are_clients_gone: impl FnMut() -> 
             if remaining.is_empty() && are_clients_gone() {
                 return;
             }
-            tokio::time::sleep(CHECK_EVERY).await;
+            node.sleep(CHECK_EVERY).await;
         }
     };
-    if tokio::time::timeout(DRAIN_WITHIN, drained).await.is_err() {
+    if node.timeout(DRAIN_WITHIN, drained).await.is_none() {
         warn!(
             groups_led = remaining.led.len(),
             peers_waiting = remaining.peers.len(),

@@ -1,13 +1,11 @@
 //! Log lines while a node waits for the other founding members of a new cluster.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_node::service::{Member, Members};
+use quorate_duties::service::{Member, Members};
 use quorate_quoting::shell_word;
 use tracing::{info, warn};
-
-use crate::config::HttpUrl;
 
 /// Nodes that are started together hear each other within this time, and nothing is said.
 const SAY_AFTER: Duration = Duration::from_secs(2);
@@ -17,17 +15,17 @@ const SAY_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct Waiting {
     awaited: Vec<NodeId>,
-    say_at: Instant,
+    say_at: Duration,
     was_said: bool,
 }
 
 impl Waiting {
-    pub(crate) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Duration) -> Self {
         Waiting { awaited: Vec::new(), say_at: now + SAY_AFTER, was_said: false }
     }
 
-    /// Looks at whom the node waits for. Returns what is to be said now, if anything.
-    fn look(&mut self, awaited: &[NodeId], now: Instant) -> Option<Say> {
+    /// Notes the members that the node waits for. Returns what is to be said now, if anything.
+    fn tick(&mut self, awaited: &[NodeId], now: Duration) -> Option<Say> {
         if awaited.is_empty() {
             self.awaited.clear();
             return std::mem::take(&mut self.was_said).then_some(Say::Over);
@@ -44,8 +42,8 @@ impl Waiting {
 
     /// Logs from time to time which members the node waits for, and when the wait is over. Returns whether it has logged now that
     /// the node waits.
-    pub(crate) fn tell(&mut self, awaited: &[NodeId], members: &[Member]) -> bool {
-        let say = self.look(awaited, Instant::now());
+    pub(crate) fn tell(&mut self, awaited: &[NodeId], members: &[Member], now: Duration) -> bool {
+        let say = self.tick(awaited, now);
         match say {
             None => {}
             Some(Say::Over) => info!("every founding member was heard"),
@@ -61,7 +59,7 @@ impl Waiting {
 }
 
 /// Warns that the other members have already begun a cluster without this new node, and says how to join it.
-pub(crate) fn tell_of_other_cluster(name: &str, peer_url: &HttpUrl, roll: &Members) {
+pub(crate) fn tell_of_other_cluster(name: &str, peer_url: &str, roll: &Members) {
     let own_url = peer_url.to_string();
     let is_member = roll.members.iter().any(|member| member.info.peer_urls.contains(&own_url));
     let first = if is_member {
@@ -108,23 +106,23 @@ mod tests {
 
     #[test]
     fn who_is_awaited_is_said_after_a_while_and_again_when_that_changes_and_so_is_the_end() {
-        let began = Instant::now();
+        let began = Duration::ZERO;
         let mut waiting = Waiting::new(began);
         let (two, one) = ([NodeId(2), NodeId(3)], [NodeId(3)]);
-        assert_eq!(waiting.look(&two, began), None, "they may be there at any moment");
-        assert_eq!(waiting.look(&two, began + SAY_AFTER), Some(Say::Waits));
-        assert_eq!(waiting.look(&two, began + SAY_AFTER), None, "it was said");
-        assert_eq!(waiting.look(&one, began + SAY_AFTER), Some(Say::Waits));
-        assert_eq!(waiting.look(&one, began + SAY_AFTER + SAY_EVERY), Some(Say::Waits));
-        assert_eq!(waiting.look(&[], began + SAY_AFTER + SAY_EVERY), Some(Say::Over));
-        assert_eq!(waiting.look(&[], began + SAY_AFTER + SAY_EVERY), None);
+        assert_eq!(waiting.tick(&two, began), None, "they may be there at any moment");
+        assert_eq!(waiting.tick(&two, began + SAY_AFTER), Some(Say::Waits));
+        assert_eq!(waiting.tick(&two, began + SAY_AFTER), None, "it was said");
+        assert_eq!(waiting.tick(&one, began + SAY_AFTER), Some(Say::Waits));
+        assert_eq!(waiting.tick(&one, began + SAY_AFTER + SAY_EVERY), Some(Say::Waits));
+        assert_eq!(waiting.tick(&[], began + SAY_AFTER + SAY_EVERY), Some(Say::Over));
+        assert_eq!(waiting.tick(&[], began + SAY_AFTER + SAY_EVERY), None);
     }
 
     #[test]
     fn what_is_over_before_it_was_said_is_not_mentioned() {
-        let began = Instant::now();
+        let began = Duration::ZERO;
         let mut waiting = Waiting::new(began);
-        assert_eq!(waiting.look(&[NodeId(2)], began), None);
-        assert_eq!(waiting.look(&[], began + SAY_AFTER), None);
+        assert_eq!(waiting.tick(&[NodeId(2)], began), None);
+        assert_eq!(waiting.tick(&[], began + SAY_AFTER), None);
     }
 }

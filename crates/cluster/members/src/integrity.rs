@@ -3,60 +3,47 @@
 //! | part | finds |
 //! |---|---|
 //! | a replica's own reads | a wrong checksum in a block that a request or a merge needs |
-//! | [`scrub`] | a wrong checksum anywhere in a file |
-//! | [`comparison`] | a replica of a shard whose files are sound, and hold other data than the others |
+//! | `scrub` | a wrong checksum anywhere in a file |
+//! | `comparison` | a replica of root or of a shard whose files are sound, and hold other data than the others |
 //!
 //! A damaged replica fetches a snapshot by itself. This file only reports that: in the log, in metrics, and with an alarm.
 
 mod comparison;
-pub(crate) mod digests;
+mod digests;
 mod scrub;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_core::GroupId;
-use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::vitals::Vitals;
-use quorate_node::care::Damage;
-use quorate_node::error::Error;
-use quorate_node::service::Alarm;
-use quorate_runtime::tasks;
+use quorate_duties::LocalNode;
+use quorate_duties::service::Alarm;
+use quorate_multiraft::care::Damage;
+use quorate_root::error::Error;
 use tracing::{error, info};
 
-use crate::membership::MembershipService;
-use crate::own_alarm::OwnAlarm;
+use crate::LocalMember;
+use crate::vitals::Vitals;
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// For how long the alarm stays after a repair. A small replica is repaired before any monitor has asked.
 const ALARM_LASTS: Duration = Duration::from_secs(30);
 
-/// Starts the tasks. Files are scrubbed and replicas compared with a pause of `period`, if there is one.
-pub(crate) fn start(
-    period: Option<Duration>,
-    client: &NodeClient,
-    membership: &MembershipService,
-    vitals: &Vitals,
-) {
-    tasks::spawn("damage report", report(client.clone(), vitals.clone()));
-    tasks::spawn(
-        "damage alarm",
-        keep_alarm(OwnAlarm::new(membership, Alarm::Damaged), vitals.clone()),
-    );
-    tasks::spawn(
-        "replica comparison",
-        comparison::run(period, client.clone(), membership.clone(), vitals.clone()),
-    );
+/// Starts the reports, and scrubs files with a pause of `period` if there is one. [`LocalMember::start`] starts the comparisons.
+pub fn start(local: &LocalMember, period: Option<Duration>) {
+    let LocalMember { node, vitals, .. } = local;
+    node.spawn("damage report", report(node.clone(), vitals.clone()));
+    node.spawn("damage alarm", keep_alarm(local.clone()));
     if let Some(period) = period {
-        tasks::spawn("scrub", scrub::run(period, client.clone(), vitals.clone()));
+        node.spawn("scrub", scrub::run(period, local.clone()));
     }
 }
 
 /// Logs and counts what the replicas have found. Ends when the node has stopped.
-async fn report(client: NodeClient, vitals: Vitals) -> Result<(), Error> {
+async fn report(node: LocalNode, vitals: Vitals) -> Result<(), Error> {
     let mut known: BTreeMap<GroupId, Damage> = BTreeMap::new();
     loop {
-        let replicas = client.replicas().await?;
+        let replicas = node.replicas().await?;
         vitals.integrity.send_modify(|integrity| {
             let is_here = |group: &GroupId| replicas.iter().any(|it| it.info.group == *group);
             integrity.irreplaceable.retain(is_here);
@@ -78,27 +65,31 @@ async fn report(client: NodeClient, vitals: Vitals) -> Result<(), Error> {
             }
             integrity.unusable = known.iter().filter(|(_, it)| !it.is_repaired).map(|(group, _)| *group).collect();
         });
-        tokio::time::sleep(CHECK_EVERY).await;
+        node.sleep(CHECK_EVERY).await;
     }
 }
 
 /// An alarm that is cleared by hand comes back only while a replica is damaged.
-async fn keep_alarm(alarm: OwnAlarm, vitals: Vitals) {
-    let (mut reported, mut damaged_at) = (0, None::<Instant>);
+async fn keep_alarm(local: LocalMember) {
+    let LocalMember { node, vitals, .. } = &local;
+    let (mut reported, mut damaged_at) = (0, None::<Duration>);
     loop {
         let (found, is_damaged) = {
             let integrity = vitals.integrity.borrow();
             (integrity.damage_found, integrity.damaged() > 0)
         };
-        let is_raised = alarm.is_raised().await;
+        let is_raised = local.has_alarm(Alarm::Damaged).await;
         if is_damaged || found > reported {
-            if is_raised == Some(true) || (is_raised == Some(false) && alarm.set(true).await) {
-                (reported, damaged_at) = (found, Some(Instant::now()));
+            if is_raised == Some(true)
+                || (is_raised == Some(false) && local.set_alarm(Alarm::Damaged, true).await)
+            {
+                (reported, damaged_at) = (found, Some(node.uptime()));
             }
-        } else if is_raised == Some(true) && damaged_at.is_none_or(|at| at.elapsed() >= ALARM_LASTS)
+        } else if is_raised == Some(true)
+            && damaged_at.is_none_or(|at| node.uptime() - at >= ALARM_LASTS)
         {
-            alarm.set(false).await;
+            local.set_alarm(Alarm::Damaged, false).await;
         }
-        tokio::time::sleep(CHECK_EVERY).await;
+        node.sleep(CHECK_EVERY).await;
     }
 }

@@ -1,13 +1,13 @@
 //! Log lines about the leader and the other members: which member leads, whether there is a leader, and which members do not
 //! answer.
 //!
-//! [`crate::maintenance`] calls [`LeaderLog::tell`] a few times a second. Only that function reads a clock.
+//! [`crate::maintenance`] calls [`LeaderLog::tell`] a few times a second.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_node::service::{Member, Status};
+use quorate_duties::service::{Member, Status};
 use tracing::{info, warn};
 
 use crate::founding;
@@ -22,10 +22,10 @@ const MISSING_AGAIN_AFTER: Duration = Duration::from_secs(60);
 const CHANGES_PER_MINUTE: u32 = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// What the node knows at one look.
+/// What the node knows at one tick.
 #[derive(Clone, Copy, Debug)]
-struct Look<'a> {
-    now: Instant,
+struct Observed<'a> {
+    now: Duration,
     /// The leader and its term.
     leader: Option<(NodeId, u64)>,
     /// Whether the node takes no part yet, for a reason that is said elsewhere.
@@ -65,7 +65,7 @@ enum Notice {
 #[derive(Debug)]
 struct Heard {
     bytes: u64,
-    at: Instant,
+    at: Duration,
     is_said_silent: bool,
 }
 
@@ -78,17 +78,17 @@ pub(crate) struct LeaderLog {
     said: Option<(NodeId, u64)>,
     /// The last leader that was said.
     previous: Option<NodeId>,
-    /// The leader at the last look, and since when it is that.
+    /// The leader at the last tick, and since when it is that.
     leader: Option<NodeId>,
-    since: Instant,
-    missing_said_at: Option<Instant>,
+    since: Duration,
+    missing_said_at: Option<Duration>,
     /// When the minute began in which changes are counted, and how many were said since.
-    minute: (Instant, u32),
+    minute: (Duration, u32),
     heard: BTreeMap<NodeId, Heard>,
 }
 
 impl LeaderLog {
-    pub(crate) fn new(me: NodeId, election_timeout: Duration, now: Instant) -> Self {
+    pub(crate) fn new(me: NodeId, election_timeout: Duration, now: Duration) -> Self {
         LeaderLog {
             me,
             silent_after: SILENT_AFTER_MIN.max(election_timeout * SILENT_AFTER_ELECTIONS),
@@ -103,16 +103,22 @@ impl LeaderLog {
     }
 
     /// Says what is new.
-    pub(crate) fn tell(&mut self, status: &Status, members: &[Member], received: &[(NodeId, u64)]) {
+    pub(crate) fn tell(
+        &mut self,
+        status: &Status,
+        members: &[Member],
+        received: &[(NodeId, u64)],
+        now: Duration,
+    ) {
         let name = |node| founding::name(node, members);
-        let look = Look {
-            now: Instant::now(),
+        let tick = Observed {
+            now,
             leader: status.leader.map(|leader| (leader, status.term)),
             is_waiting: !status.awaited.is_empty() || status.awaits_readmission(),
             members,
             received,
         };
-        for line in self.look(look) {
+        for line in self.tick(tick) {
             match line {
                 Notice::Found { leader, term, previous } => {
                     let previous = previous.map(name);
@@ -151,24 +157,24 @@ impl LeaderLog {
         }
     }
 
-    fn look(&mut self, look: Look<'_>) -> Vec<Notice> {
-        let leader = look.leader.map(|(leader, _)| leader);
+    fn tick(&mut self, tick: Observed<'_>) -> Vec<Notice> {
+        let leader = tick.leader.map(|(leader, _)| leader);
         // A node that takes no part yet misses no leader.
-        if self.leader != leader || look.is_waiting {
-            (self.leader, self.since, self.missing_said_at) = (leader, look.now, None);
+        if self.leader != leader || tick.is_waiting {
+            (self.leader, self.since, self.missing_said_at) = (leader, tick.now, None);
         }
-        let mut lines: Vec<Notice> = self.leader_line(&look).into_iter().collect();
-        lines.extend(self.hear(&look));
-        let lasts = look.now - self.since;
+        let mut lines: Vec<Notice> = self.leader_line(&tick).into_iter().collect();
+        lines.extend(self.hear(&tick));
+        let lasts = tick.now - self.since;
         if lasts < self.silent_after {
             return lines;
         }
-        if leader.is_none() && !look.is_waiting {
-            lines.extend(self.missing_line(&look, lasts));
+        if leader.is_none() && !tick.is_waiting {
+            lines.extend(self.missing_line(&tick, lasts));
         } else if leader == Some(self.me) {
             let silent_after = self.silent_after;
             for (member, heard) in &mut self.heard {
-                if look.now - heard.at >= silent_after && !heard.is_said_silent {
+                if tick.now - heard.at >= silent_after && !heard.is_said_silent {
                     heard.is_said_silent = true;
                     lines.push(Notice::Silent { member: *member });
                 }
@@ -178,19 +184,19 @@ impl LeaderLog {
     }
 
     /// Says who leads, if another one was said last.
-    fn leader_line(&mut self, look: &Look<'_>) -> Option<Notice> {
-        if look.leader == self.said {
+    fn leader_line(&mut self, tick: &Observed<'_>) -> Option<Notice> {
+        if tick.leader == self.said {
             return None;
         }
-        if look.now - self.minute.0 >= MINUTE {
-            self.minute = (look.now, 0);
+        if tick.now - self.minute.0 >= MINUTE {
+            self.minute = (tick.now, 0);
         }
         if self.minute.1 == CHANGES_PER_MINUTE {
             return None;
         }
         self.minute.1 += 1;
-        self.said = look.leader;
-        match look.leader {
+        self.said = tick.leader;
+        match tick.leader {
             Some((leader, term)) => {
                 let previous = self.previous.replace(leader);
                 Some(Notice::Found { leader, term, previous })
@@ -199,35 +205,35 @@ impl LeaderLog {
         }
     }
 
-    fn missing_line(&mut self, look: &Look<'_>, lasts: Duration) -> Option<Notice> {
+    fn missing_line(&mut self, tick: &Observed<'_>, lasts: Duration) -> Option<Notice> {
         let is_repeated =
-            self.missing_said_at.is_some_and(|at| look.now - at < MISSING_AGAIN_AFTER);
+            self.missing_said_at.is_some_and(|at| tick.now - at < MISSING_AGAIN_AFTER);
         if is_repeated {
             return None;
         }
-        self.missing_said_at = Some(look.now);
+        self.missing_said_at = Some(tick.now);
         let is_silent = |member: &&Member| {
             let heard = self.heard.get(&member.node);
             !member.is_learner
-                && heard.is_some_and(|heard| look.now - heard.at >= self.silent_after)
+                && heard.is_some_and(|heard| tick.now - heard.at >= self.silent_after)
         };
-        let silent = look.members.iter().filter(is_silent).map(|member| member.node).collect();
+        let silent = tick.members.iter().filter(is_silent).map(|member| member.node).collect();
         Some(Notice::Missing { lasts, silent })
     }
 
-    /// Notes who was heard since the last look. Returns what is to be said of those that had been silent.
-    fn hear(&mut self, look: &Look<'_>) -> Vec<Notice> {
-        let peers: Vec<NodeId> = look.members.iter().map(|member| member.node).collect();
+    /// Notes who was heard since the last tick. Returns what is to be said of those that had been silent.
+    fn hear(&mut self, tick: &Observed<'_>) -> Vec<Notice> {
+        let peers: Vec<NodeId> = tick.members.iter().map(|member| member.node).collect();
         self.heard.retain(|node, _| peers.contains(node));
         // Who takes part is known from the start, unless a leader has just taken a member in.
-        let at = if look.leader.is_some() { look.now } else { self.since };
+        let at = if tick.leader.is_some() { tick.now } else { self.since };
         for peer in peers.into_iter().filter(|peer| *peer != self.me) {
             self.heard.entry(peer).or_insert(Heard { bytes: 0, at, is_said_silent: false });
         }
         let mut lines = Vec::new();
-        for (member, bytes) in look.received {
+        for (member, bytes) in tick.received {
             if let Some(heard) = self.heard.get_mut(member).filter(|heard| heard.bytes != *bytes) {
-                (heard.bytes, heard.at) = (*bytes, look.now);
+                (heard.bytes, heard.at) = (*bytes, tick.now);
                 if std::mem::take(&mut heard.is_said_silent) {
                     lines.push(Notice::Answers { member: *member });
                 }
@@ -239,7 +245,7 @@ impl LeaderLog {
 
 #[cfg(test)]
 mod tests {
-    use quorate_node::members::MemberInfo;
+    use quorate_root::members::MemberInfo;
 
     use super::*;
 
@@ -247,11 +253,11 @@ mod tests {
     const OTHER: NodeId = NodeId(2);
     const THIRD: NodeId = NodeId(3);
 
-    /// A node of three that looks once a second.
+    /// A node of three that ticks once a second.
     struct Node {
         log: LeaderLog,
         members: Vec<Member>,
-        now: Instant,
+        now: Duration,
         is_waiting: bool,
         received: [(NodeId, u64); 2],
     }
@@ -259,7 +265,7 @@ mod tests {
     impl Node {
         fn new() -> Self {
             let member = |node| Member { node, is_learner: false, info: MemberInfo::default() };
-            let now = Instant::now();
+            let now = Duration::ZERO;
             Node {
                 log: LeaderLog::new(ME, Duration::from_secs(1), now),
                 members: [ME, OTHER, THIRD].map(member).into(),
@@ -269,8 +275,8 @@ mod tests {
             }
         }
 
-        /// Looks for so many seconds, while `heard` speak and this one leads. Returns what is said, and in which second.
-        fn look(
+        /// Ticks for so many seconds, while `heard` speak and this one leads. Returns what is said, and in which second.
+        fn tick(
             &mut self,
             seconds: u32,
             leader: Option<u64>,
@@ -283,7 +289,7 @@ mod tests {
                 {
                     *bytes += 100;
                 }
-                let lines = self.log.look(Look {
+                let lines = self.log.tick(Observed {
                     now: self.now,
                     leader: leader.map(|leader| (NodeId(leader), 7)),
                     is_waiting: self.is_waiting,
@@ -300,10 +306,10 @@ mod tests {
     fn a_leader_that_is_found_lost_and_replaced_is_said_once_each() {
         let mut node = Node::new();
         let found = |leader, previous| [(1, Notice::Found { leader, term: 7, previous })];
-        assert_eq!(node.look(100, Some(2), &[OTHER]), found(OTHER, None));
-        assert_eq!(node.look(2, None, &[THIRD]), [(1, Notice::Lost { leader: OTHER })]);
-        assert_eq!(node.look(100, Some(3), &[THIRD]), found(THIRD, Some(OTHER)));
-        assert_eq!(node.look(2, Some(1), &[THIRD]), found(ME, Some(THIRD)));
+        assert_eq!(node.tick(100, Some(2), &[OTHER]), found(OTHER, None));
+        assert_eq!(node.tick(2, None, &[THIRD]), [(1, Notice::Lost { leader: OTHER })]);
+        assert_eq!(node.tick(100, Some(3), &[THIRD]), found(THIRD, Some(OTHER)));
+        assert_eq!(node.tick(2, Some(1), &[THIRD]), found(ME, Some(THIRD)));
     }
 
     #[test]
@@ -313,9 +319,9 @@ mod tests {
             lasts: Duration::from_secs(seconds),
             silent: silent.into(),
         };
-        let said = node.look(70, None, &[OTHER]);
+        let said = node.tick(70, None, &[OTHER]);
         assert_eq!(said, [(3, missing(3, &[THIRD])), (63, missing(63, &[THIRD]))]);
-        let said = node.look(60, None, &[]);
+        let said = node.tick(60, None, &[]);
         assert_eq!(said, [(53, missing(123, &[OTHER, THIRD]))]);
     }
 
@@ -323,19 +329,19 @@ mod tests {
     fn a_new_node_misses_no_leader_before_it_takes_part() {
         let mut node = Node::new();
         node.is_waiting = true;
-        assert_eq!(node.look(100, None, &[]), []);
+        assert_eq!(node.tick(100, None, &[]), []);
         node.is_waiting = false;
         let found = Notice::Found { leader: OTHER, term: 7, previous: None };
-        assert_eq!(node.look(2, None, &[OTHER, THIRD]), []);
-        assert_eq!(node.look(2, Some(2), &[OTHER, THIRD]), [(1, found)]);
+        assert_eq!(node.tick(2, None, &[OTHER, THIRD]), []);
+        assert_eq!(node.tick(2, Some(2), &[OTHER, THIRD]), [(1, found)]);
     }
 
     #[test]
     fn a_leader_says_which_member_does_not_answer_and_when_it_does_again() {
         let mut node = Node::new();
-        node.look(10, Some(1), &[OTHER, THIRD]);
-        assert_eq!(node.look(100, Some(1), &[OTHER]), [(3, Notice::Silent { member: THIRD })]);
-        let said = node.look(100, Some(1), &[OTHER, THIRD]);
+        node.tick(10, Some(1), &[OTHER, THIRD]);
+        assert_eq!(node.tick(100, Some(1), &[OTHER]), [(3, Notice::Silent { member: THIRD })]);
+        let said = node.tick(100, Some(1), &[OTHER, THIRD]);
         assert_eq!(said, [(1, Notice::Answers { member: THIRD })]);
     }
 
@@ -344,11 +350,11 @@ mod tests {
         let mut node = Node::new();
         let mut said = Vec::new();
         for _ in 0..50 {
-            said.extend(node.look(1, Some(2), &[]));
-            said.extend(node.look(1, None, &[]));
+            said.extend(node.tick(1, Some(2), &[]));
+            said.extend(node.tick(1, None, &[]));
         }
         assert!(said.len() <= 2 * CHANGES_PER_MINUTE as usize, "{} lines", said.len());
-        let last = node.look(60, Some(3), &[OTHER, THIRD]);
+        let last = node.tick(60, Some(3), &[OTHER, THIRD]);
         let found = Notice::Found { leader: THIRD, term: 7, previous: Some(OTHER) };
         assert_eq!(last.last().map(|(_, line)| line), Some(&found));
     }

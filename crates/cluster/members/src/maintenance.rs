@@ -1,176 +1,92 @@
-//! The background tasks of a node.
+//! Keeps the cluster's record of this node up to date.
 //!
-//! Each node announces its name and URLs, raises and clears its own alarms, measures the round-trip time to the others, logs
-//! which member leads, lets leases expire, and finds out when it was removed from the cluster. The leader also gives new
-//! members their votes, compacts the history, and compares the members' data.
+//! Each node announces its name and URLs, raises and clears its own alarms, logs which member leads, lets leases expire, and
+//! finds out when it was removed from the cluster. The leader also gives new members their votes, and compacts the history.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_duties::service::{Alarm, Member, MemberChange, Members, Status};
+use quorate_duties::{BoxFuture, until};
+use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
-use quorate_node::error::Error;
-use quorate_node::levels::KEYSPACES;
-use quorate_node::service::{Alarm, Member, MemberChange, Status};
-use quorate_runtime::Metrics;
-use quorate_tls::LogThrottle;
+use quorate_kv::request::{Command, CompactRequest};
+use quorate_root::error::Error;
+use quorate_root::levels::KEYSPACES;
 use tracing::{info, warn};
 
-use crate::address_check::{AddressCheck, Whereabouts};
-use crate::compactor::Compactor;
-use crate::config::{AutoCompaction, HttpUrl};
-use crate::corruption_check::CorruptionCheck;
+use crate::calls::{ListMembers, read_member_list};
+use crate::compactor::{AutoCompaction, Compactor};
 use crate::founding::{self, Waiting};
 use crate::leader_log::LeaderLog;
-use crate::membership::MembershipService;
-use crate::peer_rpc::{self, PeerRequest};
+use crate::recent_lines::is_news;
+use crate::{LocalMember, known_members};
 
-/// How often there may be something to see to.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How often a node that has just started looks, until the others know where clients reach it: they may list the members at
-/// once.
-const LOOK_AT_FIRST_EVERY: Duration = Duration::from_millis(20);
-/// How long it does.
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+/// The interval until the node has introduced itself, because clients may list the members right after a start.
+const CHECK_AT_FIRST_EVERY: Duration = Duration::from_millis(20);
+/// The longest time with that short interval.
 const STARTS_WITHIN: Duration = Duration::from_secs(10);
 /// How long a new node waits for the answer when it asks another one for its cluster.
 const CLUSTER_ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// How often leases may end.
 pub const TICK_EVERY: Duration = Duration::from_millis(250);
-/// How often the round-trip time to the other members is measured.
-const MEASURE_EVERY: Duration = Duration::from_secs(10);
-/// How often a node looks whether it is at its own peer URL, until it is.
-const FIND_SELF_EVERY: Duration = Duration::from_secs(3);
 /// How often a node that knows a higher feature level than its cluster's has come to tries to say so.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(5);
 /// How long a node has no leader before it asks others whether it is still a member, and before it asks again.
 const ASK_WITHOUT_LEADER_AFTER: Duration = Duration::from_secs(1);
-/// For how many looks in a row a store must be without trouble until that counts as over.
-const LOOKS_WITHOUT_TROUBLE: u32 = 10;
+/// For how many ticks in a row a store must be without trouble until that counts as over.
+const TICKS_WITHOUT_TROUBLE: u32 = 10;
 
-/// Keeps what the members know of this node up to date.
-pub(crate) struct Maintenance {
-    pub(crate) membership: MembershipService,
-    pub(crate) me: NodeId,
-    pub(crate) cluster: u64,
-    /// What people call this node.
-    pub(crate) name: String,
-    /// Its zone; empty keeps the stored one.
-    pub(crate) zone: String,
-    /// Where clients reach it.
-    pub(crate) client_urls: Vec<String>,
-    /// Where the other members reach it, by its flags.
-    pub(crate) peer_url: HttpUrl,
-    /// Where it really is.
-    pub(crate) whereabouts: Whereabouts,
-    /// Where other nodes may be, beside where the members are known to be.
-    pub(crate) addresses: Vec<String>,
+/// The maintenance of one member.
+pub struct MemberMaintenance {
+    /// The member.
+    pub local: LocalMember,
+    /// The node's name.
+    pub name: String,
+    /// The node's zone; empty keeps the stored one.
+    pub zone: String,
+    /// The URLs at which clients reach the node.
+    pub client_urls: Vec<String>,
+    /// The node's peer URL, by its flags.
+    pub peer_url: String,
+    /// The addresses of the other nodes, by the flags.
+    pub addresses: Vec<String>,
     /// How much history is kept, if that is limited.
-    pub(crate) auto_compaction: Option<AutoCompaction>,
-    /// How often the members' data is compared, if it is.
-    pub(crate) corrupt_check_time: Option<Duration>,
-    /// How long a follower waits for a leader until it asks to be one.
-    pub(crate) election_timeout: Duration,
-    /// Whether its log has room, and what it hears of its peers.
-    pub(crate) metrics: Arc<Metrics>,
-    /// What did not work, which is tried again and again.
-    pub(crate) log_throttle: LogThrottle,
+    pub auto_compaction: Option<AutoCompaction>,
+    /// Gives the number of bytes that each peer has ever sent.
+    pub received: Box<dyn Fn() -> Vec<(NodeId, u64)> + Send + Sync>,
 }
 
-impl Maintenance {
+impl MemberMaintenance {
     /// Ends only when this node is no member of its cluster any more, or has stopped.
-    pub(crate) async fn run(self) {
-        tokio::select! {
-            () = self.see_to_members() => {}
-            () = self.find_removal() => {}
-            () = self.tell_time() => {}
-            () = self.compare() => {}
-            () = self.measure_round_trips() => {}
-            () = self.find_self() => {}
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            until(self.find_removal(), until(self.send_ticks(), self.maintain())).await;
+        })
+    }
+
+    /// Has leases end in time. The node measures the time itself, and counts it only while it leads.
+    async fn send_ticks(&self) {
+        while self.local.node.tick().await.is_ok() {
+            self.local.node.sleep(TICK_EVERY).await;
         }
     }
 
-    /// Has leases end in time. What has passed is for the node to say, which counts only while it leads.
-    async fn tell_time(&self) {
-        while self.membership.tick().await.is_ok() {
-            tokio::time::sleep(TICK_EVERY).await;
-        }
-    }
-
-    /// Measures the round-trip time to the other members, for `/metrics`. Data nodes do not measure each other.
-    async fn measure_round_trips(&self) {
-        loop {
-            let members = self.membership.members(false).await.map(|members| members.members);
-            let (own, others): (Vec<_>, Vec<_>) =
-                members.iter().flatten().partition(|member| member.node == self.me);
-            let is_data_node = own.iter().any(|own| own.info.is_data_node);
-            for member in others.into_iter().filter(|it| !(is_data_node && it.info.is_data_node)) {
-                match self.membership.ask_clock(member).await {
-                    Some((_, took)) => self.metrics.peer(member.node).round_trips.add(took),
-                    None if self.leads().await => self.address_check().check_other(member).await,
-                    None => {}
-                }
-            }
-            tokio::time::sleep(MEASURE_EVERY).await;
-        }
-    }
-
-    /// Looks whether this node is at the peer URL that the cluster knows: it may have been started at another one, or the
-    /// URL may have been changed.
-    async fn find_self(&self) {
-        if self.whereabouts.listeners.is_empty() || self.peer_url.port == 0 {
-            // Another program may have that port, or there is none to look at.
-            return std::future::pending().await;
-        }
-        let mut found_at = Vec::new();
-        loop {
-            tokio::time::sleep(FIND_SELF_EVERY).await;
-            let members = self.membership.members(false).await.map(|members| members.members);
-            let members = members.unwrap_or_default();
-            let Some(own) = members.iter().find(|member| member.node == self.me) else { continue };
-            if found_at != own.info.peer_urls
-                && self.address_check().check_own(own, &self.whereabouts).await
-            {
-                found_at.clone_from(&own.info.peer_urls);
-            }
-        }
-    }
-
-    fn address_check(&self) -> AddressCheck<'_> {
-        let Maintenance { membership, metrics, log_throttle, .. } = self;
-        AddressCheck { membership, metrics, log_throttle }
-    }
-
-    async fn leads(&self) -> bool {
-        let status = self.membership.status().await;
-        status.is_ok_and(|status| status.leader == Some(self.me))
-    }
-
-    /// Compares the members' data while it leads, if it is to.
-    async fn compare(&self) {
-        match self.corrupt_check_time {
-            Some(every) => {
-                let Maintenance { membership, me, cluster, .. } = self;
-                CorruptionCheck { membership, me: *me, cluster: *cluster, every }.run().await;
-            }
-            None => std::future::pending().await,
-        }
-    }
-
-    async fn see_to_members(&self) {
+    async fn maintain(&self) {
+        let (node, began) = (&self.local.node, self.local.node.uptime());
         let (mut is_waiting, mut is_introduced) = (false, false);
         let (mut was_over_quota, mut was_receiving) = (false, false);
-        let mut founding = Waiting::new(Instant::now());
-        let mut leader_log = LeaderLog::new(self.me, self.election_timeout, Instant::now());
+        let mut founding = Waiting::new(began);
+        let mut leader_log = LeaderLog::new(node.me(), self.local.election_timeout, began);
         let mut member_log = MemberLog::default();
         let mut trouble = Trouble::default();
         let (mut announced_at, mut level) = (None, None);
-        let began = Instant::now();
         let mut compactor = self.auto_compaction.map(|how| Compactor::new(how, Duration::ZERO));
         loop {
-            let Ok(status) = self.membership.status().await else { return };
-            let is_reborn = status.awaits_readmission();
-            match (is_waiting, is_reborn) {
+            let Ok(status) = node.status().await else { return };
+            let awaits_readmission = status.awaits_readmission();
+            match (is_waiting, awaits_readmission) {
                 (false, true) => {
                     warn!("this node has lost its memory, and waits to be taken in again")
                 }
@@ -180,7 +96,7 @@ impl Maintenance {
                 }
                 _ => {}
             }
-            is_waiting = is_reborn;
+            is_waiting = awaits_readmission;
             match (was_receiving, status.is_receiving_snapshot) {
                 (false, true) => warn!(
                     "this node is too far behind for the log, and receives a snapshot; requests to it wait until it has caught up"
@@ -197,65 +113,59 @@ impl Maintenance {
                     "the cluster has come to this feature level; no member can go back to a version that does not know it"
                 );
             }
-            trouble.look(status.store_trouble.as_deref());
-            let members = self.membership.members(false).await.map(|members| members.members);
-            let members = members.unwrap_or_default();
-            if founding.tell(&status.awaited, &members) {
+            trouble.tick(status.store_trouble.as_deref());
+            let members = known_members(node).await;
+            if founding.tell(&status.awaited, &members, node.uptime()) {
                 self.look_for_other_cluster().await;
             }
             member_log.tell(&members);
-            leader_log.tell(&status, &members, &self.received());
+            leader_log.tell(&status, &members, &(self.received)(), node.uptime());
             if status.leader.is_some() {
                 is_introduced |= self.introduce(&status, &members).await;
                 self.announce(&status, &mut announced_at).await;
                 self.sound_alarm(&members, Alarm::DiskFull, self.is_disk_full(&status)).await;
-                // One that was raised by hand is cleared by hand.
+                // An alarm that was raised by hand is cleared by hand.
                 if status.is_over_quota || was_over_quota {
                     let is_set =
                         self.sound_alarm(&members, Alarm::NoSpace, status.is_over_quota).await;
                     was_over_quota = status.is_over_quota || !is_set;
                 }
             }
-            let leads = status.leader == Some(self.me);
+            let leads = status.leader == Some(self.local.node.me());
             if leads {
                 self.promote(&members).await;
             }
             if let Some(compactor) = &mut compactor {
-                self.compact(compactor, began.elapsed(), &status, leads).await;
+                self.compact(compactor, node.uptime() - began, &status, leads).await;
             }
-            let has_started = is_introduced || began.elapsed() >= STARTS_WITHIN;
-            tokio::time::sleep(if has_started { LOOK_EVERY } else { LOOK_AT_FIRST_EVERY }).await;
+            let has_started = is_introduced || node.uptime() - began >= STARTS_WITHIN;
+            node.sleep(if has_started { CHECK_EVERY } else { CHECK_AT_FIRST_EVERY }).await;
         }
     }
 
     /// Ends once this node was removed: it has learnt that from its leader, or from other members while it has no leader.
     /// This has a loop of its own because the one that changes the membership waits for a leader.
     async fn find_removal(&self) {
-        let mut without_leader_since = Instant::now();
+        let node = &self.local.node;
+        let mut without_leader_since = node.uptime();
         loop {
-            let Ok(status) = self.membership.status().await else { return };
+            let Ok(status) = node.status().await else { return };
             if status.is_removed {
                 return;
             }
             if status.leader.is_some() {
-                without_leader_since = Instant::now();
-            } else if without_leader_since.elapsed() >= ASK_WITHOUT_LEADER_AFTER {
+                without_leader_since = node.uptime();
+            } else if node.uptime() - without_leader_since >= ASK_WITHOUT_LEADER_AFTER {
                 if self.is_removed_elsewhere().await {
                     return;
                 }
-                without_leader_since = Instant::now();
+                without_leader_since = node.uptime();
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            node.sleep(CHECK_EVERY).await;
         }
     }
 
-    /// How many bytes each peer has ever sent.
-    fn received(&self) -> Vec<(NodeId, u64)> {
-        let peers = self.metrics.peers().into_iter();
-        peers.map(|(peer, bytes)| (peer, bytes.received.load(Ordering::Relaxed))).collect()
-    }
-
-    /// Lets go of the history that is not to be kept, if it is time.
+    /// Compacts the history if that is due.
     async fn compact(
         &self,
         compactor: &mut Compactor,
@@ -264,12 +174,19 @@ impl Maintenance {
         leads: bool,
     ) {
         let Status { revision, compact_revision, .. } = *status;
-        let Some(target) = compactor.look(now, revision, compact_revision, leads) else { return };
-        match self.membership.compact(target).await {
-            Ok(()) => info!(revision = target.0, "compacted the history automatically"),
+        let Some(target) = compactor.tick(now, revision, compact_revision, leads) else { return };
+        let compaction = async {
+            // While authentication is enabled, only the user root may compact.
+            let root = Principal { user: ROOT.to_owned(), checked_at: None };
+            let command = Command::Compact(CompactRequest { revision: target, physical: false });
+            self.local.node.on_behalf_of(root).command(command).await?;
+            self.local.node.follow_compaction(target, Duration::ZERO).await
+        };
+        match compaction.await {
+            Ok(_) => info!(revision = target.0, "compacted the history automatically"),
             Err(Error::Store(StoreError::Compacted)) => {}
             Err(error) => {
-                if self.log_throttle.is_news(&format!("compact {error}")) {
+                if is_news(&self.local.node, &format!("compact {error}")) {
                     warn!(revision = target.0, %error, "could not compact the history; it is tried again");
                 }
                 return;
@@ -278,47 +195,52 @@ impl Maintenance {
         compactor.done(now);
     }
 
-    /// Has all know this node's name, its zone, and where clients reach it. Returns whether they do.
+    /// Records this node's name, zone and client URLs. Returns whether the cluster has them.
     async fn introduce(&self, status: &Status, members: &[Member]) -> bool {
-        let Some(own) = members.iter().find(|member| member.node == self.me) else { return false };
+        let Some(own) = members.iter().find(|member| member.node == self.local.node.me()) else {
+            return false;
+        };
         let is_zone_known =
             self.zone.is_empty() || own.info.zone == self.zone || status.level < KEYSPACES;
         if is_zone_known && own.info.name == self.name && own.info.client_urls == self.client_urls {
             return true;
         }
         let change = MemberChange::Introduce {
-            node: self.me,
+            node: self.local.node.me(),
             name: self.name.clone(),
             client_urls: self.client_urls.clone(),
             zone: self.zone.clone(),
         };
-        let Err(error) = self.membership.change(change).await else { return true };
-        if self.log_throttle.is_news(&format!("introduce {error}")) {
+        let Err(error) = self.local.change(change).await else { return true };
+        if is_news(&self.local.node, &format!("introduce {error}")) {
             info!(%error, "could not introduce this node to the others yet");
         }
         false
     }
 
     /// Has the leader note which feature level this node knows, if it has yet to. One of an earlier version can't.
-    async fn announce(&self, status: &Status, tried_at: &mut Option<Instant>) {
-        let is_due = tried_at.is_none_or(|at| at.elapsed() >= ANNOUNCE_EVERY);
+    async fn announce(&self, status: &Status, tried_at: &mut Option<Duration>) {
+        let now = self.local.node.uptime();
+        let is_due = tried_at.is_none_or(|at| now - at >= ANNOUNCE_EVERY);
         let Some(change) = status.announcement.as_deref().filter(|_| is_due) else { return };
-        *tried_at = Some(Instant::now());
-        if let Err(error) = self.membership.change(change.clone()).await {
+        *tried_at = Some(now);
+        if let Err(error) = self.local.change(change.clone()).await {
             info!(%error, "could not announce yet what this version knows");
         }
     }
 
     /// Whether there is no room left on this node's disk.
     fn is_disk_full(&self, status: &Status) -> bool {
-        (status.is_full && !status.is_over_quota) || self.metrics.is_disk_full()
+        (status.is_full && !status.is_over_quota) || self.local.node.is_disk_full()
     }
 
-    /// Has all know whether this node has room. So the alarm says what is: it goes by itself once there is room, and comes
-    /// back if it is cleared before. Returns whether all know.
+    /// Records whether this node has room. So the alarm goes by itself once there is room, and comes
+    /// back if it is cleared before. Returns whether the cluster has the record.
     async fn sound_alarm(&self, members: &[Member], alarm: Alarm, is_raised: bool) -> bool {
-        let Some(change) = alarm_change(self.me, members, alarm, is_raised) else { return true };
-        let outcome = self.membership.change(change).await;
+        let Some(change) = alarm_change(self.local.node.me(), members, alarm, is_raised) else {
+            return true;
+        };
+        let outcome = self.local.change(change).await;
         match (&outcome, alarm) {
             (Ok(_), Alarm::NoSpace) if is_raised => {
                 warn!(
@@ -331,9 +253,9 @@ impl Maintenance {
                  and it takes writes again by itself"
             ),
             (Ok(_), _) => info!("there is room again on this node"),
-            // It is tried again at the next look.
+            // It is tried again at the next tick.
             (Err(error), _) => {
-                if self.log_throttle.is_news(&format!("alarm {error}")) {
+                if is_news(&self.local.node, &format!("alarm {error}")) {
                     info!(%error, "could not tell the others of this node's alarm yet");
                 }
             }
@@ -343,18 +265,18 @@ impl Maintenance {
 
     /// While this node leads: promotes the learners that are to get a vote and have caught up.
     async fn promote(&self, members: &[Member]) {
-        // One that has not introduced itself has only just started, and people would not know whose vote it is.
+        // A learner that has not introduced itself has only just started, and people would not know whose vote it is.
         let awaiting = members.iter().filter(|member| {
             member.is_learner && member.info.awaits_vote && !member.info.name.is_empty()
         });
         for newcomer in awaiting {
             let node = newcomer.node;
-            match self.membership.change_here(MemberChange::Promote { node }).await {
+            match self.local.node.change_members(MemberChange::Promote { node }).await {
                 Ok(_) => info!(%node, "a new member has caught up and votes now"),
-                // It is asked again at the next look.
+                // It is asked again at the next tick.
                 Err(Error::LearnerNotReady | Error::ChangeUnderWay | Error::NotLeader) => {}
                 Err(error) => {
-                    if self.log_throttle.is_news(&format!("promote {node} {error}")) {
+                    if is_news(&self.local.node, &format!("promote {node} {error}")) {
                         warn!(%node, %error, "could not give a new member its vote yet");
                     }
                 }
@@ -364,14 +286,14 @@ impl Maintenance {
 
     /// Warns if the members that a new node waits for have already begun another cluster.
     async fn look_for_other_cluster(&self) {
+        let node = &self.local.node;
         for address in &self.addresses {
-            let routes = &self.membership.routes;
-            let asked = peer_rpc::ask(address, routes, None, &PeerRequest::Roll);
-            if let Ok(Ok((cluster, roll))) =
-                tokio::time::timeout(CLUSTER_ANSWER_WITHIN, asked).await
-                && cluster != self.cluster
+            let asked = node.timeout(CLUSTER_ANSWER_WITHIN, node.ask_peer(address, Vec::new()));
+            if let Some(Ok((answer, _))) = asked.await
+                && let Ok((cluster, members)) = read_member_list(answer)
+                && cluster != node.cluster_id()
             {
-                founding::tell_of_other_cluster(&self.name, &self.peer_url, &roll);
+                founding::tell_of_other_cluster(&self.name, &self.peer_url, &members);
                 return;
             }
         }
@@ -380,33 +302,28 @@ impl Maintenance {
     /// Whether the others have agreed that this node is no member. It has to ask, because removed nodes get no messages any
     /// more.
     async fn is_removed_elsewhere(&self) -> bool {
-        let members = self.membership.members(false).await.map(|members| members.members);
-        let members = members.unwrap_or_default();
-        let others = members.iter().filter(|member| member.node != self.me);
-        let known = others.flat_map(|member| &member.info.peer_urls);
-        let known = known.filter_map(|url| Some(url.parse::<HttpUrl>().ok()?.address()));
-        for address in known.chain(self.addresses.iter().cloned()) {
-            let routes = &self.membership.routes;
-            let roll =
-                peer_rpc::ask(&address, routes, Some(self.cluster), &PeerRequest::Roll).await;
-            if let Ok((_, roll)) = roll {
-                return roll.members.iter().all(|member| member.node != self.me);
+        let node = &self.local.node;
+        let others = known_members(node).await.into_iter().filter(|it| it.node != node.me());
+        let known = Vec::from_iter(others.flat_map(|member| node.peer_addresses(&member)));
+        for address in known.iter().chain(&self.addresses) {
+            if let Ok((list, _)) = node.call_address(address, &ListMembers {}).await {
+                return Members::from(list).members.iter().all(|member| member.node != node.me());
             }
         }
         false
     }
 }
 
-/// Says who joins and who leaves.
+/// Logs the members that join and leave.
 #[derive(Debug, Default)]
 struct MemberLog {
-    /// The members at the last look; none at first, and while the node can't tell.
+    /// The members at the last tick; none at first, and while the node can't tell.
     known: Vec<Member>,
 }
 
 impl MemberLog {
     fn tell(&mut self, members: &[Member]) {
-        for (member, has_joined) in self.look(members) {
+        for (member, has_joined) in self.tick(members) {
             let name = founding::name(member.node, std::slice::from_ref(&member));
             match has_joined {
                 true => info!(member = name, "a member was added to the cluster"),
@@ -415,8 +332,8 @@ impl MemberLog {
         }
     }
 
-    /// Those that have joined since the last look, and those that have left.
-    fn look(&mut self, members: &[Member]) -> Vec<(Member, bool)> {
+    /// The members that have joined since the last tick, and those that have left.
+    fn tick(&mut self, members: &[Member]) -> Vec<(Member, bool)> {
         if members.is_empty() {
             return Vec::new();
         }
@@ -437,15 +354,15 @@ impl MemberLog {
 #[derive(Debug, Default)]
 struct Trouble {
     said: Option<String>,
-    looks_without: u32,
+    ticks_without: u32,
 }
 
 impl Trouble {
     /// Says it when it begins, when it is another, and when it is over. An error that is tried again is gone for a moment
     /// each time.
-    fn look(&mut self, trouble: Option<&str>) {
+    fn tick(&mut self, trouble: Option<&str>) {
         if let Some(trouble) = trouble {
-            self.looks_without = 0;
+            self.ticks_without = 0;
             if self.said.as_deref() != Some(trouble) {
                 warn!(
                     trouble,
@@ -454,8 +371,8 @@ impl Trouble {
                 self.said = Some(trouble.to_owned());
             }
         } else if self.said.is_some() {
-            self.looks_without += 1;
-            if self.looks_without >= LOOKS_WITHOUT_TROUBLE {
+            self.ticks_without += 1;
+            if self.ticks_without >= TICKS_WITHOUT_TROUBLE {
                 info!("this node's store can be used again");
                 *self = Trouble::default();
             }
@@ -477,7 +394,7 @@ fn alarm_change(
 
 #[cfg(test)]
 mod tests {
-    use quorate_node::members::MemberInfo;
+    use quorate_root::members::MemberInfo;
 
     use super::*;
 
@@ -486,11 +403,11 @@ mod tests {
         let member =
             |node| Member { node: NodeId(node), is_learner: false, info: MemberInfo::default() };
         let mut log = MemberLog::default();
-        assert_eq!(log.look(&[member(1), member(2)]), [], "that is how it begins");
-        assert_eq!(log.look(&[]), [], "the node can't tell");
+        assert_eq!(log.tick(&[member(1), member(2)]), [], "that is how it begins");
+        assert_eq!(log.tick(&[]), [], "the node can't tell");
         let changes = [(member(3), true), (member(2), false)];
-        assert_eq!(log.look(&[member(1), member(3)]), changes);
-        assert_eq!(log.look(&[member(1), member(3)]), []);
+        assert_eq!(log.tick(&[member(1), member(3)]), changes);
+        assert_eq!(log.tick(&[member(1), member(3)]), []);
     }
 
     #[test]

@@ -4,84 +4,72 @@
 //! its shards. A removal cannot be undone, and a shard that needed the member's vote would never have a leader again.
 //! So each shard of the member must answer a linearizable read. The member may take part, if only root's leader misses it.
 //! So the other members must also report a majority of working replicas.
-//!
-//! Eventual keys have no leader to ask, so the members say what they have of them.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
+use futures_util::future::{join_all, ok};
 use quorate_core::NodeId;
-use quorate_etcd_keyspace::client::RangesClient;
-use quorate_frontend::node_client::NodeClient;
-use quorate_node::error::Error;
-use quorate_node::health::can_do_without;
-use quorate_redis::Command;
-use quorate_redis_duties::SlotsClient;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use quorate_duties::{BoxFuture, LocalNode};
+use quorate_multiraft::directory::Directory;
+use quorate_multiraft::health::{Health, can_do_without};
+use quorate_root::error::Error;
 
-use crate::survey::Surveyor;
+use crate::LocalMember;
 
 /// Long enough for an election, and less than a client waits for the removal.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// Checks that each shard with a replica at `member` works without it.
-///
-/// # Errors
-/// [`Error::MemberHasReplicas`] if one does not show that in time.
-pub(crate) async fn check_shards_of(member: NodeId, surveyor: &Surveyor) -> Result<(), Error> {
-    let deadline = Instant::now() + ANSWERS_WITHIN;
-    // The reads wake the shards that sleep, so that their reports are current.
-    read_shards_of(member, &surveyor.node).await?;
-    loop {
-        let directory = surveyor.first_loop().await?.directory;
-        if !directory.placed().any(|shard| shard.is_at(member)) {
-            return Ok(());
-        }
-        let reports = surveyor.vitals.ask_members().await.ok_or(Error::NoLeader)?;
-        if can_do_without(member, &directory, &reports) {
-            return Ok(());
-        } else if Instant::now() >= deadline {
+/// A running check. Its error refuses the removal.
+pub type Checking<'a> = BoxFuture<'a, Result<(), Error>>;
+
+/// A keyspace's part in the check before a removal.
+pub trait RemovalCheck: Debug + Sync {
+    /// Reads each shard that has a replica at a member, linearizably. Root's leader runs this.
+    fn read_shards<'a>(&self, _node: &'a LocalNode, _member: NodeId) -> Checking<'a> {
+        Box::pin(ok(()))
+    }
+
+    /// Checks that keys outside of shards can do without a member. The node that the operator has asked runs this.
+    fn check_unsharded<'a>(
+        &self,
+        _local: &'a LocalMember,
+        _member: NodeId,
+        _may_lose_keys: bool,
+    ) -> Checking<'a> {
+        Box::pin(ok(()))
+    }
+
+    /// Sees the result of each survey, because a member that is down later cannot say what it had.
+    fn note_health(&self, _node: &LocalNode, _directory: &Directory, _health: &Health) {}
+}
+
+impl LocalMember {
+    /// Fails with [`Error::MemberHasReplicas`] unless each shard of `member` shows in time that it works without that member.
+    pub(crate) async fn check_shards_of(&self, member: NodeId) -> Result<(), Error> {
+        let (node, deadline) = (&self.node, self.node.uptime() + ANSWERS_WITHIN);
+        // The reads wake the shards that sleep, so that their reports are current.
+        let reads =
+            Vec::from_iter(self.removal_checks.iter().map(|it| it.read_shards(node, member)));
+        let reads = node.timeout(ANSWERS_WITHIN, join_all(reads)).await;
+        if reads.is_none_or(|reads| reads.iter().any(Result::is_err)) {
             return Err(Error::MemberHasReplicas);
         }
-        sleep(ASK_EVERY).await;
-    }
-}
-
-async fn read_shards_of(member: NodeId, client: &NodeClient) -> Result<(), Error> {
-    let mut reads = JoinSet::new();
-    for shard in SlotsClient(client).shards().await? {
-        if shard.nodes.contains(&member) || shard.leaving.contains(&member) {
-            let (client, slot) = (client.clone(), shard.slots.first);
-            let read = Command::Count { from: slot, upto: slot };
-            reads.spawn(async move { SlotsClient(&client).command(slot, read).await.is_ok() });
+        loop {
+            let directory = node.cluster(false).await?.directory;
+            if !directory.placed().any(|shard| shard.is_at(member))
+                || node.mutants().has("trusts_the_reads_before_a_removal")
+            {
+                return Ok(());
+            }
+            let reports = self.vitals.ask_members().await.ok_or(Error::NoLeader)?;
+            if can_do_without(member, &directory, &reports) {
+                return Ok(());
+            } else if node.uptime() >= deadline {
+                return Err(Error::MemberHasReplicas);
+            }
+            node.sleep(ASK_EVERY).await;
         }
     }
-    let client = client.clone();
-    reads.spawn(async move { RangesClient(&client).confirm(member).await.is_ok() });
-    match timeout(ANSWERS_WITHIN, reads.join_all()).await {
-        Ok(answered) if !answered.contains(&false) => Ok(()),
-        _ => Err(Error::MemberHasReplicas),
-    }
-}
-
-/// Asks all members whether the eventual keys can do without `member`. With `may_lose_keys` a silent one may go in any case.
-///
-/// # Errors
-/// [`Error::Refused`] with the reason if they cannot.
-pub(crate) async fn check_eventual_keys_of(
-    member: NodeId,
-    may_lose_keys: bool,
-    surveyor: &Surveyor,
-) -> Result<(), Error> {
-    if surveyor.first_loop().await?.directory.eventual().is_none() {
-        return Ok(());
-    }
-    surveyor.node.members(true).await?;
-    let known = surveyor.first_loop().await?;
-    let Some(keys) = known.directory.eventual() else { return Ok(()) };
-    let reports = surveyor.vitals.ask_members().await.ok_or(Error::NoLeader)?;
-    let memory = surveyor.vitals.ring_memory.borrow();
-    keys.check_removal(member, may_lose_keys, &known.members, &reports, &memory)
-        .map_err(Error::Refused)
 }

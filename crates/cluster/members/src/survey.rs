@@ -1,4 +1,4 @@
-//! Finds out the [health of all shards](quorate_node::health), and keeps it in the node's [`Vitals`].
+//! Finds out the [health of all shards](quorate_multiraft::health), and keeps it in the node's [vitals](crate::vitals).
 //!
 //! Root's leader asks every member for its replicas, and the other nodes fetch its result. So the traffic grows only with the
 //! number of members. A node that cannot reach a leader asks all members itself. A cluster without shards has no such traffic.
@@ -6,25 +6,23 @@
 //! The same answers say which members serve the Redis API, so that no cluster client is sent to a closed port.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use futures_util::future::{join_all, ok};
 use quorate_core::NodeId;
-use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::vitals::{Reports, Survey, Vitals};
+use quorate_duties::event_loops::{ClusterView, GetReplicas};
+use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
+use quorate_duties::service::Member;
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{Query, Response};
-use quorate_node::error::Error;
-use quorate_node::event_loops::GetReplicas;
-use quorate_node::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
-use quorate_node::service::Member;
-use quorate_runtime::{Routes, RpcError, tasks};
+use quorate_multiraft::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
+use quorate_root::error::Error;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::config::HttpUrl;
-use crate::peer_rpc::{self, Failure, PeerRequest};
+use crate::LocalMember;
+use crate::calls::call_until;
+use crate::vitals::{Reports, Survey};
 
 const PAUSE: Duration = Duration::from_secs(1);
 /// The pause while a shard is unavailable. Some requests skip such a shard, so its return must be noticed soon.
@@ -34,21 +32,29 @@ const ANSWER_TIME_MIN: Duration = Duration::from_secs(1);
 /// How many shards a log line names.
 const SHARDS_NAMED_MAX: usize = 16;
 
-/// Runs one node's surveys, and answers those of other nodes.
-#[derive(Clone, Debug)]
-pub(crate) struct Surveyor {
-    pub(crate) node: NodeClient,
-    pub(crate) me: NodeId,
-    pub(crate) cluster: u64,
-    pub(crate) routes: Routes,
-    pub(crate) vitals: Vitals,
-    pub(crate) election_timeout: Duration,
-    pub(crate) serves_redis: bool,
+/// Asks for the state of a peer's replicas.
+#[derive(prost::Message)]
+struct ReportReplicas {
+    /// Has an earlier version answer with its clock. It would otherwise list the members, which needs a leader.
+    #[prost(bool, tag = "7")]
+    clock: bool,
+    #[prost(bool, tag = "9")]
+    mark: bool,
 }
 
-/// The answer to [`PeerRequest::Replicas`].
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct WireReplicas {
+#[derive(prost::Message)]
+struct ReplicasReply {
+    #[prost(message, optional, tag = "9")]
+    replicas: Option<WireReplicas>,
+}
+
+impl PeerCall for ReportReplicas {
+    const FIELD: u32 = 9;
+    type Reply = ReplicasReply;
+}
+
+#[derive(prost::Message)]
+struct WireReplicas {
     /// The node that answers.
     #[prost(fixed64, tag = "1")]
     node: u64,
@@ -64,9 +70,29 @@ pub(crate) struct WireReplicas {
     auth_revision: u64,
 }
 
-/// The answer to [`PeerRequest::Survey`].
-#[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct WireSurvey {
+/// Asks for the result of a peer's last survey.
+#[derive(prost::Message)]
+struct FetchSurvey {
+    /// As in [`ReportReplicas`].
+    #[prost(bool, tag = "7")]
+    clock: bool,
+    #[prost(bool, tag = "10")]
+    mark: bool,
+}
+
+#[derive(prost::Message)]
+struct SurveyReply {
+    #[prost(message, optional, tag = "10")]
+    survey: Option<WireSurvey>,
+}
+
+impl PeerCall for FetchSurvey {
+    const FIELD: u32 = 10;
+    type Reply = SurveyReply;
+}
+
+#[derive(prost::Message)]
+struct WireSurvey {
     /// None if the node has no result of its own.
     #[prost(message, optional, tag = "1")]
     health: Option<Health>,
@@ -74,16 +100,23 @@ pub(crate) struct WireSurvey {
     without_redis: Vec<u64>,
 }
 
-impl Surveyor {
+impl LocalMember {
     /// Begins the surveys. They end when the node stops.
-    pub(crate) fn start(&self) {
+    pub(crate) fn start_survey(&self, services: &mut PeerServices) {
+        let local = self.clone();
+        services.add(move |_: FetchSurvey| ok(SurveyReply { survey: Some(local.last_survey()) }));
+        let local = self.clone();
+        services.add(move |_: ReportReplicas| {
+            let local = local.clone();
+            async move { Ok(ReplicasReply { replicas: Some(local.own_replicas().await?) }) }
+        });
         self.vitals.survey.send_modify(|survey| survey.is_pending = true);
         let (requests, requested) = mpsc::channel(1);
         self.vitals.surveyor.send_replace(Some(requests));
-        tasks::spawn("survey requests", self.clone().serve_requests(requested));
+        self.node.spawn("survey requests", self.clone().serve_requests(requested));
         let surveyor = self.clone();
-        tasks::spawn("survey", async move {
-            if surveyor.run().await.is_err() {
+        self.node.spawn("survey", async move {
+            if surveyor.run_surveys().await.is_err() {
                 surveyor.vitals.survey.send_modify(|survey| survey.is_pending = false);
             }
             surveyor.vitals.surveyor.send_replace(None);
@@ -91,20 +124,20 @@ impl Surveyor {
     }
 
     /// The replicas in all event loops of this node.
-    pub(crate) async fn own_replicas(&self) -> Result<WireReplicas, Error> {
-        let LoopReport { mut replicas, directory, .. } = self.first_loop().await?;
+    async fn own_replicas(&self) -> Result<WireReplicas, Error> {
+        let LoopReport { mut replicas, directory, .. } = self.node.call(GetReplicas).await?;
         let is_partial = self.node.loop_count() < directory.event_loops();
         for other in self.node.loops().skip(1) {
             replicas.extend(self.node.call_loop(other, GetReplicas).await?.replicas);
         }
         let auth_revision = self.auth_revision(true).await.unwrap_or(0);
-        let (node, serves_redis) = (self.me.0, self.serves_redis);
+        let (node, serves_redis) = (self.node.me().0, self.serves_redis);
         Ok(WireReplicas { node, replicas, serves_redis, is_partial, auth_revision })
     }
 
     /// The name of a member that knows a change of the users which this node lacks and cannot get. It may have revoked a login
     /// that this node accepts, or have set a password that this node does not ask for.
-    pub(crate) async fn member_with_newer_users(&self) -> Result<Option<String>, Error> {
+    pub async fn member_with_newer_users(&self) -> Result<Option<String>, Error> {
         let own = self.auth_revision(true).await?;
         let members = self.node.members(false).await?.members;
         let mut answers = self.ask_each(members.clone()).await.into_iter();
@@ -127,16 +160,16 @@ impl Surveyor {
 
     /// The result of the last survey, for another node. A new leader passes on none of its predecessor's, which would not show
     /// that the predecessor has died.
-    pub(crate) fn last_survey(&self) -> WireSurvey {
+    fn last_survey(&self) -> WireSurvey {
         let Survey { is_own, health, without_redis, .. } = self.vitals.survey.borrow().clone();
         let without_redis = without_redis.iter().map(|node| node.0).collect();
         WireSurvey { health: is_own.then_some(health), without_redis }
     }
 
-    async fn run(&self) -> Result<(), Error> {
-        let (started, mut assessor) = (Instant::now(), None);
+    async fn run_surveys(&self) -> Result<(), Error> {
+        let mut assessor = None;
         loop {
-            let LoopReport { directory, members: root, .. } = self.first_loop().await?;
+            let ClusterView { directory, members: root, .. } = self.node.cluster(false).await?;
             let members = match self.node.members(false).await {
                 Ok(members) => members.members,
                 Err(Error::Stopped) => return Err(Error::Stopped),
@@ -152,25 +185,25 @@ impl Surveyor {
                 let (nodes, without_redis) = self.ask_all(members, &previous).await;
                 // A lost leader is noticed within two election timeouts, and the election follows.
                 let new = || Assessor::new(3 * self.election_timeout);
-                let (known, now) = ((&*directory, &*root), started.elapsed());
+                let (known, now) = ((&*directory, &*root), self.node.uptime());
                 let health =
                     assessor.get_or_insert_with(new).assess(known, &nodes, &previous.health, now);
                 Survey { is_pending: false, is_own: true, health, without_redis }
             };
             let pause =
                 if survey.health.unavailable().is_empty() { PAUSE } else { PAUSE_IN_OUTAGE };
-            if let Some(keys) = directory.eventual() {
-                self.vitals.ring_memory.send_modify(|it| it.note_health(keys, &survey.health));
+            for check in self.removal_checks {
+                check.note_health(&self.node, &directory, &survey.health);
             }
             if survey != previous {
                 log_change(&previous.health, &survey.health);
                 self.vitals.survey.send_replace(survey);
             }
-            sleep(pause).await;
+            self.node.sleep(pause).await;
         }
     }
 
-    /// Answers [`Vitals::ask_members`]. A replica that such an answer lacks counts as lost, so a partial one is none.
+    /// Answers `Vitals::ask_members`. A replica that such an answer lacks counts as lost, so a partial one is none.
     async fn serve_requests(self, mut requested: mpsc::Receiver<oneshot::Sender<Reports>>) {
         while let Some(request) = requested.recv().await {
             let Ok(members) = self.node.members(false).await else { continue };
@@ -185,15 +218,13 @@ impl Surveyor {
         }
     }
 
-    pub(crate) async fn first_loop(&self) -> Result<LoopReport, Error> {
-        self.node.call(GetReplicas).await
-    }
-
     async fn fetch_from_leader(&self, members: &[Member]) -> Option<Survey> {
-        let leader = self.node.status().await.ok()?.leader.filter(|leader| *leader != self.me)?;
+        let leader =
+            self.node.status().await.ok()?.leader.filter(|leader| *leader != self.node.me())?;
         let leader = members.iter().find(|member| member.node == leader)?;
-        let answer = timeout(self.answer_time(), self.ask(leader, &PeerRequest::Survey)).await;
-        let WireSurvey { health, without_redis } = answer.ok()?.ok()?.survey?;
+        let asked = self.ask(leader, FetchSurvey { clock: true, mark: true });
+        let answer = self.node.timeout(self.answer_time(), asked).await;
+        let WireSurvey { health, without_redis } = answer?.ok()?.survey?;
         let without_redis = without_redis.into_iter().map(NodeId).collect();
         Some(Survey { is_pending: false, is_own: false, health: health?, without_redis })
     }
@@ -202,19 +233,11 @@ impl Surveyor {
         &self,
         members: Vec<Member>,
     ) -> Vec<(NodeId, Result<WireReplicas, NodeReport>)> {
-        let mut asked = JoinSet::new();
-        for member in members {
-            let surveyor = self.clone();
-            asked.spawn(async move {
-                let answer = timeout(surveyor.answer_time(), surveyor.ask_member(&member)).await;
-                (member.node, answer.unwrap_or(Err(NodeReport::Late)))
-            });
-        }
-        let mut answers = Vec::new();
-        while let Some(answer) = asked.join_next().await {
-            answers.extend(answer.ok());
-        }
-        answers
+        let ask = |member: Member| async move {
+            let answer = self.node.timeout(self.answer_time(), self.ask_member(&member)).await;
+            (member.node, answer.unwrap_or(Err(NodeReport::Late)))
+        };
+        join_all(Vec::from_iter(members.into_iter().map(ask))).await
     }
 
     /// The report of each member, and the members that serve no Redis clients.
@@ -240,10 +263,10 @@ impl Surveyor {
 
     /// The error says why the member has given no replicas.
     async fn ask_member(&self, member: &Member) -> Result<WireReplicas, NodeReport> {
-        if member.node == self.me {
+        if member.node == self.node.me() {
             return self.own_replicas().await.map_err(|_| NodeReport::Late);
         }
-        match self.ask(member, &PeerRequest::Replicas).await?.replicas {
+        match self.ask(member, ReportReplicas { clock: true, mark: true }).await?.replicas {
             Some(answer) if answer.node == member.node.0 => Ok(answer),
             // Another member has its address now.
             Some(_) => Err(NodeReport::Down),
@@ -251,21 +274,10 @@ impl Surveyor {
         }
     }
 
-    /// Tries the member's peer URLs in turn.
-    async fn ask(
-        &self,
-        member: &Member,
-        request: &PeerRequest,
-    ) -> Result<peer_rpc::SurveyAnswer, NodeReport> {
-        let routes = &self.routes;
-        for url in member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok()) {
-            match peer_rpc::ask_survey(&url.address(), routes, self.cluster, request).await {
-                Ok(answer) => return Ok(answer),
-                Err(Failure::Transport(RpcError::Unreachable(_)) | Failure::OtherCluster(_)) => {}
-                Err(_) => return Err(NodeReport::Late),
-            }
-        }
-        Err(NodeReport::Down)
+    async fn ask<C: PeerCall>(&self, member: &Member, call: C) -> Result<C::Reply, NodeReport> {
+        let is_up = |it: &PeerError| matches!(it, PeerError::Unanswered(_) | PeerError::Refused(_));
+        let reply = call_until(&self.node, member, &call, is_up).await;
+        reply.map_err(|error| if is_up(&error) { NodeReport::Late } else { NodeReport::Down })
     }
 
     fn answer_time(&self) -> Duration {

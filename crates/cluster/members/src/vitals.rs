@@ -35,8 +35,6 @@ pub struct Vitals {
     pub eventual_prefixes: watch::Sender<Vec<quorate_multiraft::directory::EventualPrefix>>,
     /// Whether the node has Redis ports, and they have begun to admit clients.
     pub admits_redis_clients: watch::Sender<bool>,
-    /// What this node has seen of the members that have eventual keys.
-    pub ring_memory: watch::Sender<quorate_multiraft::health::RingMemory>,
     /// What is known of damage on this node.
     pub integrity: watch::Sender<Integrity>,
 }
@@ -61,14 +59,18 @@ pub struct Integrity {
     pub damage_found: u64,
     /// The replicas that have given their state up, and wait for another.
     pub unusable: BTreeSet<GroupId>,
-    /// Those with a damaged file that go on, because no other replica can replace them.
+    /// The replicas with a damaged file that go on, because no other replica can replace them.
     pub irreplaceable: BTreeSet<GroupId>,
-    /// Those whose shard's replicas differ, with no majority for one state.
+    /// The shards whose replicas differ, with no majority for one state.
     pub disputed: BTreeSet<GroupId>,
     /// What the scrub has read.
     pub scrubbed_bytes: u64,
     /// How often this node has compared the replicas of a shard.
     pub comparisons: u64,
+    /// How often this node has compared the replicas of root.
+    pub root_comparisons: u64,
+    /// The groups whose replicas have differed in any of those comparisons.
+    pub mismatched: BTreeSet<GroupId>,
 }
 
 impl Integrity {

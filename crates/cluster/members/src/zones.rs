@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_frontend::node_client::NodeClient;
-use quorate_node::levels::KEYSPACES;
-use quorate_node::topology::{MemberLoad, ZoneRisk};
-use tokio::time::{sleep, timeout};
+use quorate_duties::LocalNode;
+use quorate_root::levels::KEYSPACES;
+use quorate_root::topology::{MemberLoad, ZoneRisk};
 use tracing::{info, warn};
 
 /// How long the first shards wait for the zones. Some members may have none, and the balancer corrects a poor start.
@@ -14,29 +13,29 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// Gives all members a moment to record their zones, which they can only do once the cluster has reached the level.
-pub(crate) async fn await_all(client: &NodeClient) {
+pub async fn await_all(node: &LocalNode) {
     let all_known = async {
-        while client.status().await.is_ok_and(|status| status.level >= KEYSPACES)
-            && let Ok(known) = client.members(false).await
+        while node.status().await.is_ok_and(|status| status.level >= KEYSPACES)
+            && let Ok(known) = node.members(false).await
             && known.members.iter().any(|member| member.info.zone.is_empty())
         {
-            sleep(POLL_EVERY).await;
+            node.sleep(POLL_EVERY).await;
         }
     };
-    let _ = timeout(ZONES_WITHIN, all_known).await;
+    node.timeout(ZONES_WITHIN, all_known).await;
 }
 
 /// Runs until the node stops. Risks are logged once two checks in a row agree, so not while the balancer removes them.
-pub(crate) async fn log_risks(client: NodeClient, has_zone: bool) {
-    sleep(CHECK_EVERY).await;
-    if has_zone && client.status().await.is_ok_and(|status| status.level < KEYSPACES) {
+pub async fn log_risks(node: LocalNode, has_zone: bool) {
+    node.sleep(CHECK_EVERY).await;
+    if has_zone && node.status().await.is_ok_and(|status| status.level < KEYSPACES) {
         warn!(
             "--zone has no effect yet; all members must answer, and run this version with --zone, --redis or --shards"
         );
     }
     let (mut previous, mut logged) = (Vec::new(), Vec::new());
     let mut logged_unzoned = String::new();
-    while let Ok(topology) = client.topology().await {
+    while let Ok(topology) = node.topology().await {
         let members = unzoned(&topology.members).join(", ");
         if !members.is_empty() && members != logged_unzoned {
             warn!(members, "only some members have a zone; restart these with --zone");
@@ -47,7 +46,7 @@ pub(crate) async fn log_risks(client: NodeClient, has_zone: bool) {
             logged = previous;
         }
         previous = topology.risks;
-        sleep(CHECK_EVERY).await;
+        node.sleep(CHECK_EVERY).await;
     }
 }
 

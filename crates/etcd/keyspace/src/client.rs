@@ -9,6 +9,7 @@ use quorate_duties::call::Payload;
 use quorate_duties::{BoxFuture, KeyShards, LocalNode, calls};
 use quorate_kv::request::Revision;
 use quorate_kv::watch::{History, SilentShard};
+use quorate_members::removal_check::{Checking, RemovalCheck};
 use quorate_multiraft::EventLoop;
 use quorate_root::backup::Backup;
 use quorate_root::error::Error;
@@ -69,11 +70,6 @@ impl RangesClient<'_> {
         self.ask(RangesRequest::Split { group, at }).await.map(drop)
     }
 
-    /// Returns once each shard with a replica at a member has shown that its majority works.
-    pub async fn confirm(self, member: NodeId) -> Result<(), Error> {
-        self.ask(RangesRequest::Confirm { member }).await.map(drop)
-    }
-
     /// Reads shards for histories, backups and digests. It blocks, so it must not run on an event loop's thread.
     pub fn fetch(self) -> Fetch {
         let node = self.0.clone();
@@ -116,6 +112,14 @@ impl KeyShards for RangeReader {
             Ok(RangesReply::LongRange(read)) => Some(read.read_by(RangesClient(node).fetch())),
             _ => None,
         }
+    }
+}
+
+impl RemovalCheck for RangeReader {
+    fn read_shards<'a>(&self, node: &'a LocalNode, member: NodeId) -> Checking<'a> {
+        Box::pin(async move {
+            RangesClient(node).ask(RangesRequest::Confirm { member }).await.map(drop)
+        })
     }
 }
 

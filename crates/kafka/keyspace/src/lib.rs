@@ -6,6 +6,7 @@
 
 mod calls;
 mod client;
+mod quota;
 pub mod transactions;
 
 pub use calls::{KafkaRequest, KafkaResponse};
@@ -14,3 +15,4 @@ pub use quorate_kafka_groups as groups;
 pub use quorate_kafka_log as log;
 pub use quorate_multiraft::Failure;
 pub use quorate_multiraft::directory::{NewTopic, TopicRefusal};
+pub use quota::quota;

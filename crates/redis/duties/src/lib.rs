@@ -6,7 +6,9 @@
 
 mod client;
 pub mod key_counts;
+mod member;
 pub mod orphans;
 
 pub use client::{CreateSlots, ListSlotShards, SlotCommand, SlotsClient, SplitSlots};
+pub use member::{SlotsRemovalCheck, quota};
 pub use quorate_redis_keyspace::ShardStatus;

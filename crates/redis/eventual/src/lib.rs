@@ -1,6 +1,7 @@
 //! Eventual keys in a node: their calls, and a client that knows their prefixes.
 
 mod client;
+mod removal;
 
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ pub use quorate_multiraft::directory::{Directory, EventualPrefix, EventualRefusa
 pub use quorate_root::error::Error;
 
 pub use client::{ChangeError, EventualClient};
+pub use removal::{RingRemovalCheck, with_ring_memory};
 
 calls!(impl EventualRequest -> EventualResponse);
 

@@ -37,3 +37,10 @@ pub use quorate_root::{
 pub use config::Config;
 pub use durable::{Durable, membership_in};
 pub use node::{MUTANTS, Node};
+
+/// The checks of all keyspaces before a member is removed.
+pub const REMOVAL_CHECKS: &[&dyn quorate_members::removal_check::RemovalCheck] = &[
+    &quorate_redis_duties::SlotsRemovalCheck,
+    &ranges::client::RangeReader,
+    &quorate_redis_eventual::RingRemovalCheck,
+];

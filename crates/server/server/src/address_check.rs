@@ -4,7 +4,14 @@
 //! but the list of members is out of date. If the node cannot say where it is, because it listens at `0.0.0.0`, the others never
 //! reach it, and it finds no leader.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use quorate_core::NodeId;
+use quorate_duties::LocalNode;
+use quorate_duties::peers::PeerError;
+use quorate_members::calls::ReadClock;
+use quorate_members::known_members;
 use quorate_node::service::Member;
 use quorate_quoting::shell_word;
 use quorate_runtime::Metrics;
@@ -12,10 +19,12 @@ use quorate_tls::LogThrottle;
 use tracing::warn;
 
 use crate::config::{HttpUrl, Listener};
-use crate::membership::MembershipService;
 
 /// Stands for what only the person who runs the node knows.
 const UNKNOWN: &str = "http://ADDRESS:PORT";
+const MEASURE_EVERY: Duration = Duration::from_secs(10);
+/// How often a node checks whether it is at its own peer URL, until it is.
+const FIND_SELF_EVERY: Duration = Duration::from_secs(3);
 
 /// Where this node is, as far as it can tell.
 #[derive(Clone, Debug)]
@@ -47,18 +56,77 @@ impl Whereabouts {
 }
 
 /// Compares where members are with what the cluster knows.
-pub(crate) struct AddressCheck<'a> {
-    pub(crate) membership: &'a MembershipService,
-    pub(crate) metrics: &'a Metrics,
-    pub(crate) log_throttle: &'a LogThrottle,
+struct AddressCheck {
+    node: LocalNode,
+    metrics: Arc<Metrics>,
+    log_throttle: LogThrottle,
 }
 
-impl AddressCheck<'_> {
+/// Starts the checks. `peer_url` is this node's, by its flags.
+pub(crate) fn start(
+    node: &LocalNode,
+    metrics: Arc<Metrics>,
+    whereabouts: Whereabouts,
+    peer_url: &HttpUrl,
+) {
+    let log_throttle = LogThrottle::default();
+    let check = Arc::new(AddressCheck { node: node.clone(), metrics, log_throttle });
+    node.spawn("round trips", check.clone().measure_round_trips());
+    // Without a listener, another program may have that port.
+    if !whereabouts.listeners.is_empty() && peer_url.port != 0 {
+        node.spawn("own address", check.find_self(whereabouts));
+    }
+}
+
+impl AddressCheck {
+    /// Measures the round-trip time to the other members, for `/metrics`. Data nodes do not measure each other.
+    async fn measure_round_trips(self: Arc<Self>) {
+        while self.node.status().await.is_ok() {
+            let (me, mut members) = (self.node.me(), known_members(&self.node).await);
+            let is_data_node = members.iter().any(|it| it.node == me && it.info.is_data_node);
+            members.retain(|it| it.node != me && !(is_data_node && it.info.is_data_node));
+            for member in &members {
+                self.measure(member).await;
+            }
+            self.node.sleep(MEASURE_EVERY).await;
+        }
+    }
+
+    async fn measure(&self, member: &Member) {
+        let (node, peer) = (&self.node, || self.metrics.peer(member.node));
+        // A member that starts during the calls has not moved.
+        let mut is_away = peer().calls_from().is_some();
+        for address in node.peer_addresses(member) {
+            match node.call_address(&address, &ReadClock::CALL).await {
+                Ok((_, took)) => return peer().round_trips.add(took),
+                Err(error) => is_away &= matches!(error, PeerError::Unreachable(_)),
+            }
+        }
+        if is_away && node.status().await.is_ok_and(|it| it.leader == Some(node.me())) {
+            self.warn_of_unreachable(member);
+        }
+    }
+
+    /// The node may have been started at another peer URL than the cluster knows, or that URL may have been changed.
+    async fn find_self(self: Arc<Self>, whereabouts: Whereabouts) {
+        let mut found_at = Vec::new();
+        while self.node.status().await.is_ok() {
+            self.node.sleep(FIND_SELF_EVERY).await;
+            let members = known_members(&self.node).await;
+            let Some(own) = members.iter().find(|it| it.node == self.node.me()) else { continue };
+            if found_at != own.info.peer_urls && self.check_own(own, &whereabouts).await {
+                found_at.clone_from(&own.info.peer_urls);
+            }
+        }
+    }
+
     /// Warns if this node does not answer at its own peer URL. Returns whether it does.
-    pub(crate) async fn check_own(&self, own: &Member, whereabouts: &Whereabouts) -> bool {
-        let known = urls_of(own);
-        if self.membership.is_found_at(&known).await {
-            return true;
+    async fn check_own(&self, own: &Member, whereabouts: &Whereabouts) -> bool {
+        let (known, ticket) = (urls_of(own), self.node.open_ticket());
+        for url in &known {
+            if self.node.confirm_ticket(&url.address(), ticket.number).await == Ok(Some(true)) {
+                return true;
+            }
         }
         if let Some(now) = whereabouts.moved_from(&known)
             && self.is_news(own.node, &now)
@@ -75,12 +143,9 @@ impl AddressCheck<'_> {
     }
 
     /// Warns if a member that calls this node cannot be reached at its peer URL.
-    pub(crate) async fn check_other(&self, member: &Member) {
+    fn warn_of_unreachable(&self, member: &Member) {
         let Some(calls_from) = self.metrics.peer(member.node).calls_from() else { return };
         let known = urls_of(member);
-        if !self.membership.is_away_from(&known).await {
-            return;
-        }
         let moved_to = url_of(&calls_from).filter(|url| !known.contains(url));
         let now = moved_to.map_or(UNKNOWN.to_owned(), |url| url.to_string());
         if self.is_news(member.node, &now) {

@@ -6,6 +6,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use quorate_api_etcd::AuthBarrier;
+use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::AuthCommand;
@@ -20,28 +21,51 @@ use quorate_runtime::tasks;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::membership::MembershipService;
+use crate::auth_cache::AuthCache;
+
+#[derive(prost::Message)]
+struct RefreshUsers {
+    #[prost(bool, tag = "8")]
+    mark: bool,
+}
+
+#[derive(prost::Message)]
+struct Refreshed {
+    #[prost(uint64, optional, tag = "8")]
+    by: Option<u64>,
+}
+
+impl PeerCall for RefreshUsers {
+    const FIELD: u32 = 8;
+    type Reply = Refreshed;
+}
 
 /// Begins to answer the barrier's requests. It ends when all handles are dropped.
 pub(crate) fn start(
-    membership: MembershipService,
+    services: &mut PeerServices,
+    auth: Arc<AuthCache>,
     node: NodeClient,
     eventual: Arc<EventualClient>,
     caches_users: bool,
 ) -> AuthBarrier {
+    let (served, by) = (auth.clone(), Some(node.me().0));
+    services.add(move |_: RefreshUsers| {
+        let auth = served.clone();
+        async move { auth.refresh().await.map(|_| Refreshed { by }) }
+    });
     let (barrier, mut requests) = Handle::channel();
     tasks::spawn("users' barrier", async move {
         while let Some(Question { request: (), answer, .. }) = requests.recv().await {
-            let (membership, node) = (membership.clone(), node.clone());
+            let (auth, node) = (auth.clone(), node.clone());
             let admits_alone = eventual.active_count() > 0;
             tokio::spawn(async move {
                 if admits_alone {
                     log_the_commit(&node).await;
                 }
                 if caches_users || may_others_cache(&node).await {
-                    let lease = recovery::lease_over(membership.auth.election_timeout);
+                    let lease = recovery::lease_over(auth.election_timeout);
                     // After the timeout, the members that did not confirm have lost their old leases.
-                    let _ = timeout(lease, all_refreshed(&membership)).await;
+                    let _ = timeout(lease, all_refreshed(&node, &auth)).await;
                 }
                 // The send fails if the caller has left.
                 let _ = answer.send(());
@@ -68,12 +92,18 @@ async fn may_others_cache(node: &NodeClient) -> bool {
 }
 
 /// Ends only if every member confirms a refresh. A refused connection proves nothing: a firewall may hide a running node.
-async fn all_refreshed(membership: &MembershipService) {
-    let Ok(members) = membership.members(false).await else { return pending().await };
+async fn all_refreshed(node: &NodeClient, auth: &Arc<AuthCache>) {
+    let Ok(members) = node.members(false).await else { return pending().await };
     let mut refreshes = JoinSet::new();
     for member in members.members {
-        let membership = membership.clone();
-        refreshes.spawn(async move { membership.refresh_auth_of(&member).await });
+        let (node, auth) = (node.clone(), auth.clone());
+        refreshes.spawn(async move {
+            if member.node == node.me() {
+                return auth.refresh().await.is_ok();
+            }
+            let reply = node.call_member(&member, &RefreshUsers { mark: true }).await;
+            reply.is_ok_and(|it| it.by == Some(member.node.0))
+        });
     }
     while let Some(is_confirmed) = refreshes.join_next().await {
         if !is_confirmed.unwrap_or(false) {

@@ -41,11 +41,11 @@ use quorate_runtime::tasks;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::survey::Surveyor;
 pub(crate) use access::Guard;
 pub use appendix::{Appendix, AppendixError, KeyspaceSummary, Manifest};
 use freeze::Freeze;
 use kafka::Offsets;
+use quorate_members::LocalMember as Surveyor;
 use salvage::Reason;
 use session::{Session, View};
 use views::Views;

@@ -7,6 +7,7 @@ use quorate_core::NodeId;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::TopicError;
+use quorate_members::zones;
 use quorate_node::error::Error;
 use quorate_node::service::Role;
 use quorate_runtime::tasks;
@@ -14,7 +15,6 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::config::{Config, HttpUrl};
-use crate::zones;
 
 const READ_EVERY: Duration = Duration::from_millis(50);
 const CHECK_CLOSED_EVERY: Duration = Duration::from_millis(500);

@@ -12,21 +12,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::NodeId;
-use quorate_node::service::Member;
+use quorate_duties::LocalNode;
+use quorate_members::calls::ListMembers;
+use quorate_members::known_members;
+use quorate_node::service::{Member, Members};
 use quorate_runtime::Caller;
 use quorate_runtime::handle::Question;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 
 use crate::config::HttpUrl;
-use crate::membership::MembershipService;
-use crate::peer_rpc::{self, PeerRequest};
 
 /// Says whose certificates are good.
 pub(crate) struct Callers {
-    pub(crate) membership: MembershipService,
-    pub(crate) me: NodeId,
-    pub(crate) cluster: u64,
+    pub(crate) node: LocalNode,
     /// Where other nodes may be, beside where the members are known to be.
     pub(crate) addresses: Vec<String>,
     /// Whether the node was told which certificates peers have, or that any that is signed will do.
@@ -53,8 +52,7 @@ impl Callers {
         if self.is_told {
             return Ok(());
         }
-        let members = self.membership.members(false).await.map(|members| members.members);
-        let members = members.unwrap_or_default();
+        let members = known_members(&self.node).await;
         let known = hosts_of(caller.node, &members);
         if known.as_ref().is_some_and(|hosts| is_good_for_any(caller, hosts)) {
             return Ok(());
@@ -84,20 +82,17 @@ impl Callers {
 
     /// Who the members are, as all have agreed, by the account of whichever other node answers first.
     async fn ask_others(&self, members: &[Member]) -> Option<Vec<Member>> {
-        let others = members.iter().filter(|member| member.node != self.me);
-        let known = others.flat_map(|member| &member.info.peer_urls);
-        let known = known.filter_map(|url| Some(url.parse::<HttpUrl>().ok()?.address()));
+        let others = members.iter().filter(|member| member.node != self.node.me());
+        let known = others.flat_map(|member| self.node.peer_addresses(member));
         let addresses: BTreeSet<String> = known.chain(self.addresses.iter().cloned()).collect();
         let mut asked = JoinSet::new();
         for address in addresses {
-            let (routes, cluster) = (self.membership.routes.clone(), self.cluster);
-            asked.spawn(async move {
-                peer_rpc::ask(&address, &routes, Some(cluster), &PeerRequest::Roll).await
-            });
+            let node = self.node.clone();
+            asked.spawn(async move { node.call_address(&address, &ListMembers {}).await });
         }
         while let Some(answer) = asked.join_next().await {
-            if let Ok(Ok((_, roll))) = answer {
-                return Some(roll.members);
+            if let Ok(Ok((list, _))) = answer {
+                return Some(Members::from(list).members);
             }
         }
         None

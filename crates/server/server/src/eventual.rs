@@ -23,7 +23,7 @@ pub(crate) fn start(
 ) -> Arc<EventualClient> {
     let client = Arc::new(EventualClient::new(node.local()));
     tasks::spawn("eventual prefixes", follow(client.clone(), users.clone()));
-    tasks::spawn("eventual space", check(client.clone(), vitals.clone()));
+    tasks::spawn("eventual space", check(node.clone(), client.clone(), vitals.clone()));
     client
 }
 
@@ -44,7 +44,7 @@ async fn follow(client: Arc<EventualClient>, users: Arc<AuthCache>) -> Result<()
 }
 
 /// Each node goes by its own disk and quota: an alarm would need a majority. Ends when the node has stopped.
-async fn check(client: Arc<EventualClient>, vitals: Vitals) -> Result<(), Error> {
+async fn check(node: NodeClient, client: Arc<EventualClient>, vitals: Vitals) -> Result<(), Error> {
     client.await_directory(|it| it.eventual().is_some()).await;
     loop {
         let is_exceeded =
@@ -61,7 +61,9 @@ async fn check(client: Arc<EventualClient>, vitals: Vitals) -> Result<(), Error>
         if let Some(keys) = directory.eventual() {
             vitals.eventual_prefixes.send_replace(keys.active().cloned().collect());
             let is_complete = stats.as_ref().is_some_and(|it| it.is_complete);
-            vitals.ring_memory.send_modify(|memory| memory.note_ring(keys, is_complete));
+            quorate_redis_eventual::with_ring_memory(&node, |memory| {
+                memory.note_ring(keys, is_complete)
+            });
         }
         vitals.eventual.send_replace(stats);
         tokio::time::sleep(CHECK_EVERY).await;

@@ -3,6 +3,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quorate_admin::metrics::ApiMetrics;
@@ -16,6 +17,8 @@ use quorate_frontend::node_client::{NodeClient, Peering};
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_frontend::vitals::Vitals;
 use quorate_kv::request::Level;
+use quorate_members::maintenance::MemberMaintenance;
+use quorate_members::{LocalMember, drain, integrity, quotas, readiness, zones};
 use quorate_node::members::MemberInfo;
 use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, levels};
 use quorate_quoting::shell_word;
@@ -26,13 +29,13 @@ use quorate_runtime::{
 };
 use quorate_storage::data_dir::{DataDir, DataDirError, Origin};
 use quorate_storage::vfs::DiskVfs;
-use quorate_tls::{LogThrottle, TlsError};
+use quorate_tls::TlsError;
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio::task::{JoinError as TaskError, JoinSet};
 use tracing::{info, warn};
 
-use crate::address_check::Whereabouts;
+use crate::address_check::{self, Whereabouts};
 use crate::auth_barrier;
 use crate::auth_cache::AuthCache;
 use crate::callers::Callers;
@@ -41,20 +44,17 @@ use crate::config::{Config, HttpUrl, Listener, TlsConfig};
 use crate::engines::{self, EngineResources, EnginesError};
 use crate::event_loops::{EventLoopError, Setup, Threads};
 use crate::kafka;
-use crate::maintenance::Maintenance;
-use crate::membership::MembershipService;
 use crate::node_identity::{self, FindError, JoinError, NodeIdentity};
 use crate::ports::Ports;
 use crate::private_dir;
 use crate::ranges;
 use crate::recovery::{self, draw_log_id};
 use crate::redis;
-use crate::service_manager::ServiceManager;
+use crate::service_manager::{self, ServiceManager};
 use crate::standalone::Standalone;
-use crate::survey::Surveyor;
 use crate::tokens::{self, TokenError};
 use crate::wal_dir::{self, WalDirError};
-use crate::{clocks, discovery, drain, founders, memory_size, readiness, zones};
+use crate::{clocks, discovery, disk_reserve, founders, memory_size, peer_requests};
 
 /// How long one that is no member any more may still be told so.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
@@ -305,7 +305,6 @@ async fn run(
         spans: spans.clone(),
     });
     let vitals = Vitals { version: config.version, ..Vitals::default() };
-    let (leader, changes) = Handle::channel();
     let client =
         NodeClient::new(handle.clone(), DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
             .with_event_loops(loops.clone())
@@ -314,7 +313,7 @@ async fn run(
             .with_peers(Peering {
                 me: node_identity.node(),
                 cluster_id: cluster,
-                routes: routes.clone(),
+                routes,
                 addresses: peer_addresses,
             });
     client.set_key_shards(&node::ranges::client::RangeReader);
@@ -325,43 +324,49 @@ async fn run(
     let (local, mut peer_services) = (client.local(), PeerServices::default());
     quorate_duties::tickets::serve(&client, &mut peer_services);
     let awaits_broker = crate::brokers::start(&config, &client, node_identity.node());
-    readiness::start(client.local(), vitals.clone(), !ports.redis.is_empty(), awaits_broker);
+    let member = LocalMember {
+        node: client.local(),
+        vitals: vitals.clone(),
+        election_timeout: config.election_timeout,
+        serves_redis: !ports.redis.is_empty(),
+        removal_checks: node::REMOVAL_CHECKS,
+    };
+    member.start(config.corrupt_check_time, &mut peer_services);
+    readiness::start(&member, awaits_broker);
     tasks::spawn(
         "ready message",
-        readiness::announce(vitals.clone(), config.listen_client.clone()),
+        service_manager::announce(vitals.clone(), config.listen_client.clone()),
     );
     quorate_redis_duties::orphans::start(&client);
     quorate_redis_duties::key_counts::start(&client);
     let (me, auth) =
         (node_identity.node(), AuthCache::new(client.clone(), config.election_timeout));
-    let surveyor = Surveyor {
-        node: client.clone(),
-        me,
-        cluster,
-        routes: routes.clone(),
-        vitals: vitals.clone(),
-        election_timeout: config.election_timeout,
-        serves_redis: !ports.redis.is_empty(),
-    };
-    surveyor.start();
-    let membership =
-        MembershipService::new(client.clone(), me, cluster, routes, auth.clone(), surveyor);
     let caches_users = !ports.redis.is_empty() || !ports.kafka.is_empty();
     let eventual = crate::eventual::start(&client, &auth, &vitals);
-    let barrier =
-        auth_barrier::start(membership.clone(), client.clone(), eventual.clone(), caches_users);
+    let barrier = auth_barrier::start(
+        &mut peer_services,
+        auth.clone(),
+        client.clone(),
+        eventual.clone(),
+        caches_users,
+    );
     if caches_users {
         tasks::spawn("users' lease", auth.clone().keep_fresh());
     }
-    membership.clone().serve(peer_services, enquired, changes);
+    tasks::spawn("peer admission", self::callers(&config, &node_identity, &client).serve(called));
     tasks::spawn(
-        "peer admission",
-        self::callers(&config, &node_identity, membership.clone()).serve(called),
+        "disk reserve",
+        disk_reserve::keep(member.clone(), config.data_dir.clone(), metrics.clone()),
     );
-    crate::space::start(&config, &client, &membership, &metrics, &vitals);
-    crate::integrity::start(config.corrupt_check_time, &client, &membership, &vitals);
-    let manager = ServiceManager::start(&membership, &vitals, standalone.as_ref());
-    let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
+    let redis_quota = quorate_redis_duties::quota(config.redis_quota_bytes);
+    quotas::start(
+        &member,
+        vec![redis_quota, quorate_kafka_keyspace::quota(config.kafka_quota_bytes)],
+    );
+    integrity::start(&member, config.corrupt_check_time);
+    address_check::start(&client, metrics.clone(), whereabouts, &config.peer_url);
+    let manager = ServiceManager::start(&member, standalone.as_ref());
+    let (clock, clocks) = peer_requests::token_clocks(client.local(), &mut peer_services);
     let users = (auth.clone(), barrier.clone());
     let acl = crate::redis_users::acl(
         &config,
@@ -371,11 +376,14 @@ async fn run(
     );
     let guard = crate::backup::Guard::new(acl.clone(), client.clone());
     let (of_feeds, redis_guard) = (guard.of_feeds(), guard.clone().serve_administration());
-    let backups =
-        crate::backup::start(membership.views.clone(), membership.surveyor.clone(), guard);
-    let maintenance =
-        maintenance(&config, &node_identity, membership, metrics.clone(), whereabouts);
-    let removed = maintenance.run();
+    let backups = crate::backup::start(
+        crate::backup::views::Views::serve(client.clone(), &mut peer_services),
+        member.clone(),
+        guard,
+    );
+    peer_requests::serve(cluster, peer_services, enquired);
+    let leader = peer_requests::forward_changes(member.clone());
+    let removed = maintenance(&config, member, metrics.clone()).run();
 
     let (stop, stopped) = watch::channel(());
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
@@ -388,7 +396,7 @@ async fn run(
         "etcd shards",
         ranges::keep(client.clone(), config.shards, config.event_loops, !config.zone.is_empty()),
     );
-    tasks::spawn("zone risks", zones::log_risks(client.clone(), !config.zone.is_empty()));
+    tasks::spawn("zone risks", zones::log_risks(client.local(), !config.zone.is_empty()));
     let feeds: Arc<dyn ApiMetrics> = Arc::new(quorate_feed::start(&client, me, of_feeds));
     let agent = Agent::start(&client, me, config.consul);
     let (face, services) =
@@ -627,16 +635,10 @@ fn others(config: &Config) -> Vec<String> {
     others.flat_map(|member| member.peer_urls()).map(|url| url.address()).collect()
 }
 
-fn callers(
-    config: &Config,
-    node_identity: &NodeIdentity,
-    membership: MembershipService,
-) -> Callers {
+fn callers(config: &Config, node_identity: &NodeIdentity, client: &NodeClient) -> Callers {
     let is_told = |tls: &TlsConfig| tls.skips_callers_hosts || !tls.port.allowed.is_everyone();
     Callers {
-        membership,
-        me: node_identity.node(),
-        cluster: node_identity.identity.cluster_id,
+        node: client.local(),
         // A node that joins was told of more members than it was started with.
         addresses: node_identity
             .addresses
@@ -649,28 +651,19 @@ fn callers(
     }
 }
 
-fn maintenance(
-    config: &Config,
-    node_identity: &NodeIdentity,
-    membership: MembershipService,
-    metrics: Arc<Metrics>,
-    whereabouts: Whereabouts,
-) -> Maintenance {
-    Maintenance {
-        membership,
-        me: node_identity.node(),
-        cluster: node_identity.identity.cluster_id,
+fn maintenance(config: &Config, local: LocalMember, metrics: Arc<Metrics>) -> MemberMaintenance {
+    MemberMaintenance {
+        local,
         name: config.name.clone(),
         zone: config.zone.clone(),
         client_urls: config.advertise_client_urls.clone(),
-        peer_url: config.peer_url.clone(),
-        whereabouts,
+        peer_url: config.peer_url.to_string(),
         addresses: others(config),
         auto_compaction: config.auto_compaction,
-        corrupt_check_time: config.corrupt_check_time,
-        election_timeout: config.election_timeout,
-        metrics,
-        log_throttle: LogThrottle::default(),
+        received: Box::new(move || {
+            let peers = metrics.peers().into_iter();
+            peers.map(|(peer, bytes)| (peer, bytes.received.load(Relaxed))).collect()
+        }),
     }
 }
 

@@ -13,11 +13,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::{CollectMap, NodeId};
+use quorate_duties::peers::{ANSWER_WITHIN, PeerError};
+use quorate_members::calls::read_member_list;
 use quorate_node::members::MemberInfo;
 use quorate_node::service::Members;
 use quorate_quoting::shell_word;
 use quorate_raft as raft;
-use quorate_runtime::Routes;
+use quorate_runtime::{Routes, enquire};
 use quorate_storage::data_dir::{self, DataDirError, Origin};
 use quorate_storage::vfs::Vfs;
 use thiserror::Error;
@@ -25,7 +27,6 @@ use tracing::{info, warn};
 
 use crate::config::{ClusterState, Config, HttpUrl, Member};
 use crate::founders;
-use crate::peer_rpc::{self, PeerRequest};
 
 /// How long a node that is to join looks for a member that answers.
 const JOIN_WITHIN: Duration = Duration::from_secs(60);
@@ -274,7 +275,11 @@ async fn join(config: &Config, routes: &Routes) -> Result<NodeIdentity, JoinErro
         for (other, url) in
             others.iter().flat_map(|other| other.peer_urls().map(move |url| (other, url)))
         {
-            match peer_rpc::ask(&url.address(), routes, None, &PeerRequest::Roll).await {
+            let answer = enquire(&url.address(), routes, &[], ANSWER_WITHIN).await;
+            match answer
+                .map_err(|it| PeerError::Unanswered(it.to_string()))
+                .and_then(read_member_list)
+            {
                 Ok((cluster, roll)) => return place_in(config, cluster, &roll),
                 Err(failure) => {
                     attempts.push_str(&format!("\n  {} at {url}: {failure}", other.name));

@@ -7,14 +7,13 @@ use quorate_core::GroupId;
 use quorate_etcd_keyspace::client::RangesClient;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::request::Level;
+use quorate_members::zones;
 use quorate_node::error::Error;
 use quorate_node::levels::{RANGES, RESERVATIONS};
 use quorate_node::ranges::RangeStatus;
 use quorate_node::service::Role;
 use quorate_tls::LogThrottle;
 use tracing::{info, warn};
-
-use crate::zones;
 
 /// How often the shards are looked at, and how often a node that waits for them looks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);

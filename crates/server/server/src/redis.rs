@@ -22,6 +22,7 @@ use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
 use quorate_kv::error::Error as StoreError;
+use quorate_members::zones;
 use quorate_node::directory::Kind;
 use quorate_node::error::Error;
 use quorate_node::service::Alarm;
@@ -38,7 +39,7 @@ use crate::console::RedisView;
 use crate::redis_leaderships::Leaderships;
 use crate::shard_log::ShardLog;
 use crate::standalone::Standalone;
-use crate::{redis_audit, redis_start, redis_users, zones};
+use crate::{redis_audit, redis_start, redis_users};
 
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -11,12 +11,13 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_frontend::vitals::Vitals;
+use quorate_members::LocalMember;
+use quorate_members::vitals::Vitals;
 use quorate_runtime::tasks;
 use tokio::time::timeout;
-use tracing::warn;
+use tracing::{info, warn};
 
-use crate::membership::MembershipService;
+use crate::config::Listener;
 use crate::standalone::Standalone;
 
 /// How often a node that is catching up asks for more time.
@@ -33,11 +34,7 @@ pub(crate) struct ServiceManager {
 
 impl ServiceManager {
     /// Begins to report to the manager that the environment names, if there is one.
-    pub(crate) fn start(
-        membership: &MembershipService,
-        vitals: &Vitals,
-        standalone: Option<&Standalone>,
-    ) -> Option<Arc<Self>> {
+    pub(crate) fn start(local: &LocalMember, standalone: Option<&Standalone>) -> Option<Arc<Self>> {
         let manager = Arc::new(ServiceManager::of_environment()?);
         if standalone.is_some_and(|it| it.is_loading) {
             // The node that serves the data starts later, in the same process.
@@ -49,8 +46,8 @@ impl ServiceManager {
             });
             return None;
         }
-        let (reporter, membership, vitals) = (manager.clone(), membership.clone(), vitals.clone());
-        tasks::spawn("service manager", async move { reporter.attend(membership, vitals).await });
+        let (reporter, local) = (manager.clone(), local.clone());
+        tasks::spawn("service manager", async move { reporter.attend(local).await });
         Some(manager)
     }
 
@@ -83,19 +80,33 @@ impl ServiceManager {
     }
 
     /// Reports when the node is ready. Then sends keep-alive messages for as long as the node answers.
-    async fn attend(&self, membership: MembershipService, vitals: Vitals) {
+    async fn attend(&self, LocalMember { node, vitals, .. }: LocalMember) {
         let mut missing = vitals.missing_votes.subscribe();
         while timeout(EXTEND_EVERY, missing.wait_for(Vec::is_empty)).await.is_err() {
             // A node with a leader may be fetching its data, which can take longer than the manager's time limit.
-            if membership.status().await.is_ok_and(|status| status.leader.is_some()) {
+            if node.status().await.is_ok_and(|status| status.leader.is_some()) {
                 self.ask_for_time("regaining data and votes");
             }
         }
         self.tell("READY=1\nSTATUS=serving clients");
         let Some(every) = self.keep_alive_interval else { return };
-        while membership.status().await.is_ok() {
+        while node.status().await.is_ok() {
             self.tell("WATCHDOG=1");
             tokio::time::sleep(every).await;
+        }
+    }
+}
+
+/// Logs etcd's lines once the node is ready. Test harnesses and scripts wait for these words.
+pub(crate) async fn announce(vitals: Vitals, listeners: Vec<Listener>) {
+    if vitals.missing_votes.subscribe().wait_for(Vec::is_empty).await.is_err() {
+        return;
+    }
+    info!("ready to serve client requests");
+    for Listener { address, is_tls } in listeners {
+        match is_tls {
+            true => info!(%address, "serving client traffic securely"),
+            false => info!(%address, "serving client traffic insecurely"),
         }
     }
 }

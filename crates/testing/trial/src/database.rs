@@ -17,6 +17,7 @@ use crate::feeds::Feeds;
 use crate::kafka::{self, files::Harm};
 use crate::levels::{RollingUpgrade, after_upgrade};
 use crate::losses::LostDisks;
+use crate::member_checks::MemberChecks;
 use crate::ranges::{self, RangeTrial};
 use crate::slots::transactions::Profile;
 use crate::slots::{
@@ -38,6 +39,8 @@ pub(crate) enum Addition<'a> {
     Kafka(&'a kafka::Setting),
     /// Tasks, sagas and events.
     Tasks,
+    /// The survey, the corruption check and the check before a removal.
+    MemberChecks,
     /// Eventual keys.
     Eventual,
     /// Change feeds. Their etcd clients replace the others, which must know all writes and compactions.
@@ -169,6 +172,11 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     run(mutants, plan, false, Addition::None)
 }
 
+/// Runs one plan with the duties of members, and checks it.
+pub fn judge_with_member_checks(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    run(mutants, plan, false, Addition::MemberChecks)
+}
+
 /// Runs one plan with tasks and events, and checks it.
 pub fn judge_with_tasks(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     run(mutants, plan, false, Addition::Tasks)
@@ -196,10 +204,13 @@ pub(crate) fn run(
     let level = setting.upgrade_from.unwrap_or(LEVEL);
     let mut testbed = Testbed::new(plan, setting.loops, level);
     let machines = testbed.machines;
+    let (checks, has_checks) =
+        (MemberChecks::new(mutants), matches!(addition, Addition::MemberChecks));
     let growth = setting.has_member_changes.then(|| {
         Growth::new(seed, machines)
             .with_redundancy(setting.has_lost_disks)
             .with_zones(setting.has_zones)
+            .with_checked_removal(has_checks.then(|| checks.wanted.clone()))
     });
     testbed.initial_members = growth.as_ref().map_or(machines.count, |growth| growth.founders);
     testbed.is_traced = is_traced;
@@ -229,6 +240,7 @@ pub(crate) fn run(
             !setting.has_timed,
             if setting.has_wrong_clocks { clocks } else { clocks.set_right() },
         )
+        .with_if(has_checks, checks)
         .with_if(setting.has_outages, testbed.outages())
         .with_if(
             setting.has_lost_disks,
@@ -245,14 +257,14 @@ pub(crate) fn run(
         }
         Addition::Feeds => kafka::Setting::of_feeds(harm_max(seed).min(Harm::Errors))
             .install(&mut testbed, parts.with(Feeds::new(plan, machines, mutants))),
-        Addition::None | Addition::Tasks => parts,
+        Addition::None | Addition::MemberChecks | Addition::Tasks => parts,
     };
     testbed.run(parts, &|config| {
         setting.configure(seed, mutants, config);
         match addition {
             Addition::Kafka(kafka) => kafka.configure(config),
             Addition::Eventual => eventual::configure(seed, mutants, config),
-            Addition::None | Addition::Tasks | Addition::Feeds => {}
+            Addition::None | Addition::MemberChecks | Addition::Tasks | Addition::Feeds => {}
         }
     })
 }

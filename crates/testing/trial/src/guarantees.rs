@@ -1,5 +1,6 @@
 //! Single faults that a node must live with, each as a short script with the mutant that it catches.
 
+mod checks;
 mod fences;
 mod script;
 
@@ -35,13 +36,15 @@ pub struct Scenario {
 }
 
 /// All scenarios.
-pub const SCENARIOS: [Scenario; 6] = [
+pub const SCENARIOS: [Scenario; 8] = [
     Scenario::of("leads_with_a_full_disk", 3, |_| {}, FULL_DISK),
     Scenario::of("is_ready_without_its_keys", 3, |it| it.eventual.page_elements = 1, NEW_DISK),
     Scenario::of("keeps_the_given_replica_counts", 5, |it| it.placement.interval /= 4, TWO_OF_FIVE),
     Scenario::of("waits_for_fences_and_locks_in_turn", 3, |_| {}, fences::WHOLE_SHARD_WRITE),
     Scenario::of("shows_an_expiry_without_the_log", 3, |_| {}, SEEN_EXPIRY),
     Scenario::of("repairs_no_shard_with_a_planned_split", 4, give_up_soon, DEATH_IN_A_SPLIT),
+    Scenario::of("trusts_the_reads_before_a_removal", 5, |_| {}, checks::NEEDED_MEMBER),
+    Scenario::of("trusts_its_own_digest", 3, |it| it.flush_entries = 1, checks::CHANGED_REPLICA),
 ];
 
 /// The first shard of a cluster.
@@ -52,10 +55,7 @@ const LOCK_MS: u32 = 5_000;
 
 const FULL_DISK: &[Step] = &[
     ("a Redis shard has a leader", create_shard),
-    ("the balancer is off", |it| {
-        it.ask_leader(RequestBody::ChangePlacement(PlacementChange::Balancing(false)));
-        it.directory().placement().is_some_and(|it| !it.is_balancing)
-    }),
+    ("the balancer is off", stop_balancer),
     ("the leader is known", choose_leader),
     ("the leader's disk is full", |it| {
         let (node, alarm) = (it.notes.victim, Alarm::DiskFull);
@@ -233,6 +233,11 @@ fn give_up_soon(config: &mut Config) {
 fn create_shard(stage: &mut Stage<'_, '_>) -> bool {
     stage.ask_leader(CreateSlots { shards: 1, replicas: 3 }.into());
     leader_of(SHARD, stage).is_some()
+}
+
+fn stop_balancer(stage: &mut Stage<'_, '_>) -> bool {
+    stage.ask_leader(RequestBody::ChangePlacement(PlacementChange::Balancing(false)));
+    stage.directory().placement().is_some_and(|it| !it.is_balancing)
 }
 
 fn choose_leader(stage: &mut Stage<'_, '_>) -> bool {

@@ -46,6 +46,7 @@ mod levels;
 mod locks;
 mod loops;
 mod losses;
+mod member_checks;
 mod members;
 mod operation;
 mod outages;

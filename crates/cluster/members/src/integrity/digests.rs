@@ -4,16 +4,23 @@
 //! until it is there.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use quorate_core::GroupId;
-use quorate_duties::replicas::LocalReplica;
-use quorate_frontend::node_client::NodeClient;
-use quorate_node::care::{Answer, Task};
+use futures_util::future::{ok, ready};
+use prost::Message;
+use quorate_core::{GroupId, NodeId};
+use quorate_duties::LocalNode;
+use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
+use quorate_duties::service::Member;
+use quorate_kv::request::Revision;
+use quorate_multiraft::care::{Answer, Task};
 use quorate_raft::Index;
-use quorate_runtime::tasks;
-use tokio::sync::{Notify, Semaphore};
+use quorate_root::error::Error;
+use tokio::sync::Notify;
+
+use crate::calls::call_until;
+use crate::known_members;
 
 /// How many digests may be wanted at a time. Each holds a view, and so the files of its moment.
 const WANTED_MAX: usize = 64;
@@ -22,130 +29,256 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 const REACHED_WITHIN: Duration = Duration::from_secs(3);
 /// How long a result waits for its caller.
 const KEPT_FOR: Duration = Duration::from_secs(10);
+const UNUSABLE: Error = Error::Unsupported("a digest without a usable replica");
 
-/// What one node asks another about a shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ShardQuestion {
-    /// The digest of its replica after an entry.
-    Digest(GroupId, Index),
-    /// That it compares its replica with the others. Any process can send this, so it is only a hint.
-    Compare(GroupId),
+/// A state that is equal on all sound replicas.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Checkpoint {
+    /// All that root's store can read up to a revision.
+    Root(Revision),
+    /// A shard after an entry.
+    Shard(GroupId, Index),
 }
 
-/// The answer.
+/// The digests of one replica at a [`Checkpoint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ShardDigest {
-    /// Ask again.
+pub(super) struct Fingerprint {
+    /// The oldest revision that root's digest covers; 0 for a shard.
+    pub(super) compacted: Revision,
+    pub(super) hash: u64,
+    /// None unless the replica's kind and version have a second digest.
+    pub(super) second_hash: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DigestState {
+    /// The caller asks again.
     Pending,
     /// The replica has passed the entry, or did not come to it.
     Missed,
-    /// There is no usable replica, or no digest was asked for.
-    Unavailable,
-    /// The digest, and the second one if the replica's kind and version have one.
-    Hash(u64, Option<u64>),
+    Computed(Fingerprint),
 }
 
-/// The digests of one node. Cheap to clone.
-#[derive(Clone, Debug)]
-pub(crate) struct ShardDigests(Arc<Shared>);
+type DigestOutcome = Result<DigestState, Error>;
 
-#[derive(Debug)]
-struct Shared {
-    client: NodeClient,
-    /// Each with the time of its last change.
-    wanted: Mutex<BTreeMap<(GroupId, Index), (ShardDigest, Instant)>>,
-    computing: Semaphore,
+#[derive(Default)]
+struct Digests {
+    /// Each outcome has the time of its last change.
+    wanted: Mutex<BTreeMap<Checkpoint, (DigestOutcome, Duration)>>,
+    /// Held while a shard is read. Root does not wait for it, because its digest races with compactions.
+    computing: tokio::sync::Mutex<()>,
     suspects: Mutex<BTreeSet<GroupId>>,
     has_suspects: Notify,
 }
 
-impl ShardDigests {
-    pub(crate) fn new(client: NodeClient) -> Self {
-        ShardDigests(Arc::new(Shared {
-            client,
-            wanted: Mutex::default(),
-            computing: Semaphore::new(1),
-            suspects: Mutex::default(),
-            has_suspects: Notify::new(),
-        }))
-    }
+#[derive(Message)]
+struct DigestRoot {
+    #[prost(int64, required, tag = "3")]
+    upto: i64,
+}
 
-    /// Answers immediately. A digest is given out once: a later question wants a new one.
-    pub(crate) fn answer(&self, question: ShardQuestion) -> ShardDigest {
-        let (group, index) = match question {
-            ShardQuestion::Digest(group, index) => (group, index),
-            ShardQuestion::Compare(group) => {
-                let mut suspects = lock(&self.0.suspects);
-                if suspects.len() < WANTED_MAX {
-                    suspects.insert(group);
-                }
-                self.0.has_suspects.notify_one();
-                return ShardDigest::Unavailable;
-            }
-        };
-        let mut wanted = lock(&self.0.wanted);
-        wanted.retain(|_, (it, at)| *it == ShardDigest::Pending || at.elapsed() < KEPT_FOR);
-        match wanted.get(&(group, index)).copied() {
-            Some((ShardDigest::Pending, _)) => ShardDigest::Pending,
-            Some((digest, _)) => {
-                wanted.remove(&(group, index));
-                digest
-            }
-            None if wanted.len() >= WANTED_MAX => ShardDigest::Unavailable,
-            None => {
-                wanted.insert((group, index), (ShardDigest::Pending, Instant::now()));
-                let shared = self.0.clone();
-                tasks::spawn("replica digest", async move {
-                    let digest =
-                        shared.compute(group, index).await.unwrap_or(ShardDigest::Unavailable);
-                    lock(&shared.wanted).insert((group, index), (digest, Instant::now()));
-                });
-                ShardDigest::Pending
+#[derive(Message)]
+struct RootDigestReply {
+    #[prost(message, optional, tag = "5")]
+    digest: Option<WireRootDigest>,
+}
+
+#[derive(Message)]
+struct WireRootDigest {
+    #[prost(bool, tag = "1")]
+    is_computed: bool,
+    #[prost(fixed64, tag = "2")]
+    hash: u64,
+    #[prost(int64, tag = "3")]
+    compacted: i64,
+}
+
+#[derive(Message)]
+struct DigestShard {
+    #[prost(uint32, required, tag = "20")]
+    group: u32,
+    /// None asks the peer to compare its replica with the others. Any process can send that, so it is only a hint.
+    #[prost(uint64, optional, tag = "21")]
+    index: Option<u64>,
+}
+
+#[derive(Message)]
+struct ShardDigestReply {
+    /// Empty without a usable replica, and from an earlier version.
+    #[prost(message, required, tag = "20")]
+    digest: WireShardDigest,
+}
+
+#[derive(Message)]
+struct WireShardDigest {
+    #[prost(fixed64, optional, tag = "1")]
+    hash: Option<u64>,
+    #[prost(bool, tag = "2")]
+    is_pending: bool,
+    #[prost(bool, tag = "3")]
+    is_missed: bool,
+    /// Earlier versions neither send nor read it.
+    #[prost(fixed64, optional, tag = "4")]
+    second_hash: Option<u64>,
+}
+
+impl PeerCall for DigestRoot {
+    const FIELD: u32 = 3;
+    type Reply = RootDigestReply;
+}
+
+impl PeerCall for DigestShard {
+    const FIELD: u32 = 20;
+    type Reply = ShardDigestReply;
+}
+
+pub(super) fn serve(node: &LocalNode, services: &mut PeerServices) {
+    let (for_root, for_shards) = (node.clone(), node.clone());
+    services.add(move |call: DigestRoot| ready(answer_for_root(&for_root, call)));
+    services.add(move |call: DigestShard| ok(answer_for_shard(&for_shards, call)));
+}
+
+/// Asks a member, which may be this node, for its digest.
+pub(super) async fn ask(
+    node: &LocalNode,
+    member: NodeId,
+    at: Checkpoint,
+) -> Result<DigestState, PeerError> {
+    if member == node.me() {
+        return poll(node, at).map_err(PeerError::Refused);
+    }
+    let member = find(node, member).await.ok_or(PeerError::Refused(Error::MemberNotFound))?;
+    let (compacted, hash, second_hash) = match at {
+        Checkpoint::Root(Revision(upto)) => {
+            let is_final = |it: &PeerError| matches!(it, PeerError::Refused(_));
+            match call_until(node, &member, &DigestRoot { upto }, is_final).await?.digest {
+                Some(digest) if digest.is_computed => (digest.compacted, digest.hash, None),
+                Some(_) => return Ok(DigestState::Pending),
+                None => return Err(PeerError::invalid_answer()),
             }
         }
-    }
+        Checkpoint::Shard(GroupId(group), index) => {
+            let call = DigestShard { group, index: Some(index.0) };
+            match node.call_member(&member, &call).await?.digest {
+                WireShardDigest { hash: Some(hash), second_hash, .. } => (0, hash, second_hash),
+                WireShardDigest { is_pending: true, .. } => return Ok(DigestState::Pending),
+                WireShardDigest { is_missed: true, .. } => return Ok(DigestState::Missed),
+                _ => return Err(PeerError::Refused(UNUSABLE)),
+            }
+        }
+    };
+    Ok(DigestState::Computed(Fingerprint { compacted: Revision(compacted), hash, second_hash }))
+}
 
-    /// Waits until other nodes suspect replicas here, and returns those.
-    pub(super) async fn suspects(&self) -> BTreeSet<GroupId> {
-        self.0.has_suspects.notified().await;
-        std::mem::take(&mut lock(&self.0.suspects))
+/// Asks another member to compare its replica of a shard with the others.
+pub(super) async fn suspect(node: &LocalNode, member: NodeId, GroupId(group): GroupId) {
+    if let Some(member) = find(node, member).await {
+        node.call_member(&member, &DigestShard { group, index: None }).await.ok();
     }
 }
 
-impl Shared {
-    async fn compute(&self, group: GroupId, index: Index) -> Option<ShardDigest> {
-        let replicas = self.client.replicas().await.ok()?;
-        let replica =
-            replicas.into_iter().find(|it| it.info.group == group && it.info.kind.is_some())?;
-        let (first, second) = match await_entry(&replica, index).await {
-            Answer::Digest(parcel) => parcel.take()?,
-            Answer::NotYet | Answer::Passed => return Some(ShardDigest::Missed),
-            _ => return None,
-        };
-        let _permit = self.computing.acquire().await.ok()?;
-        let compute = move || {
-            let hash = first()?;
-            second.map(|it| it()).transpose().map(|second| ShardDigest::Hash(hash, second))
-        };
-        let hash = tokio::task::spawn_blocking(compute).await.ok()?;
-        if hash.is_err() {
-            // The replica learns of damage when it next polls its engine.
-            replica.ask(Task::Wake).await;
-        }
-        hash.ok()
-    }
+/// Waits until other nodes suspect replicas on this node, and returns their shards.
+pub(super) async fn await_suspects(node: &LocalNode) -> BTreeSet<GroupId> {
+    let digests = node.state::<Digests>();
+    digests.has_suspects.notified().await;
+    std::mem::take(&mut lock(&digests.suspects))
 }
 
-async fn await_entry(replica: &LocalReplica, index: Index) -> Answer {
-    let began = Instant::now();
-    loop {
-        let answer = replica.ask(Task::DigestAt(index)).await;
-        if answer != Answer::NotYet || began.elapsed() >= REACHED_WITHIN {
-            replica.ask(Task::ForgetDigest(index)).await;
-            return answer;
-        }
-        tokio::time::sleep(ASK_EVERY).await;
+async fn find(node: &LocalNode, member: NodeId) -> Option<Member> {
+    known_members(node).await.into_iter().find(|it| it.node == member)
+}
+
+fn answer_for_root(node: &LocalNode, call: DigestRoot) -> Result<RootDigestReply, Error> {
+    let mut digest = WireRootDigest::default();
+    if let DigestState::Computed(it) = poll(node, Checkpoint::Root(Revision(call.upto)))? {
+        digest = WireRootDigest { is_computed: true, hash: it.hash, compacted: it.compacted.0 };
     }
+    Ok(RootDigestReply { digest: Some(digest) })
+}
+
+fn answer_for_shard(node: &LocalNode, call: DigestShard) -> ShardDigestReply {
+    let (group, mut digest) = (GroupId(call.group), WireShardDigest::default());
+    match call.index.map(|index| poll(node, Checkpoint::Shard(group, Index(index)))) {
+        Some(Ok(DigestState::Computed(it))) => {
+            (digest.hash, digest.second_hash) = (Some(it.hash), it.second_hash)
+        }
+        Some(Ok(DigestState::Pending)) => digest.is_pending = true,
+        Some(Ok(DigestState::Missed)) => digest.is_missed = true,
+        Some(Err(_)) => {}
+        None => {
+            let digests = node.state::<Digests>();
+            let mut suspects = lock(&digests.suspects);
+            if suspects.len() < WANTED_MAX {
+                suspects.insert(group);
+            }
+            digests.has_suspects.notify_one();
+        }
+    }
+    ShardDigestReply { digest }
+}
+
+/// Begins to compute a digest, or gives it out. A digest is given out once: a later question wants a new one.
+fn poll(node: &LocalNode, at: Checkpoint) -> DigestOutcome {
+    const PENDING: DigestOutcome = Ok(DigestState::Pending);
+    let (digests, now) = (node.state::<Digests>(), node.uptime());
+    let mut wanted = lock(&digests.wanted);
+    wanted.retain(|_, (it, since)| *it == PENDING || now < *since + KEPT_FOR);
+    let is_root = |it| matches!(it, Checkpoint::Root(_));
+    let waits_for = |other| other == at || (is_root(other) && is_root(at));
+    if wanted.iter().any(|(other, (it, _))| *it == PENDING && waits_for(*other)) {
+        return PENDING;
+    } else if let Some((outcome, _)) = wanted.remove(&at) {
+        return outcome;
+    } else if wanted.len() >= WANTED_MAX {
+        return Err(Error::TooManyRequests);
+    }
+    wanted.insert(at, (PENDING, now));
+    let local = node.clone();
+    node.spawn("replica digest", async move {
+        let outcome = match at {
+            Checkpoint::Root(upto) => compute_root(&local, upto).await,
+            Checkpoint::Shard(group, index) => compute_shard(&local, group, index).await,
+        };
+        lock(&local.state::<Digests>().wanted).insert(at, (outcome, local.uptime()));
+    });
+    PENDING
+}
+
+async fn compute_root(node: &LocalNode, upto: Revision) -> DigestOutcome {
+    let digest = node.digest(Some(upto)).await?;
+    let compacted = digest.compact_revision;
+    let hash = node.run_blocking(move || digest.compute()).await??;
+    Ok(DigestState::Computed(Fingerprint { compacted, hash, second_hash: None }))
+}
+
+async fn compute_shard(node: &LocalNode, group: GroupId, index: Index) -> DigestOutcome {
+    let replicas = node.replicas().await?;
+    let replica = replicas.into_iter().find(|it| it.info.group == group && it.info.kind.is_some());
+    let (replica, deadline) = (replica.ok_or(UNUSABLE)?, node.uptime() + REACHED_WITHIN);
+    let answer = loop {
+        match replica.ask(Task::DigestAt(index)).await {
+            Answer::NotYet if node.uptime() < deadline => node.sleep(ASK_EVERY).await,
+            answer => break answer,
+        }
+    };
+    replica.ask(Task::ForgetDigest(index)).await;
+    let (first, second) = match answer {
+        Answer::Digest(parcel) => parcel.take().ok_or(UNUSABLE)?,
+        Answer::NotYet | Answer::Passed => return Ok(DigestState::Missed),
+        _ => return Err(UNUSABLE),
+    };
+    let digests = node.state::<Digests>();
+    let _computing = digests.computing.lock().await;
+    let compute = move || -> DigestOutcome {
+        let (hash, second_hash) = (first()?, second.map(|it| it()).transpose()?);
+        Ok(DigestState::Computed(Fingerprint { compacted: Revision(0), hash, second_hash }))
+    };
+    let outcome = node.run_blocking(compute).await?;
+    if outcome.is_err() {
+        // The replica learns of damage when it next polls its engine.
+        replica.ask(Task::Wake).await;
+    }
+    outcome
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -5,41 +5,41 @@ use std::time::Duration;
 
 use quorate_duties::replicas::LocalReplica;
 use quorate_engine::{EngineError, Scrub};
-use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::vitals::Vitals;
-use quorate_node::care::{Answer, Task};
-use quorate_node::error::Error;
+use quorate_multiraft::care::{Answer, Task};
+use quorate_root::error::Error;
 use tracing::{error, warn};
+
+use crate::LocalMember;
 
 const STEP_BYTES: u64 = 1 << 20;
 const BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// Ends when the node has stopped.
-pub(super) async fn run(pause: Duration, client: NodeClient, vitals: Vitals) -> Result<(), Error> {
+pub(super) async fn run(pause: Duration, local: LocalMember) -> Result<(), Error> {
     loop {
-        tokio::time::sleep(pause).await;
-        for replica in client.replicas().await? {
-            scrub(&replica, &vitals).await?;
+        local.node.sleep(pause).await;
+        for replica in local.node.replicas().await? {
+            scrub(&replica, &local).await?;
         }
     }
 }
 
-async fn scrub(replica: &LocalReplica, vitals: &Vitals) -> Result<(), Error> {
+async fn scrub(replica: &LocalReplica, local: &LocalMember) -> Result<(), Error> {
     let (group, mut below) = (replica.info.group, u64::MAX);
     while let Answer::Scrub(parcel) = replica.ask(Task::Scrub(below)).await
         && let Some(file) = parcel.take()
     {
         below = file.number();
-        match check(file, vitals).await? {
+        match check(file, local).await? {
             (_, Ok(())) => {}
             (file, Err(error)) if error.is_damage() => {
-                on_damage(replica, file, &error, vitals).await;
+                on_damage(replica, file, &error, local).await;
                 return Ok(());
             }
             (_, Err(error)) => warn!(shard = group.0, %error, "the scrub cannot read a file"),
         }
     }
-    vitals.integrity.send_modify(|it| {
+    local.vitals.integrity.send_modify(|it| {
         it.irreplaceable.remove(&group);
     });
     Ok(())
@@ -47,22 +47,22 @@ async fn scrub(replica: &LocalReplica, vitals: &Vitals) -> Result<(), Error> {
 
 async fn check(
     mut file: Scrub,
-    vitals: &Vitals,
+    local: &LocalMember,
 ) -> Result<(Scrub, Result<(), EngineError>), Error> {
     loop {
-        let step = tokio::task::spawn_blocking(move || (file.step(STEP_BYTES), file));
-        let (read, returned) = step.await.map_err(|_| Error::Stopped)?;
+        let step = local.node.run_blocking(move || (file.step(STEP_BYTES), file));
+        let (read, returned) = step.await?;
         file = returned;
         let bytes = *read.as_ref().unwrap_or(&0);
-        vitals.integrity.send_modify(|it| it.scrubbed_bytes += bytes);
-        tokio::time::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND as f64)).await;
+        local.vitals.integrity.send_modify(|it| it.scrubbed_bytes += bytes);
+        local.node.sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND as f64)).await;
         if bytes < STEP_BYTES {
             return Ok((file, read.map(drop)));
         }
     }
 }
 
-async fn on_damage(replica: &LocalReplica, file: Scrub, error: &EngineError, vitals: &Vitals) {
+async fn on_damage(replica: &LocalReplica, file: Scrub, error: &EngineError, local: &LocalMember) {
     let group = replica.info.group;
     let Some(position) = replica.position().await else { return };
     if position.voters.len() > 1 {
@@ -75,5 +75,8 @@ async fn on_damage(replica: &LocalReplica, file: Scrub, error: &EngineError, vit
         shard = group.0, %error,
         "the only replica of a shard is damaged, and serves until a request meets the damage; check the disk, and restore a backup"
     );
-    vitals.integrity.send_modify(|it| it.damage_found += u64::from(it.irreplaceable.insert(group)));
+    local
+        .vitals
+        .integrity
+        .send_modify(|it| it.damage_found += u64::from(it.irreplaceable.insert(group)));
 }

@@ -10,9 +10,9 @@ use quorate_node::service::Member;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::views::{ChunkId, Operation, ViewAnswer, ViewRequest, Views, addresses_of};
-use crate::change_tickets::UnderWay;
-use crate::peer_rpc;
+use super::views::{ChunkId, Operation, ViewAnswer, ViewCall, ViewRequest, Views};
+use quorate_duties::peers::PeerError;
+use quorate_duties::tickets::PeerTicket;
 
 /// For how long a backup waits for members that hang. They join it with a later request.
 const OPEN_WITHIN: Duration = Duration::from_secs(2);
@@ -24,7 +24,7 @@ const READ_PAUSE: Duration = Duration::from_secs(1);
 /// One backup's leases on all members. Dropping it ends them.
 pub(super) struct Session {
     members: Vec<Arc<Peer>>,
-    _ticket: UnderWay,
+    _ticket: PeerTicket,
     renewals: JoinSet<()>,
     /// A session whose views belong to the same backup.
     earlier: Option<Box<Session>>,
@@ -72,8 +72,8 @@ impl Session {
     }
 
     async fn new(views: &Views, kept: Revision) -> Result<Self, String> {
-        let ticket = views.tickets.begin(views.me);
-        let (from, number) = (views.me.0, ticket.ticket.number);
+        let ticket = views.node.open_ticket();
+        let (from, number) = (views.me.0, ticket.number);
         let renewal = ViewRequest { from, number, kept_revision: kept.0, operation: None };
         let peer =
             |member| Arc::new(Peer { views: views.clone(), member, renewal: renewal.clone() });
@@ -167,14 +167,9 @@ impl Peer {
         if self.member.node == views.me {
             return views.answer(request).await.map_err(|error| error.to_string());
         }
-        let mut why = "it has no peer URL".to_owned();
-        for address in addresses_of(&self.member) {
-            let routes = &views.routes;
-            match peer_rpc::ask_views(&address, routes, views.cluster, request.clone()).await {
-                Ok(answer) => return Ok(answer),
-                Err(failure) => why = failure.to_string(),
-            }
-        }
-        Err(why)
+        let reply = views.node.call_member(&self.member, &ViewCall { request }).await;
+        reply
+            .and_then(|it| it.answer.ok_or_else(PeerError::invalid_answer))
+            .map_err(|it| it.to_string())
     }
 }

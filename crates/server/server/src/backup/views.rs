@@ -1,6 +1,6 @@
 //! Keeps the views of a backup on each member, for the member that takes the backup.
 //!
-//! Any process can reach the peer port. So a backup is named by a [ticket](crate::change_tickets), and a member keeps or gives
+//! Any process can reach the peer port. So a backup is named by a [ticket](quorate_duties::tickets), and a member keeps or gives
 //! nothing before the member that has the ticket has confirmed it.
 
 use std::collections::BTreeMap;
@@ -9,19 +9,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Revision;
 use quorate_node::error::Error;
 use quorate_node::exports::{Export, ExportEventual, Exported, KeepHistory, Selection, StateInfo};
-use quorate_node::service::Member;
-use quorate_runtime::{Routes, tasks};
+use quorate_runtime::tasks;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-
-use crate::change_tickets::ChangeTickets;
-use crate::config::HttpUrl;
-use crate::peer_rpc;
 
 /// For how long a member keeps the views of a backup without a request.
 const LEASE: Duration = Duration::from_secs(60);
@@ -33,9 +29,6 @@ const UNKNOWN: Error = Error::Store(StoreError::PermissionDenied);
 pub(crate) struct Views {
     pub(super) node: NodeClient,
     pub(super) me: NodeId,
-    pub(super) cluster: u64,
-    pub(super) routes: Routes,
-    pub(super) tickets: ChangeTickets,
     /// By the number of the ticket.
     backups: Arc<Mutex<BTreeMap<u64, Held>>>,
 }
@@ -100,14 +93,32 @@ pub(crate) struct ViewAnswer {
     pub(super) failure: Option<String>,
 }
 
+#[derive(prost::Message)]
+pub(super) struct ViewCall {
+    #[prost(message, required, tag = "16")]
+    pub(super) request: ViewRequest,
+}
+
+#[derive(prost::Message)]
+pub(super) struct ViewReply {
+    #[prost(message, optional, tag = "16")]
+    pub(super) answer: Option<ViewAnswer>,
+}
+
+impl PeerCall for ViewCall {
+    const FIELD: u32 = 16;
+    type Reply = ViewReply;
+}
+
 impl Views {
-    pub(crate) fn new(
-        node: NodeClient,
-        (me, cluster): (NodeId, u64),
-        routes: Routes,
-        tickets: ChangeTickets,
-    ) -> Self {
-        Views { node, me, cluster, routes, tickets, backups: Arc::default() }
+    pub(crate) fn serve(node: NodeClient, services: &mut PeerServices) -> Self {
+        let views = Views { me: node.me(), node, backups: Arc::default() };
+        let served = views.clone();
+        services.add(move |ViewCall { request }| {
+            let views = served.clone();
+            async move { Ok(ViewReply { answer: Some(views.answer(request).await?) }) }
+        });
+        views
     }
 
     pub(crate) async fn answer(&self, request: ViewRequest) -> Result<ViewAnswer, Error> {
@@ -169,12 +180,12 @@ impl Views {
 
     async fn is_confirmed(&self, from: NodeId, number: u64) -> Result<bool, Error> {
         if from == self.me {
-            return Ok(self.tickets.has(number));
+            return Ok(self.node.has_ticket(number));
         }
         let members = self.node.members(false).await?.members;
         let sender = members.iter().find(|member| member.node == from);
-        for address in sender.map(addresses_of).unwrap_or_default() {
-            let asked = peer_rpc::ask_back(&address, &self.routes, self.cluster, number);
+        for address in sender.map(|it| self.node.peer_addresses(it)).unwrap_or_default() {
+            let asked = self.node.confirm_ticket(&address, number);
             if matches!(asked.await, Ok(Some(true))) {
                 return Ok(true);
             }
@@ -212,9 +223,4 @@ impl Views {
         let read = tokio::task::spawn_blocking(move || view.chunk(chunk.number)).await;
         read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
-}
-
-pub(super) fn addresses_of(member: &Member) -> Vec<String> {
-    let urls = member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok());
-    urls.map(|url| url.address()).collect()
 }

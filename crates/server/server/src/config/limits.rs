@@ -3,18 +3,10 @@
 use std::time::Duration;
 
 pub use quorate_frontend::duration::parse as read_duration;
+pub use quorate_members::AutoCompaction;
 use thiserror::Error;
 
 use super::Settings;
-
-/// How much history is kept when it is compacted automatically.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AutoCompaction {
-    /// So many revisions.
-    Revisions(u64),
-    /// What was written in this time.
-    Period(Duration),
-}
 
 /// How users prove who they are once they have logged in.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Runs a list of steps on a cluster without other faults. Each step is repeated until it is done.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId};
@@ -11,10 +11,13 @@ use quorate_node::{Config, DEFAULT_GROUP, Node};
 use quorate_raft::Membership;
 use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Ruin, Workload};
 
+use crate::engine_disks::Disks;
 use crate::kafka::files;
+use crate::member_checks::MemberChecks;
 use crate::members;
 use crate::testbed::Testbed;
 
+const POLL: u64 = 0;
 const POLL_EVERY: Duration = Duration::from_millis(1);
 const POLLS_PER_TICK: u64 = 100;
 const LASTS: Duration = Duration::from_secs(30);
@@ -38,6 +41,10 @@ pub(super) struct Notes {
     /// The answer to the last request of the present step.
     pub(super) answer: Option<NodeResponse>,
     asked: Option<RequestId>,
+    /// The duties of the members, once a step has started them.
+    pub(super) checks: Option<MemberChecks>,
+    pub(super) mutants: Mutants,
+    pub(super) engines: BTreeMap<NodeId, Disks>,
 }
 
 struct Script {
@@ -59,7 +66,8 @@ pub(super) fn run(
     plan.mix.network.delay = 2 * POLL_EVERY..3 * POLL_EVERY;
     let mut testbed = Testbed::new(&plan, 1, LEVEL);
     testbed.add_partition_disks();
-    let script = Script { steps, notes: Notes::default(), polls: 0 };
+    let notes = Notes { mutants, engines: testbed.engines(), ..Notes::default() };
+    let script = Script { steps, notes, polls: 0 };
     let outcome = testbed.simulate(script, &|config| {
         (config.raft.mutants, config.eventual.mutants) = (mutants, mutants);
         configure(config);
@@ -96,6 +104,11 @@ impl Stage<'_, '_> {
         self.clients.inflict(Fault::Crash { node, down: LASTS, mid_write: false });
     }
 
+    /// Cuts a link for the rest of the script.
+    pub(super) fn cut(&mut self, ends: (NodeId, NodeId)) {
+        self.clients.inflict(Fault::Flap { ends, period: LASTS, lasts: LASTS });
+    }
+
     /// Restarts a node with an empty disk.
     pub(super) fn wipe(&mut self, node: NodeId) {
         let (after, down) = (Duration::ZERO, 100 * POLL_EVERY);
@@ -105,7 +118,7 @@ impl Stage<'_, '_> {
 
 impl Workload<Node> for Script {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
-        clients.wake_after(POLL_EVERY, 0);
+        clients.wake_after(POLL_EVERY, POLL);
     }
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
@@ -113,6 +126,9 @@ impl Workload<Node> for Script {
         else {
             return;
         };
+        if let Some(checks) = self.notes.checks.as_mut().filter(|_| token != POLL) {
+            return checks.wake(token, clients);
+        }
         files::run_threads();
         self.polls += 1;
         let is_tick = self.polls.is_multiple_of(POLLS_PER_TICK);
@@ -125,14 +141,32 @@ impl Workload<Node> for Script {
         clients.wake_after(POLL_EVERY, token);
     }
 
-    fn reply(&mut self, _: NodeId, id: RequestId, answer: NodeResponse, _: &mut Clients<'_, Node>) {
+    fn reply(
+        &mut self,
+        node: NodeId,
+        id: RequestId,
+        answer: NodeResponse,
+        clients: &mut Clients<'_, Node>,
+    ) {
         if self.notes.asked.take_if(|asked| *asked == id).is_some() {
             self.notes.answer = Some(answer);
+        } else if let Some(checks) = &mut self.notes.checks {
+            checks.reply(node, id, answer, clients);
         }
     }
 
-    fn crashed(&mut self, _: NodeId, orphans: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {
+    fn crashed(
+        &mut self,
+        node: NodeId,
+        orphans: &BTreeSet<RequestId>,
+        clients: &mut Clients<'_, Node>,
+    ) {
         self.notes.asked.take_if(|asked| orphans.contains(asked));
+        self.notes.checks.iter_mut().for_each(|it| it.crashed(node, orphans, clients));
+    }
+
+    fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
+        self.notes.checks.iter_mut().for_each(|it| it.booted(node, clients));
     }
 
     fn verdict(&mut self, _: &Cluster<'_, Node>) -> Result<(), String> {

@@ -14,6 +14,7 @@ use quorate_node::{Config, DEFAULT_GROUP, Node, PlacementConfig};
 use quorate_raft::{Index, Membership, Raft};
 use quorate_sim::{Clients, Cluster, Machines};
 
+use crate::member_checks::WantedRemoval;
 use crate::{members, zones};
 
 /// So impatient that all of it happens within a run.
@@ -62,6 +63,8 @@ pub(crate) struct Growth {
     /// The member that goes, once it is chosen, and whether it has been removed.
     leaver: Option<NodeId>,
     has_left: bool,
+    /// If set, the removal goes through the server's duty instead of straight to root.
+    checked_removal: Option<WantedRemoval>,
     /// The newest entry of root that the operator has seen committed.
     commit: Index,
     tally: GrowthTally,
@@ -103,6 +106,7 @@ impl Growth {
             has_zones: false,
             leaver: None,
             has_left: false,
+            checked_removal: None,
             commit: Index(0),
             tally: GrowthTally::default(),
         }
@@ -118,6 +122,10 @@ impl Growth {
     /// Whether members get zones, and the last ones join as data nodes.
     pub(crate) fn with_zones(self, has_zones: bool) -> Self {
         Growth { has_zones, ..self }
+    }
+
+    pub(crate) fn with_checked_removal(self, checked_removal: Option<WantedRemoval>) -> Self {
+        Growth { checked_removal, ..self }
     }
 
     pub(crate) fn configure(config: &mut Config) {
@@ -258,6 +266,10 @@ impl Growth {
                 }
                 _ => false,
             };
+            if let Some(wanted) = &self.checked_removal {
+                wanted.set((!waits).then_some(node));
+                return None;
+            }
             return (!waits).then_some(MemberChange::Remove { node });
         }
         if !std::mem::replace(&mut self.has_left, true) {

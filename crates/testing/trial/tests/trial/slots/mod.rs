@@ -499,6 +499,31 @@ fn the_whole_database_catches_mutants_of_its_hazards() {
     DATABASE.catch_among(&["commits_by_revoked_permissions"], &seeds_with("users"));
 }
 
+#[test]
+fn member_checks_raise_no_false_alarm_and_let_a_member_go() {
+    let trial = Trial {
+        prefix: "CHECKS",
+        arguments: "--test trial member_checks",
+        seeds: 40,
+        bounds: database::bounds,
+        judge: database::judge_with_member_checks,
+    };
+    trial.stand();
+    let mut missing = vec![
+        "keyspaces surveyed",
+        "comparisons of root",
+        "comparisons of shards",
+        "checked removals granted",
+    ];
+    let has_seen_all = seeds_with("member changes").into_iter().take(8).any(|seed| {
+        let Outcome { result, workload: tallies, .. } = trial.run(Mutants::NONE, seed);
+        result.unwrap_or_else(|failure| panic!("{failure}"));
+        missing.retain(|name| tallies[name] == 0);
+        missing.is_empty()
+    });
+    assert!(has_seen_all, "no run has {missing:?}");
+}
+
 /// The seeds of the whole database that have a hazard.
 fn seeds_with(hazard: &str) -> Vec<u64> {
     (0..)

@@ -1,0 +1,76 @@
+//! The duties that every member of a cluster has, whatever its keyspaces are. They run on a [`LocalNode`].
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `changes` | changes the members through root's leader |
+//! | [`removal_check`] | refuses to remove a member that a keyspace needs |
+//! | `survey` | finds out the health of all shards |
+//! | [`integrity`] | compares replicas, scrubs files, and reports damage |
+//! | [`maintenance`] | introduces the node, promotes learners, compacts the history, and notices the node's removal |
+//! | [`quotas`] | raises the alarms of quotas, and frees space under pressure |
+//! | [`readiness`], [`drain`] | follow the node's start and its planned stop |
+//! | [`zones`] | logs the zones that the cluster cannot afford to lose |
+//! | [`vitals`] | keeps the results for probes and metrics |
+//! | [`calls`] | lists the members and reads clocks on the peer port |
+//!
+//! What must never live here: a call of one keyspace, or reading a clock, a socket, a file or randomness.
+//!
+//! Open first: `changes.rs`, `removal_check.rs`, `integrity/comparison.rs`.
+
+pub mod calls;
+mod changes;
+mod compactor;
+pub mod drain;
+mod founding;
+pub mod integrity;
+mod leader_log;
+pub mod maintenance;
+mod own_alarm;
+pub mod quotas;
+pub mod readiness;
+mod recent_lines;
+pub mod removal_check;
+mod survey;
+pub mod version;
+pub mod vitals;
+pub mod zones;
+
+use std::time::Duration;
+
+use quorate_duties::LocalNode;
+use quorate_duties::peers::PeerServices;
+use quorate_duties::service::Member;
+
+pub use compactor::AutoCompaction;
+use removal_check::RemovalCheck;
+use vitals::Vitals;
+
+/// This node as a member of its cluster. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct LocalMember {
+    /// The node.
+    pub node: LocalNode,
+    /// Takes the results of the duties.
+    pub vitals: Vitals,
+    /// Raft's election timeout.
+    pub election_timeout: Duration,
+    /// Whether the node has Redis ports. The survey tells the other members.
+    pub serves_redis: bool,
+    /// The keyspaces' checks before a removal.
+    pub removal_checks: &'static [&'static dyn RemovalCheck],
+}
+
+impl LocalMember {
+    /// Starts the survey and the corruption check, and answers the calls of peers. Without `compare_every`, this node compares
+    /// replicas only when a peer asks for it.
+    pub fn start(&self, compare_every: Option<Duration>, services: &mut PeerServices) {
+        self.serve_changes(services);
+        self.start_survey(services);
+        self.start_comparisons(compare_every, services);
+    }
+}
+
+/// The members as far as a node knows; empty if the node cannot tell.
+pub async fn known_members(node: &LocalNode) -> Vec<Member> {
+    node.members(false).await.map(|it| it.members).unwrap_or_default()
+}

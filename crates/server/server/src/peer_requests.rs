@@ -1,0 +1,99 @@
+//! Connects the peer port and the etcd API to the duties that answer them. Each task ends when all its handles are dropped.
+
+use std::future::ready;
+
+use bytes::Bytes;
+use quorate_api_etcd::{ClockReading, Clocks, RunClock};
+use quorate_core::NodeId;
+use quorate_duties::LocalNode;
+use quorate_duties::event_loops::EventLoop;
+use quorate_duties::peers::PeerServices;
+use quorate_members::calls::{ClockReply, ReadClock, RunTime};
+use quorate_members::{LocalMember, known_members};
+use quorate_node::error::Error;
+use quorate_node::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
+use quorate_runtime::handle::Question;
+use quorate_runtime::{Handle, tasks};
+use tokio::sync::mpsc::UnboundedReceiver;
+
+use crate::config::HttpUrl;
+
+/// Answers the calls of other nodes.
+pub(crate) fn serve(
+    cluster: u64,
+    services: PeerServices,
+    questions: UnboundedReceiver<Question<Bytes, Bytes>>,
+) {
+    answer_each("peer requests", questions, move |question| {
+        let answering = services.answer(cluster, question);
+        async { Some(answering?.await) }
+    });
+}
+
+/// A handle on the node that forwards changes of the members to root's leader.
+pub(crate) fn forward_changes(local: LocalMember) -> Handle<NodeRequest, NodeResponse> {
+    let (handle, questions) = Handle::channel();
+    answer_each("member changes", questions, move |it| forward(local.clone(), it));
+    handle
+}
+
+/// Starts the clock by which this node's tokens expire. Returns it with a handle that reads the clocks of other members.
+pub(crate) fn token_clocks(node: LocalNode, services: &mut PeerServices) -> (RunClock, Clocks) {
+    let (clock, (clocks, questions)) = (RunClock::start(), Handle::channel());
+    services.add(move |_: ReadClock| {
+        let ClockReading { run, ms } = clock.read();
+        ready(Ok(ClockReply { clock: Some(RunTime { run, ms }) }))
+    });
+    answer_each("token clocks", questions, move |member| {
+        let reading = clock_of(node.clone(), member);
+        async { Some(reading.await) }
+    });
+    (clock, clocks)
+}
+
+fn answer_each<Q: Send + 'static, A: Send + 'static, F>(
+    name: &'static str,
+    mut questions: UnboundedReceiver<Question<Q, A>>,
+    handler: impl Fn(Q) -> F + Send + 'static,
+) where
+    F: Future<Output = Option<A>> + Send + 'static,
+{
+    tasks::spawn(name, async move {
+        while let Some(Question { request, answer, .. }) = questions.recv().await {
+            let answering = handler(request);
+            tokio::spawn(async move { answer.send(answering.await?).ok() });
+        }
+    });
+}
+
+async fn forward(local: LocalMember, request: NodeRequest) -> Option<NodeResponse> {
+    Some(NodeResponse::Members(match request.body {
+        RequestBody::ChangeMembers(mut change) => match normalize(&mut change) {
+            Ok(()) => local.change(change).await,
+            Err(error) => Err(error),
+        },
+        RequestBody::GiveUpMember(node) => local.give_up(node).await,
+        body => return local.node.send_to(EventLoop::FIRST, body).await.ok(),
+    }))
+}
+
+async fn clock_of(node: LocalNode, member: NodeId) -> Option<ClockReading> {
+    let member = known_members(&node).await.into_iter().find(|it| it.node == member)?;
+    let RunTime { run, ms } = node.call_member(&member, &ReadClock::CALL).await.ok()?.clock?;
+    Some(ClockReading { run, ms })
+}
+
+/// Writes peer URLs as all nodes write them, so that they can be compared.
+fn normalize(change: &mut MemberChange) -> Result<(), Error> {
+    let (MemberChange::Add { peer_urls, .. }
+    | MemberChange::AddDataNode { peer_urls, .. }
+    | MemberChange::Update { peer_urls, .. }) = change
+    else {
+        return Ok(());
+    };
+    for url in peer_urls {
+        let normal: HttpUrl = url.parse().map_err(|_| Error::MemberBadUrls)?;
+        *url = normal.to_string();
+    }
+    Ok(())
+}
