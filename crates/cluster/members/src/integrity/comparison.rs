@@ -1,4 +1,4 @@
-//! The corruption check: each leader regularly compares the digests of its group's replicas at one [`Checkpoint`].
+//! The corruption check: each leader regularly compares the digests of its group's replicas at one [`DigestPoint`].
 //!
 //! | group | the majority is one of | an outvoted replica | without a majority |
 //! |---|---|---|---|
@@ -24,7 +24,7 @@ use quorate_raft::Index;
 use quorate_root::error::Error;
 use tracing::{error, info, warn};
 
-use super::digests::{self, Checkpoint, DigestState, Fingerprint};
+use super::digests::{self, DigestPoint, DigestState, Fingerprint};
 use crate::{LocalMember, known_members};
 
 /// For how long a shard's progress is observed, to choose an entry that its replicas will come to soon.
@@ -90,7 +90,7 @@ impl LocalMember {
 
     async fn compare_root(&self, upto: Revision) {
         let members = Vec::from_iter(known_members(&self.node).await.iter().map(|it| it.node));
-        let answers = self.gather(&members, Checkpoint::Root(upto)).await;
+        let answers = self.gather(&members, DigestPoint::Root(upto)).await;
         for (node, answer) in &answers {
             let why = match answer {
                 Ok(DigestState::Computed(_)) => continue,
@@ -185,7 +185,7 @@ impl LocalMember {
             self.node.sleep(OBSERVED_FOR).await;
             let Position { applied, voters, .. } = replica.position().await?;
             let index = Index(applied.0 + attempt * applied.0.saturating_sub(before.0));
-            let answers = self.gather(&voters, Checkpoint::Shard(replica.info.group, index)).await;
+            let answers = self.gather(&voters, DigestPoint::Shard(replica.info.group, index)).await;
             let hashes = computed(&answers);
             if hashes.len() >= voters.len().min(2) {
                 found = Some((hashes, voters.len()));
@@ -197,13 +197,13 @@ impl LocalMember {
         found
     }
 
-    async fn gather(&self, members: &[NodeId], at: Checkpoint) -> Vec<DigestAnswer> {
+    async fn gather(&self, members: &[NodeId], at: DigestPoint) -> Vec<DigestAnswer> {
         let asked = Vec::from_iter(members.iter().map(|member| self.await_digest(*member, at)));
         join_all(asked).await
     }
 
     /// Asks a member until its digest is computed. The digest is still pending if that takes too long.
-    async fn await_digest(&self, member: NodeId, at: Checkpoint) -> DigestAnswer {
+    async fn await_digest(&self, member: NodeId, at: DigestPoint) -> DigestAnswer {
         let began = self.node.uptime();
         loop {
             let within = match digests::ask(&self.node, member, at).await {

@@ -33,14 +33,14 @@ const UNUSABLE: Error = Error::Unsupported("a digest without a usable replica");
 
 /// A state that is equal on all sound replicas.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Checkpoint {
+pub(super) enum DigestPoint {
     /// All that root's store can read up to a revision.
     Root(Revision),
     /// A shard after an entry.
     Shard(GroupId, Index),
 }
 
-/// The digests of one replica at a [`Checkpoint`].
+/// The digests of one replica at a [`DigestPoint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fingerprint {
     /// The oldest revision that root's digest covers; 0 for a shard.
@@ -64,7 +64,7 @@ type DigestOutcome = Result<DigestState, Error>;
 #[derive(Default)]
 struct Digests {
     /// Each outcome has the time of its last change.
-    wanted: Mutex<BTreeMap<Checkpoint, (DigestOutcome, Duration)>>,
+    wanted: Mutex<BTreeMap<DigestPoint, (DigestOutcome, Duration)>>,
     /// Held while a shard is read. Root does not wait for it, because its digest races with compactions.
     computing: tokio::sync::Mutex<()>,
     suspects: Mutex<BTreeSet<GroupId>>,
@@ -142,14 +142,14 @@ pub(super) fn serve(node: &LocalNode, services: &mut PeerServices) {
 pub(super) async fn ask(
     node: &LocalNode,
     member: NodeId,
-    at: Checkpoint,
+    at: DigestPoint,
 ) -> Result<DigestState, PeerError> {
     if member == node.me() {
         return poll(node, at).map_err(PeerError::Refused);
     }
     let member = find(node, member).await.ok_or(PeerError::Refused(Error::MemberNotFound))?;
     let (compacted, hash, second_hash) = match at {
-        Checkpoint::Root(Revision(upto)) => {
+        DigestPoint::Root(Revision(upto)) => {
             let is_final = |it: &PeerError| matches!(it, PeerError::Refused(_));
             match call_until(node, &member, &DigestRoot { upto }, is_final).await?.digest {
                 Some(digest) if digest.is_computed => (digest.compacted, digest.hash, None),
@@ -157,7 +157,7 @@ pub(super) async fn ask(
                 None => return Err(PeerError::invalid_answer()),
             }
         }
-        Checkpoint::Shard(GroupId(group), index) => {
+        DigestPoint::Shard(GroupId(group), index) => {
             let call = DigestShard { group, index: Some(index.0) };
             match node.call_member(&member, &call).await?.digest {
                 WireShardDigest { hash: Some(hash), second_hash, .. } => (0, hash, second_hash),
@@ -190,7 +190,7 @@ async fn find(node: &LocalNode, member: NodeId) -> Option<Member> {
 
 fn answer_for_root(node: &LocalNode, call: DigestRoot) -> Result<RootDigestReply, Error> {
     let mut digest = WireRootDigest::default();
-    if let DigestState::Computed(it) = poll(node, Checkpoint::Root(Revision(call.upto)))? {
+    if let DigestState::Computed(it) = poll(node, DigestPoint::Root(Revision(call.upto)))? {
         digest = WireRootDigest { is_computed: true, hash: it.hash, compacted: it.compacted.0 };
     }
     Ok(RootDigestReply { digest: Some(digest) })
@@ -198,7 +198,7 @@ fn answer_for_root(node: &LocalNode, call: DigestRoot) -> Result<RootDigestReply
 
 fn answer_for_shard(node: &LocalNode, call: DigestShard) -> ShardDigestReply {
     let (group, mut digest) = (GroupId(call.group), WireShardDigest::default());
-    match call.index.map(|index| poll(node, Checkpoint::Shard(group, Index(index)))) {
+    match call.index.map(|index| poll(node, DigestPoint::Shard(group, Index(index)))) {
         Some(Ok(DigestState::Computed(it))) => {
             (digest.hash, digest.second_hash) = (Some(it.hash), it.second_hash)
         }
@@ -218,12 +218,12 @@ fn answer_for_shard(node: &LocalNode, call: DigestShard) -> ShardDigestReply {
 }
 
 /// Begins to compute a digest, or gives it out. A digest is given out once: a later question wants a new one.
-fn poll(node: &LocalNode, at: Checkpoint) -> DigestOutcome {
+fn poll(node: &LocalNode, at: DigestPoint) -> DigestOutcome {
     const PENDING: DigestOutcome = Ok(DigestState::Pending);
     let (digests, now) = (node.state::<Digests>(), node.uptime());
     let mut wanted = lock(&digests.wanted);
     wanted.retain(|_, (it, since)| *it == PENDING || now < *since + KEPT_FOR);
-    let is_root = |it| matches!(it, Checkpoint::Root(_));
+    let is_root = |it| matches!(it, DigestPoint::Root(_));
     let waits_for = |other| other == at || (is_root(other) && is_root(at));
     if wanted.iter().any(|(other, (it, _))| *it == PENDING && waits_for(*other)) {
         return PENDING;
@@ -236,8 +236,8 @@ fn poll(node: &LocalNode, at: Checkpoint) -> DigestOutcome {
     let local = node.clone();
     node.spawn("replica digest", async move {
         let outcome = match at {
-            Checkpoint::Root(upto) => compute_root(&local, upto).await,
-            Checkpoint::Shard(group, index) => compute_shard(&local, group, index).await,
+            DigestPoint::Root(upto) => compute_root(&local, upto).await,
+            DigestPoint::Shard(group, index) => compute_shard(&local, group, index).await,
         };
         lock(&local.state::<Digests>().wanted).insert(at, (outcome, local.uptime()));
     });
