@@ -1,4 +1,4 @@
-//! Waits for the zones of a new cluster, and logs the zones that the cluster cannot afford to lose.
+//! Logs the zones that the cluster cannot afford to lose.
 
 use std::time::Duration;
 
@@ -7,23 +7,7 @@ use quorate_root::levels::KEYSPACES;
 use quorate_root::topology::{MemberLoad, ZoneRisk};
 use tracing::{info, warn};
 
-/// How long the first shards wait for the zones. Some members may have none, and the balancer corrects a poor start.
-const ZONES_WITHIN: Duration = Duration::from_secs(2);
-const POLL_EVERY: Duration = Duration::from_millis(50);
 const CHECK_EVERY: Duration = Duration::from_secs(10);
-
-/// Gives all members a moment to record their zones, which they can only do once the cluster has reached the level.
-pub async fn await_all(node: &LocalNode) {
-    let all_known = async {
-        while node.status().await.is_ok_and(|status| status.level >= KEYSPACES)
-            && let Ok(known) = node.members(false).await
-            && known.members.iter().any(|member| member.info.zone.is_empty())
-        {
-            node.sleep(POLL_EVERY).await;
-        }
-    };
-    node.timeout(ZONES_WITHIN, all_known).await;
-}
 
 /// Runs until the node stops. Risks are logged once two checks in a row agree, so not while the balancer removes them.
 pub async fn log_risks(node: LocalNode, has_zone: bool) {

@@ -7,7 +7,6 @@ use quorate_core::GroupId;
 use quorate_etcd_keyspace::client::RangesClient;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::request::Level;
-use quorate_members::zones;
 use quorate_node::error::Error;
 use quorate_node::levels::{RANGES, RESERVATIONS};
 use quorate_node::ranges::RangeStatus;
@@ -37,7 +36,7 @@ pub(crate) async fn keep(client: NodeClient, wanted: u32, event_loops: u32, has_
             Some(shards) if !shards.is_empty() => tell(&mut known, shards, &throttle),
             Some(_) if is_waiting => {
                 if has_zone {
-                    zones::await_all(&client).await;
+                    client.await_zones().await;
                 }
                 begin(&client, wanted, level, looks == PATIENCE).await;
             }

@@ -11,18 +11,16 @@ use std::time::Duration;
 use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
-use quorate_api_redis::acl::Acl;
+use quorate_api_redis::acl::{Acl, cluster_store};
 use quorate_api_redis::keyspace::{
-    Asking, DAMAGED, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, ShardHealth,
-    Topology, Unavailable,
+    Asking, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, ShardHealth, Topology,
+    Unavailable,
 };
 use quorate_api_redis::{Config as ApiConfig, Port, Service};
 use quorate_core::{GroupId, NodeId};
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
-use quorate_kv::error::Error as StoreError;
-use quorate_members::zones;
 use quorate_node::directory::Kind;
 use quorate_node::error::Error;
 use quorate_node::service::Alarm;
@@ -39,7 +37,7 @@ use crate::console::RedisView;
 use crate::redis_leaderships::Leaderships;
 use crate::shard_log::ShardLog;
 use crate::standalone::Standalone;
-use crate::{redis_audit, redis_start, redis_users};
+use crate::{redis_audit, redis_start};
 
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -136,7 +134,7 @@ async fn keep_up(
         }
         service.announce_primary();
         // The ports open once the users are known too, and those of the configuration are among them.
-        redis_users::await_ready(&acl, &keyspace.eventual).await;
+        cluster_store::await_ready(&acl, &keyspace.eventual).await;
         looks.send_replace(());
         // A new leader that does not know it yet sends clients back to the old one. They give up after a few such rounds.
         let redirected = async {
@@ -189,7 +187,7 @@ impl NodeKeyspace {
         let mut shards = SlotsClient(&self.client).shards().await?;
         if shards.is_empty() {
             if self.has_zone {
-                zones::await_all(&self.client).await;
+                self.client.await_zones().await;
             }
             // Another node may be faster, or the cluster may have no leader yet. It is tried again.
             if let Err(error) = SlotsClient(&self.client).create(self.first_shards, 0).await {
@@ -243,7 +241,7 @@ impl Keyspace for NodeKeyspace {
             let reply = match SlotsClient(&self.client).command(slot, command).await {
                 // Boxed, so that the future of every other command stays small.
                 Err(Error::NoSpace) => return Err(Box::pin(self.why_no_space()).await),
-                outcome => outcome.map_err(unavailable)?,
+                outcome => outcome.map_err(Unavailable::from)?,
             };
             if let Reply::Moved(_) = reply {
                 self.is_old.notify_one();
@@ -263,15 +261,4 @@ fn contact(shard: &ShardStatus, open: &[Member]) -> Option<MemberId> {
     let holders = shard.leader.iter().chain(&shard.preferred_leader).chain(&shard.nodes);
     let holder = holders.map(|node| MemberId(node.0)).find(|id| open.iter().any(|it| it.id == *id));
     holder.or_else(|| Some(open[(shard.group.0 as usize).checked_rem(open.len())?].id))
-}
-
-/// Which of the two an error is: only these leave it open whether the command has happened.
-pub(crate) fn unavailable(error: Error) -> Unavailable {
-    match error {
-        Error::TimedOut | Error::Stopped => Unavailable::Unknown(error.to_string()),
-        Error::Store(StoreError::Storage(damage)) if damage.is_damage() => {
-            Unavailable::NotDone(format!("{DAMAGED}, so restore a backup ({damage})"))
-        }
-        _ => Unavailable::NotDone(error.to_string()),
-    }
 }

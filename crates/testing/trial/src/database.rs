@@ -11,6 +11,7 @@ use quorate_node::Config;
 use quorate_node::levels::LEVEL;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
+use crate::access::UserLeases;
 use crate::ensemble::{Ensemble, Tallies};
 use crate::eventual::{self, EventualClients};
 use crate::feeds::Feeds;
@@ -41,6 +42,8 @@ pub(crate) enum Addition<'a> {
     Tasks,
     /// The survey, the corruption check and the check before a removal.
     MemberChecks,
+    /// The users' lease and barrier.
+    UserLeases,
     /// Eventual keys.
     Eventual,
     /// Change feeds. Their etcd clients replace the others, which must know all writes and compactions.
@@ -252,11 +255,18 @@ pub(crate) fn run(
         );
     let parts = match addition {
         Addition::Kafka(kafka) => kafka.install(&mut testbed, parts),
+        Addition::UserLeases => parts.with(UserLeases::new(mutants, slots::election_timeout(seed))),
         Addition::Eventual => {
             parts.with(EventualClients::new(plan, Default::default(), false).after_shards())
         }
-        Addition::Feeds => kafka::Setting::of_feeds(harm_max(seed).min(Harm::Errors))
-            .install(&mut testbed, parts.with(Feeds::new(plan, machines, mutants))),
+        Addition::Feeds => {
+            let harm = harm_max(seed).min(Harm::Errors);
+            let topics = match seed % 4 {
+                1 => kafka::Setting::complete(seed, harm),
+                _ => kafka::Setting::of_feeds(harm),
+            };
+            topics.install(&mut testbed, parts.with(Feeds::new(plan, mutants)))
+        }
         Addition::None | Addition::MemberChecks | Addition::Tasks => parts,
     };
     testbed.run(parts, &|config| {
@@ -264,7 +274,11 @@ pub(crate) fn run(
         match addition {
             Addition::Kafka(kafka) => kafka.configure(config),
             Addition::Eventual => eventual::configure(seed, mutants, config),
-            Addition::None | Addition::MemberChecks | Addition::Tasks | Addition::Feeds => {}
+            Addition::None
+            | Addition::MemberChecks
+            | Addition::Tasks
+            | Addition::Feeds
+            | Addition::UserLeases => {}
         }
     })
 }

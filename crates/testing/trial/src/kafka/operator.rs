@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_duties::event_loops::Propose;
+use quorate_kafka_keyspace::GetLeaders;
+use quorate_multiraft::host::Leader;
 use quorate_node::directory::{
     COORDINATOR_KEYSPACE, COORDINATORS, Directory, Kind, ShardEntry, TOPIC_REPLICAS,
 };
-use quorate_node::kafka::{KafkaRequest, KafkaResponse, Leader};
 use quorate_node::levels::KAFKA;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
@@ -40,6 +41,8 @@ pub(super) struct Operator {
     /// Where the replicas of each shard were last.
     places: BTreeMap<GroupId, Vec<NodeId>>,
     properties: BTreeMap<GroupId, Properties>,
+    /// The groups of recovered coordinators. [`Properties`] cannot check them, because their logs begin at a late index.
+    recovered: BTreeSet<GroupId>,
     /// The nodes that have named the right leaders in their last answer.
     informed: BTreeSet<NodeId>,
     /// What was yet to happen at the last look.
@@ -52,7 +55,7 @@ pub(super) struct Operator {
 /// Sends a request to an event loop, unless that is down.
 pub(super) fn ask(
     node: NodeId,
-    request: KafkaRequest,
+    request: impl Into<RequestBody>,
     clients: &mut Clients<'_, Node>,
 ) -> Option<RequestId> {
     clients.ask(node, NodeRequest::new(DEFAULT_GROUP, request.into()))
@@ -80,6 +83,7 @@ impl Operator {
             directory: Directory::default(),
             places: BTreeMap::new(),
             properties: BTreeMap::new(),
+            recovered: BTreeSet::new(),
             informed: BTreeSet::new(),
             unsettled: None,
             moves: 0,
@@ -235,7 +239,7 @@ impl Workload<Node> for Operator {
         }
         if clients.is_healed() {
             for node in clients.cluster().nodes() {
-                ask(node, KafkaRequest::Leaders(self.groups_in(node)), clients);
+                ask(node, GetLeaders(self.groups_in(node)), clients);
             }
         }
         self.unsettled = self.unsettled(clients);
@@ -249,8 +253,7 @@ impl Workload<Node> for Operator {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let Some(response) = response.reply::<KafkaRequest>().cloned() else { return };
-        let KafkaResponse::Leaders(leaders) = response else { return };
+        let Some(leaders) = response.reply::<GetLeaders>() else { return };
         let cluster = clients.cluster();
         let is_known =
             |group| leaders.get(&group).is_some_and(|it| self.is_leader(group, *it, &cluster));
@@ -268,10 +271,12 @@ impl Workload<Node> for Operator {
 
     fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
         let Some(node) = cluster.state(stepped) else { return Ok(()) };
+        let recovering =
+            node.directory().coordinators().iter().filter(|it| it.recovery().is_some());
+        self.recovered.extend(recovering.map(ShardEntry::group));
+        let coordinators = node.coordinators().filter(|it| !self.recovered.contains(&it.0));
         let partitions = node.partitions().map(|(group, it)| (group, it.raft()));
-        for (group, raft) in
-            partitions.chain(node.coordinators().map(|(group, it)| (group, it.raft())))
-        {
+        for (group, raft) in partitions.chain(coordinators.map(|(group, it)| (group, it.raft()))) {
             let begin = || Properties::beginning_with(Term(1));
             let properties = self.properties.entry(group).or_insert_with(begin);
             let observed = properties.observe_member(self.machines.machine_of(stepped), raft);

@@ -1,11 +1,11 @@
 //! The keys and signatures of SCRAM (RFC 5802, section 3), for servers and clients.
 //!
-//! As in Kafka, a password is taken as its bytes, without SASLprep. Only [`Keys::of_password`] is slow.
+//! A password is taken as its bytes, without SASLprep. Only [`Keys::of_password`] is slow.
 
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
-pub use quorate_kv::auth::kafka::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, Verifier};
+pub use quorate_kv::auth::scram::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, Verifier};
 use ring::rand::{SecureRandom, SystemRandom};
 use ring::{digest, hmac, pbkdf2};
 

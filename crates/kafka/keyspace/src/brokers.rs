@@ -1,0 +1,106 @@
+//! Makes a node a Kafka broker: creates the coordinators, registers the node's address, and keeps its catalog fresh.
+//! A node that starts without the Kafka API withdraws its address.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use quorate_core::NodeId;
+use quorate_duties::LocalNode;
+use quorate_duties::service::Role;
+use quorate_root::error::Error;
+use tracing::{info, warn};
+
+use crate::{KafkaClient, TopicError};
+
+const READ_EVERY: Duration = Duration::from_millis(50);
+const CHECK_CLOSED_EVERY: Duration = Duration::from_millis(500);
+/// After how long the log says what the node waits for, and how often it says so again.
+const WARN_AFTER: Duration = Duration::from_secs(10);
+const WARN_EVERY: Duration = Duration::from_secs(300);
+/// For how long a node leaves the first shards to root's leader, which may run without the Kafka API.
+const LEADER_FIRST: Duration = Duration::from_secs(2);
+
+/// The settings of a node that serves the Kafka API.
+#[derive(Clone, Debug)]
+pub struct BrokerSettings {
+    /// The host that the node advertises.
+    pub host: String,
+    /// The port that the node advertises.
+    pub port: u16,
+    /// The number of event loops, if the coordinators are the cluster's first shards.
+    pub event_loops: u32,
+    /// Whether the node has a zone. The coordinators then wait for the zones of the other members.
+    pub has_zone: bool,
+}
+
+/// Starts the duty, with settings if the node serves the Kafka API. The result says whether the node has yet to register.
+pub fn start(node: &LocalNode, settings: Option<BrokerSettings>) -> impl Fn() -> bool + use<> {
+    let (client, is_pending) =
+        (KafkaClient::new(node), Arc::new(AtomicBool::new(settings.is_some())));
+    if let Some(settings) = settings {
+        let is_pending = is_pending.clone();
+        node.spawn("Kafka catalog", keep_catalog(client.clone()));
+        node.spawn("broker registration", async move {
+            register(&client, &settings).await;
+            is_pending.store(false, SeqCst);
+        });
+    } else {
+        node.spawn("broker closing", keep_closed(client, node.me()));
+    }
+    move || is_pending.load(SeqCst)
+}
+
+async fn register(client: &KafkaClient, settings: &BrokerSettings) {
+    let (began, mut warn_at) = (client.uptime(), client.uptime() + WARN_AFTER);
+    while let Err(why) = attempt(client, settings, client.uptime() - began > LEADER_FIRST).await {
+        if why == TopicError::Node(Error::Stopped) {
+            return;
+        } else if client.uptime() >= warn_at {
+            warn!(%why, "this node is no Kafka broker yet");
+            warn_at = client.uptime() + WARN_EVERY;
+        }
+        client.sleep(READ_EVERY).await;
+    }
+    if let Some(broker) = client.cached_catalog().broker_of(client.me()) {
+        let BrokerSettings { host, port, .. } = settings;
+        let address =
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        info!(id = broker.id, address, "this node is a Kafka broker");
+    }
+}
+
+async fn attempt(
+    client: &KafkaClient,
+    settings: &BrokerSettings,
+    is_late: bool,
+) -> Result<(), TopicError> {
+    if client.catalog(false).await?.coordinators.is_empty() {
+        if !is_late && client.status().await?.role != Role::Leader {
+            return Err(TopicError::NotReady);
+        }
+        if settings.has_zone {
+            client.await_zones().await;
+        }
+        client.create_coordinators(settings.event_loops).await?;
+    }
+    client.register_broker(client.me(), (&settings.host, settings.port)).await
+}
+
+async fn keep_catalog(client: KafkaClient) {
+    while client.catalog(false).await.is_ok() {
+        client.sleep(READ_EVERY).await;
+    }
+}
+
+/// Keeps a node without the Kafka API out of the brokers. It goes on, because a registration of the last run may commit late.
+async fn keep_closed(client: KafkaClient, me: NodeId) {
+    while let Ok(catalog) = client.catalog(false).await {
+        if catalog.broker_of(me).is_some() && client.close_broker(me).await.is_ok() {
+            info!(
+                "this node runs without --kafka; it is no broker any more, and keeps its replicas as a follower"
+            );
+        }
+        client.sleep(CHECK_CLOSED_EVERY).await;
+    }
+}
