@@ -2,8 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-pub use quorate_frontend::scram::Mechanism as ScramHash;
-use quorate_frontend::scram::{self, ITERATIONS_MAX, ITERATIONS_MIN, Keys};
+pub use quorate_access::scram::Mechanism as ScramHash;
+use quorate_access::scram::{self, ITERATIONS_MAX, ITERATIONS_MIN, Keys};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use quorate_tls::Stream;

@@ -11,12 +11,14 @@ use quorate_node::Config;
 use quorate_node::levels::LEVEL;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
+use crate::access::UserLeases;
 use crate::ensemble::{Ensemble, Tallies};
 use crate::eventual::{self, EventualClients};
 use crate::feeds::Feeds;
 use crate::kafka::{self, files::Harm};
 use crate::levels::{RollingUpgrade, after_upgrade};
 use crate::losses::LostDisks;
+use crate::member_checks::MemberChecks;
 use crate::ranges::{self, RangeTrial};
 use crate::slots::transactions::Profile;
 use crate::slots::{
@@ -38,6 +40,10 @@ pub(crate) enum Addition<'a> {
     Kafka(&'a kafka::Setting),
     /// Tasks, sagas and events.
     Tasks,
+    /// The survey, the corruption check and the check before a removal.
+    MemberChecks,
+    /// The users' lease and barrier.
+    UserLeases,
     /// Eventual keys.
     Eventual,
     /// Change feeds. Their etcd clients replace the others, which must know all writes and compactions.
@@ -169,6 +175,11 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     run(mutants, plan, false, Addition::None)
 }
 
+/// Runs one plan with the duties of members, and checks it.
+pub fn judge_with_member_checks(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    run(mutants, plan, false, Addition::MemberChecks)
+}
+
 /// Runs one plan with tasks and events, and checks it.
 pub fn judge_with_tasks(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     run(mutants, plan, false, Addition::Tasks)
@@ -196,10 +207,13 @@ pub(crate) fn run(
     let level = setting.upgrade_from.unwrap_or(LEVEL);
     let mut testbed = Testbed::new(plan, setting.loops, level);
     let machines = testbed.machines;
+    let (checks, has_checks) =
+        (MemberChecks::new(mutants), matches!(addition, Addition::MemberChecks));
     let growth = setting.has_member_changes.then(|| {
         Growth::new(seed, machines)
             .with_redundancy(setting.has_lost_disks)
             .with_zones(setting.has_zones)
+            .with_checked_removal(has_checks.then(|| checks.wanted.clone()))
     });
     testbed.initial_members = growth.as_ref().map_or(machines.count, |growth| growth.founders);
     testbed.is_traced = is_traced;
@@ -229,6 +243,7 @@ pub(crate) fn run(
             !setting.has_timed,
             if setting.has_wrong_clocks { clocks } else { clocks.set_right() },
         )
+        .with_if(has_checks, checks)
         .with_if(setting.has_outages, testbed.outages())
         .with_if(
             setting.has_lost_disks,
@@ -240,19 +255,30 @@ pub(crate) fn run(
         );
     let parts = match addition {
         Addition::Kafka(kafka) => kafka.install(&mut testbed, parts),
+        Addition::UserLeases => parts.with(UserLeases::new(mutants, slots::election_timeout(seed))),
         Addition::Eventual => {
             parts.with(EventualClients::new(plan, Default::default(), false).after_shards())
         }
-        Addition::Feeds => kafka::Setting::of_feeds(harm_max(seed).min(Harm::Errors))
-            .install(&mut testbed, parts.with(Feeds::new(plan, machines, mutants))),
-        Addition::None | Addition::Tasks => parts,
+        Addition::Feeds => {
+            let harm = harm_max(seed).min(Harm::Errors);
+            let topics = match seed % 4 {
+                1 => kafka::Setting::complete(seed, harm),
+                _ => kafka::Setting::of_feeds(harm),
+            };
+            topics.install(&mut testbed, parts.with(Feeds::new(plan, mutants)))
+        }
+        Addition::None | Addition::MemberChecks | Addition::Tasks => parts,
     };
     testbed.run(parts, &|config| {
         setting.configure(seed, mutants, config);
         match addition {
             Addition::Kafka(kafka) => kafka.configure(config),
             Addition::Eventual => eventual::configure(seed, mutants, config),
-            Addition::None | Addition::Tasks | Addition::Feeds => {}
+            Addition::None
+            | Addition::MemberChecks
+            | Addition::Tasks
+            | Addition::Feeds
+            | Addition::UserLeases => {}
         }
     })
 }

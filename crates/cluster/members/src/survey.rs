@@ -1,0 +1,300 @@
+//! Finds out the [health of all shards](quorate_multiraft::health), and keeps it in the node's [vitals](crate::vitals).
+//!
+//! Root's leader asks every member for its replicas, and the other nodes fetch its result. So the traffic grows only with the
+//! number of members. A node that cannot reach a leader asks all members itself. A cluster without shards has no such traffic.
+//!
+//! The same answers say which members serve the Redis API, so that no cluster client is sent to a closed port.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::{join_all, ok};
+use quorate_core::NodeId;
+use quorate_duties::event_loops::{ClusterView, GetReplicas};
+use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
+use quorate_duties::service::Member;
+use quorate_kv::auth::AuthQuery;
+use quorate_kv::request::{Query, Response};
+use quorate_multiraft::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
+use quorate_root::error::Error;
+use tokio::sync::{mpsc, oneshot};
+use tracing::{info, warn};
+
+use crate::LocalMember;
+use crate::calls::call_until;
+use crate::vitals::{Reports, Survey};
+
+const PAUSE: Duration = Duration::from_secs(1);
+/// The pause while a shard is unavailable. Some requests skip such a shard, so its return must be noticed soon.
+const PAUSE_IN_OUTAGE: Duration = Duration::from_millis(250);
+/// The least time that a member gets for its answer, however short the election timeout is.
+const ANSWER_TIME_MIN: Duration = Duration::from_secs(1);
+/// How many shards a log line names.
+const SHARDS_NAMED_MAX: usize = 16;
+
+/// Asks for the state of a peer's replicas.
+#[derive(prost::Message)]
+struct ReportReplicas {
+    /// Has an earlier version answer with its clock. It would otherwise list the members, which needs a leader.
+    #[prost(bool, tag = "7")]
+    clock: bool,
+    #[prost(bool, tag = "9")]
+    mark: bool,
+}
+
+#[derive(prost::Message)]
+struct ReplicasReply {
+    #[prost(message, optional, tag = "9")]
+    replicas: Option<WireReplicas>,
+}
+
+impl PeerCall for ReportReplicas {
+    const FIELD: u32 = 9;
+    type Reply = ReplicasReply;
+}
+
+#[derive(prost::Message)]
+struct WireReplicas {
+    /// The node that answers.
+    #[prost(fixed64, tag = "1")]
+    node: u64,
+    #[prost(message, repeated, tag = "2")]
+    replicas: Vec<ReplicaReport>,
+    #[prost(bool, tag = "3")]
+    serves_redis: bool,
+    /// Whether some of its event loops have not started.
+    #[prost(bool, tag = "4")]
+    is_partial: bool,
+    /// The revision of its users and roles; 0 if it is not known.
+    #[prost(uint64, tag = "5")]
+    auth_revision: u64,
+}
+
+/// Asks for the result of a peer's last survey.
+#[derive(prost::Message)]
+struct FetchSurvey {
+    /// As in [`ReportReplicas`].
+    #[prost(bool, tag = "7")]
+    clock: bool,
+    #[prost(bool, tag = "10")]
+    mark: bool,
+}
+
+#[derive(prost::Message)]
+struct SurveyReply {
+    #[prost(message, optional, tag = "10")]
+    survey: Option<WireSurvey>,
+}
+
+impl PeerCall for FetchSurvey {
+    const FIELD: u32 = 10;
+    type Reply = SurveyReply;
+}
+
+#[derive(prost::Message)]
+struct WireSurvey {
+    /// None if the node has no result of its own.
+    #[prost(message, optional, tag = "1")]
+    health: Option<Health>,
+    #[prost(fixed64, repeated, tag = "2")]
+    without_redis: Vec<u64>,
+}
+
+impl LocalMember {
+    /// Begins the surveys. They end when the node stops.
+    pub(crate) fn start_survey(&self, services: &mut PeerServices) {
+        let local = self.clone();
+        services.add(move |_: FetchSurvey| ok(SurveyReply { survey: Some(local.last_survey()) }));
+        let local = self.clone();
+        services.add(move |_: ReportReplicas| {
+            let local = local.clone();
+            async move { Ok(ReplicasReply { replicas: Some(local.own_replicas().await?) }) }
+        });
+        self.vitals.survey.send_modify(|survey| survey.is_pending = true);
+        let (requests, requested) = mpsc::channel(1);
+        self.vitals.surveyor.send_replace(Some(requests));
+        self.node.spawn("survey requests", self.clone().serve_requests(requested));
+        let surveyor = self.clone();
+        self.node.spawn("survey", async move {
+            if surveyor.run_surveys().await.is_err() {
+                surveyor.vitals.survey.send_modify(|survey| survey.is_pending = false);
+            }
+            surveyor.vitals.surveyor.send_replace(None);
+        });
+    }
+
+    /// The replicas in all event loops of this node.
+    async fn own_replicas(&self) -> Result<WireReplicas, Error> {
+        let LoopReport { mut replicas, directory, .. } = self.node.call(GetReplicas).await?;
+        let is_partial = self.node.loop_count() < directory.event_loops();
+        for other in self.node.loops().skip(1) {
+            replicas.extend(self.node.call_loop(other, GetReplicas).await?.replicas);
+        }
+        let auth_revision = self.auth_revision(true).await.unwrap_or(0);
+        let (node, serves_redis) = (self.node.me().0, self.serves_redis);
+        Ok(WireReplicas { node, replicas, serves_redis, is_partial, auth_revision })
+    }
+
+    /// The name of a member that knows a change of the users which this node lacks and cannot get. It may have revoked a login
+    /// that this node accepts, or have set a password that this node does not ask for.
+    pub async fn member_with_newer_users(&self) -> Result<Option<String>, Error> {
+        let own = self.auth_revision(true).await?;
+        let members = self.node.members(false).await?.members;
+        let mut answers = self.ask_each(members.clone()).await.into_iter();
+        let newer = answers.find(|(_, it)| it.as_ref().is_ok_and(|it| it.auth_revision > own));
+        let Some((node, _)) = newer else { return Ok(None) };
+        if self.node.status().await?.leader.is_some() && self.auth_revision(false).await.is_ok() {
+            return Ok(None);
+        }
+        Ok(members.into_iter().find(|it| it.node == node).map(|it| it.info.name))
+    }
+
+    /// The revision of the users and roles.
+    async fn auth_revision(&self, serializable: bool) -> Result<u64, Error> {
+        // This query needs no user.
+        match self.node.query(Query::Auth(AuthQuery::TokenKey), serializable).await?.1 {
+            Response::Auth(it) => Ok(it.auth_revision),
+            other => unreachable!("the node answered a query about users with {other:?}"),
+        }
+    }
+
+    /// The result of the last survey, for another node. A new leader passes on none of its predecessor's, which would not show
+    /// that the predecessor has died.
+    fn last_survey(&self) -> WireSurvey {
+        let Survey { is_own, health, without_redis, .. } = self.vitals.survey.borrow().clone();
+        let without_redis = without_redis.iter().map(|node| node.0).collect();
+        WireSurvey { health: is_own.then_some(health), without_redis }
+    }
+
+    async fn run_surveys(&self) -> Result<(), Error> {
+        let mut assessor = None;
+        loop {
+            let ClusterView { directory, members: root, .. } = self.node.cluster(false).await?;
+            let members = match self.node.members(false).await {
+                Ok(members) => members.members,
+                Err(Error::Stopped) => return Err(Error::Stopped),
+                Err(_) => Vec::new(),
+            };
+            let previous = self.vitals.survey.borrow().clone();
+            let survey = if directory.keyspaces().next().is_none() || members.is_empty() {
+                Survey::default()
+            } else if let Some(survey) = self.fetch_from_leader(&members).await {
+                assessor = None;
+                survey
+            } else {
+                let (nodes, without_redis) = self.ask_all(members, &previous).await;
+                // A lost leader is noticed within two election timeouts, and the election follows.
+                let new = || Assessor::new(3 * self.election_timeout);
+                let (known, now) = ((&*directory, &*root), self.node.uptime());
+                let health =
+                    assessor.get_or_insert_with(new).assess(known, &nodes, &previous.health, now);
+                Survey { is_pending: false, is_own: true, health, without_redis }
+            };
+            let pause =
+                if survey.health.unavailable().is_empty() { PAUSE } else { PAUSE_IN_OUTAGE };
+            for check in self.removal_checks {
+                check.note_health(&self.node, &directory, &survey.health);
+            }
+            if survey != previous {
+                log_change(&previous.health, &survey.health);
+                self.vitals.survey.send_replace(survey);
+            }
+            self.node.sleep(pause).await;
+        }
+    }
+
+    /// Answers `Vitals::ask_members`. A replica that such an answer lacks counts as lost, so a partial one is none.
+    async fn serve_requests(self, mut requested: mpsc::Receiver<oneshot::Sender<Reports>>) {
+        while let Some(request) = requested.recv().await {
+            let Ok(members) = self.node.members(false).await else { continue };
+            let report = |(node, answer): (NodeId, Result<WireReplicas, NodeReport>)| match answer {
+                Ok(answer) if answer.is_partial => (node, NodeReport::Late),
+                Ok(answer) => (node, NodeReport::Replicas(answer.replicas)),
+                Err(report) => (node, report),
+            };
+            let answers = self.ask_each(members.members).await;
+            // The client may have gone.
+            let _ = request.send(answers.into_iter().map(report).collect());
+        }
+    }
+
+    async fn fetch_from_leader(&self, members: &[Member]) -> Option<Survey> {
+        let leader =
+            self.node.status().await.ok()?.leader.filter(|leader| *leader != self.node.me())?;
+        let leader = members.iter().find(|member| member.node == leader)?;
+        let asked = self.ask(leader, FetchSurvey { clock: true, mark: true });
+        let answer = self.node.timeout(self.answer_time(), asked).await;
+        let WireSurvey { health, without_redis } = answer?.ok()?.survey?;
+        let without_redis = without_redis.into_iter().map(NodeId).collect();
+        Some(Survey { is_pending: false, is_own: false, health: health?, without_redis })
+    }
+
+    async fn ask_each(
+        &self,
+        members: Vec<Member>,
+    ) -> Vec<(NodeId, Result<WireReplicas, NodeReport>)> {
+        let ask = |member: Member| async move {
+            let answer = self.node.timeout(self.answer_time(), self.ask_member(&member)).await;
+            (member.node, answer.unwrap_or(Err(NodeReport::Late)))
+        };
+        join_all(Vec::from_iter(members.into_iter().map(ask))).await
+    }
+
+    /// The report of each member, and the members that serve no Redis clients.
+    async fn ask_all(
+        &self,
+        members: Vec<Member>,
+        previous: &Survey,
+    ) -> (Reports, BTreeSet<NodeId>) {
+        let (mut reports, mut without_redis) = (BTreeMap::new(), BTreeSet::new());
+        for (node, answer) in self.ask_each(members).await {
+            let serves_redis = match &answer {
+                Ok(answer) => answer.serves_redis,
+                // A busy member keeps its clients.
+                Err(NodeReport::Late) => !previous.without_redis.contains(&node),
+                Err(report) => *report == NodeReport::EarlierVersion,
+            };
+            without_redis.extend((!serves_redis).then_some(node));
+            reports
+                .insert(node, answer.map_or_else(|it| it, |it| NodeReport::Replicas(it.replicas)));
+        }
+        (reports, without_redis)
+    }
+
+    /// The error says why the member has given no replicas.
+    async fn ask_member(&self, member: &Member) -> Result<WireReplicas, NodeReport> {
+        if member.node == self.node.me() {
+            return self.own_replicas().await.map_err(|_| NodeReport::Late);
+        }
+        match self.ask(member, ReportReplicas { clock: true, mark: true }).await?.replicas {
+            Some(answer) if answer.node == member.node.0 => Ok(answer),
+            // Another member has its address now.
+            Some(_) => Err(NodeReport::Down),
+            None => Err(NodeReport::EarlierVersion),
+        }
+    }
+
+    async fn ask<C: PeerCall>(&self, member: &Member, call: C) -> Result<C::Reply, NodeReport> {
+        let is_up = |it: &PeerError| matches!(it, PeerError::Unanswered(_) | PeerError::Refused(_));
+        let reply = call_until(&self.node, member, &call, is_up).await;
+        reply.map_err(|error| if is_up(&error) { NodeReport::Late } else { NodeReport::Down })
+    }
+
+    fn answer_time(&self) -> Duration {
+        self.election_timeout.max(ANSWER_TIME_MIN)
+    }
+}
+
+fn log_change(before: &Health, now: &Health) {
+    let (before, now) = (before.unavailable(), now.unavailable());
+    let new: Vec<u32> = now.difference(&before).take(SHARDS_NAMED_MAX).map(|it| it.0).collect();
+    if !new.is_empty() {
+        warn!(
+            ?new,
+            count = now.len(),
+            "shards are unavailable; quorate status names the members that they need"
+        );
+    } else if now.is_empty() && !before.is_empty() {
+        info!("all shards are available again");
+    }
+}
