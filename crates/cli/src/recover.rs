@@ -46,7 +46,7 @@ pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
         let remains = rebuild::inspect(&args.data_dir, &args.with)?;
         let mut lines = describe(&remains);
         let advice = "if the data directory of another member is left, add it with --with DIR";
-        lines.extend(remains.manifest.missing().next().map(|_| advice.into()));
+        lines.extend(remains.summary.manifest.missing().next().map(|_| advice.into()));
         lines.push("nothing was changed; add --yes to make this node a new cluster".into());
         lines
     };
@@ -62,7 +62,7 @@ pub(crate) fn force_new_cluster(data_dir: &Path) -> Result<(), CliError> {
         || (rebuild::has_data(data_dir)? && rebuild::has_other_members(data_dir)?);
     if is_due {
         if !rebuild::is_unfinished(data_dir)
-            && let Some(what) = rebuild::inspect(data_dir, &[])?.manifest.missing().next()
+            && let Some(what) = rebuild::inspect(data_dir, &[])?.summary.manifest.missing().next()
         {
             return Err(CliError::NotDone(format!(
                 "--force-new-cluster: this node has no usable replica of {}; nothing was changed. See what it has with quorate \
@@ -104,12 +104,12 @@ fn recover(
 }
 
 fn describe(remains: &Remains) -> Vec<String> {
-    let Remains { me, others, revision, manifest, eventual_keys, uncommitted } = remains;
+    let Remains { me, others, revision, summary, uncommitted } = remains;
     let mut names: Vec<String> = others.iter().map(|it| printable(&it.name).to_string()).collect();
     names.sort();
     let mut lines =
         vec![format!("{} has the etcd keys up to revision {}", printable(&me.name), revision.0)];
-    lines.extend(contents::keyspaces(manifest, *eventual_keys));
+    lines.extend(contents::keyspaces(summary));
     if *uncommitted > 0 {
         lines.push(format!(
             "log entries that are not counted above, and that --yes applies too: {uncommitted}"
@@ -118,6 +118,6 @@ fn describe(remains: &Remains) -> Vec<String> {
     lines.extend(
         (!names.is_empty()).then(|| format!("members that are left out: {}", names.join(", "))),
     );
-    lines.extend(contents::warnings(manifest));
+    lines.extend(contents::warnings(summary));
     lines
 }

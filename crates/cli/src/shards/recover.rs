@@ -6,7 +6,7 @@ use quorate_client::proto::etcdserverpb::{Member, MemberListRequest};
 use quorate_client::proto::shards::{
     RangeRecovery, RecoverRequest, RecoverResponse, ShardRecovery,
 };
-use quorate_server::backup::{COORDINATOR_KEYSPACE, TOPIC_PREFIX};
+use quorate_node::directory::{COORDINATOR_KEYSPACE, TOPIC_PREFIX};
 use serde_json::{Value, json};
 
 use crate::endpoints::EndpointArgs;

@@ -1,12 +1,14 @@
 //! Describes what a backup holds beside the data of the etcd API.
 
-use quorate_server::backup::{COORDINATOR_KEYSPACE, Manifest, TOPIC_PREFIX};
+use quorate_node::directory::{COORDINATOR_KEYSPACE, TOPIC_PREFIX};
+use quorate_node::exports::BackupSummary;
 use serde_json::{Value, json};
 
 use crate::quoting::printable;
 
 /// A line for each keyspace that has shards, and one for eventual keys.
-pub(crate) fn keyspaces(manifest: &Manifest, eventual_keys: u64) -> Vec<String> {
+pub(crate) fn keyspaces(summary: &BackupSummary) -> Vec<String> {
+    let BackupSummary { manifest, eventual_keys, eventual_prefixes, .. } = summary;
     let keyspaces = manifest.keyspaces().into_iter();
     let others = keyspaces.map(|it| {
         let bound = if it.is_overcounted { "at most " } else { "" };
@@ -20,9 +22,8 @@ pub(crate) fn keyspaces(manifest: &Manifest, eventual_keys: u64) -> Vec<String> 
     });
     let shards = manifest.etcd_shards();
     let etcd = (shards > 0).then(|| format!("etcd: {shards} shards"));
-    let prefixes = Vec::from_iter(
-        manifest.eventual_prefixes().into_iter().map(|(prefix, _)| format!("\"{prefix}\"")),
-    );
+    let prefixes =
+        Vec::from_iter(eventual_prefixes.iter().map(|(prefix, _)| format!("\"{prefix}\"")));
     let eventual = (!prefixes.is_empty())
         .then(|| format!("eventual: {eventual_keys} keys under {}", prefixes.join(", ")));
     etcd.into_iter().chain(others).chain(eventual).collect()
@@ -38,18 +39,27 @@ pub(crate) fn unit(keyspace: &str) -> &'static str {
 }
 
 /// A line for each thing that is or may be missing.
-pub(crate) fn warnings(manifest: &Manifest) -> Vec<String> {
-    manifest.warnings().iter().map(|warning| format!("warning: {}", printable(warning))).collect()
+pub(crate) fn warnings(summary: &BackupSummary) -> Vec<String> {
+    summary.warnings.iter().map(|warning| format!("warning: {}", printable(warning))).collect()
 }
 
 /// Adds both to a JSON object.
-pub(super) fn add_to(object: &mut Value, manifest: Option<&Manifest>, eventual_keys: u64) {
-    let keyspaces = manifest.into_iter().flat_map(Manifest::keyspaces);
+pub(super) fn add_to(object: &mut Value, summary: &BackupSummary) {
+    let keyspaces = summary.manifest.keyspaces().into_iter();
     object["keyspaces"] = keyspaces
         .map(|it| json!({"name": it.name, "shards": it.shards, "keys": it.keys}))
         .collect();
-    object["etcd_shards"] = manifest.map_or(0, Manifest::etcd_shards).into();
-    object["eventual_keys"] = eventual_keys.into();
-    object["salvaged"] = manifest.is_some_and(Manifest::is_salvaged).into();
-    object["warnings"] = manifest.map(Manifest::warnings).unwrap_or_default().into();
+    object["etcd_shards"] = summary.manifest.etcd_shards().into();
+    object["eventual_keys"] = summary.eventual_keys.into();
+    object["salvaged"] = summary.manifest.is_salvaged().into();
+    object["warnings"] = summary.warnings.clone().into();
+}
+
+/// Warns of the keys that take no writes in a restored cluster with so many members.
+pub(super) fn warn_of_cluster_size(summary: &BackupSummary, members: usize) {
+    for (prefix, w) in summary.eventual_prefixes.iter().filter(|(_, w)| *w as usize > members) {
+        eprintln!(
+            "warning: the eventual keys under \"{prefix}\" take no writes until the cluster has {w} members"
+        );
+    }
 }

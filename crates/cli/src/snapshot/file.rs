@@ -8,15 +8,17 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use quorate_api_etcd::backend::{Backend, BackendError, appendix_offset};
+use quorate_backup::Appendix;
 use quorate_engine::AnyEngine;
 use quorate_kv::request::Revision;
 use quorate_kv::store::snapshot::{CHUNK_HEAD_BYTES, SnapshotWriter, chunk_bytes};
+use quorate_node::exports::BackupSummary;
 use quorate_server::Config;
-use quorate_server::backup::{Appendix, Manifest};
 use quorate_server::config::Beginning;
 use quorate_server::restore::{
     RestoreError, Restored, ShardStates, restore, restore_backend, summarize_backend,
@@ -65,8 +67,9 @@ pub(super) struct BackupFile {
     digest: [u8; DIGEST_BYTES as usize],
     /// Whether the file ends with this digest.
     is_checked: bool,
-    appendix: Option<Appendix<File>>,
-    eventual_keys: u64,
+    appendix: Option<Appendix<'static>>,
+    /// What the appendix holds; empty without one.
+    pub(super) contents: BackupSummary,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -118,7 +121,8 @@ impl BackupFile {
         if appendix.is_some() && !has_digest {
             return Err(damaged("it is cut short"));
         }
-        let appendix = appendix.map(|offset| Appendix::open(file, offset, content_bytes));
+        let read = Box::new(move |buffer: &mut [u8], at| file.read_exact_at(buffer, at));
+        let appendix = appendix.map(|offset| Appendix::open(read, offset, content_bytes));
         let appendix = appendix.transpose().map_err(|error| refused(&error.to_string()))?;
         let held = match format {
             Format::Chunks => first_chunk(path).map_err(|error| damaged(&error))?,
@@ -143,9 +147,9 @@ impl BackupFile {
                  --skip-hash-check",
             ));
         }
-        let count = |it: &Appendix<File>| it.manifest().count_eventual_keys(|at| it.chunks(at));
-        let eventual_keys = appendix.as_ref().map_or(Ok(0), count);
-        let eventual_keys = eventual_keys.map_err(|error| damaged(&error.to_string()))?;
+        let contents =
+            appendix.as_ref().map(|it| BackupSummary::of(it.manifest(), &|at| it.chunks(at)));
+        let contents = contents.transpose().map_err(|error| damaged(&error.to_string()))?;
         Ok(BackupFile {
             path: path.into(),
             format,
@@ -155,23 +159,8 @@ impl BackupFile {
             digest,
             is_checked,
             appendix,
-            eventual_keys,
+            contents: contents.unwrap_or_default(),
         })
-    }
-
-    /// What it holds beside the data of the etcd API.
-    pub(super) fn manifest(&self) -> Option<&Manifest> {
-        self.appendix.as_ref().map(Appendix::manifest)
-    }
-
-    /// A line for each of its other keyspaces.
-    pub(super) fn keyspaces(&self) -> Vec<String> {
-        self.manifest().map(|it| contents::keyspaces(it, self.eventual_keys)).unwrap_or_default()
-    }
-
-    /// Adds those, and the warnings, to a JSON object.
-    pub(super) fn add_contents_to(&self, object: &mut serde_json::Value) {
-        contents::add_to(object, self.manifest(), self.eventual_keys);
     }
 
     /// How many etcd keys hold a value.
@@ -181,10 +170,7 @@ impl BackupFile {
 
     /// Says on the standard error what may be missing.
     pub(super) fn warn(&self) {
-        self.manifest()
-            .into_iter()
-            .flat_map(contents::warnings)
-            .for_each(|line| eprintln!("{line}"));
+        contents::warnings(&self.contents).iter().for_each(|line| eprintln!("{line}"));
     }
 
     /// Makes the data directory of a node in a new cluster. `raised_by` is added to the revision, and `token_margin` to the
@@ -261,7 +247,7 @@ impl BackupFile {
                 "data_bytes": held.data_bytes,
                 "sha256": sha256,
             });
-            self.add_contents_to(&mut found);
+            contents::add_to(&mut found, &self.contents);
             return format!("{found}\n");
         }
         let path = quoting::path(path);
@@ -269,7 +255,8 @@ impl BackupFile {
             true => "whole and undamaged",
             false => "whole; without a checksum, damage to single values goes unnoticed",
         };
-        let keyspaces: String = self.keyspaces().into_iter().map(|line| line + "\n").collect();
+        let keyspaces: String =
+            contents::keyspaces(&self.contents).into_iter().map(|line| line + "\n").collect();
         format!(
             "{path}: {verdict}\nhash {hash:08x}, revision {revision}, {keys} keys, {file_bytes} bytes\n\
              {keyspaces}sha256 {sha256}\n"

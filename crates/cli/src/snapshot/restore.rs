@@ -7,6 +7,7 @@ use quorate_server::restore::{Restored, TOKEN_MARGIN};
 use quorate_server::{Config, Settings};
 use serde_json::json;
 
+use super::contents;
 use super::file::{BackupFile, DigestCheck};
 use crate::error::CliError;
 use crate::print;
@@ -85,13 +86,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), CliError> {
     let backup = BackupFile::check(&args.file, check)?;
     backup.warn();
     let Restored { config, info } = backup.restore(config, args.bump_revision, args.bump_tokens)?;
-    for (prefix, w) in backup.manifest().into_iter().flat_map(|it| it.eventual_prefixes()) {
-        if w as usize > config.members.len() {
-            eprintln!(
-                "warning: the eventual keys under \"{prefix}\" take no writes until the cluster has {w} members"
-            );
-        }
-    }
+    contents::warn_of_cluster_size(&backup.contents, config.members.len());
     let (cluster, node) = (config.cluster, config.node.0);
     let data_dir = &config.data_dir;
     if args.json {
@@ -103,13 +98,13 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), CliError> {
             "compact_revision": info.compact_revision.0,
             "totalKey": backup.live_keys(),
         });
-        backup.add_contents_to(&mut restored);
+        contents::add_to(&mut restored, &backup.contents);
         return print(&format!("{restored}\n"));
     }
     let data_dir = quoting::path(data_dir);
     let (name, revision, keys) = (printable(&config.name), info.revision.0, backup.live_keys());
-    let mut keyspaces = backup.keyspaces();
-    if backup.manifest().is_some_and(|it| !it.keyspaces().is_empty()) {
+    let mut keyspaces = contents::keyspaces(&backup.contents);
+    if !backup.contents.manifest.keyspaces().is_empty() {
         keyspaces.push(format!("fencing tokens are raised by {}", args.bump_tokens));
     }
     let keyspaces: String = keyspaces.into_iter().map(|line| line + "\n").collect();

@@ -4,24 +4,23 @@
 //! | frames | content |
 //! |---|---|
 //! | one | the [`Manifest`] |
-//! | for each of its states | the chunks of an [export](quorate_node::exports), and an empty frame |
+//! | for each of its states | the chunks of an [export](quorate_multiraft::backup), and an empty frame |
 //!
 //! Zeros follow up to a multiple of 512 bytes.
 
-use std::io;
+use std::io::{self, Read};
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_bolt::ReadAt;
 use quorate_engine::EngineError;
 use quorate_kv::request::{KeyRange, Level, RangeEnd};
-use quorate_node::backup::{Backup, Gaps};
-use quorate_node::directory::{Directory, Kind, RANGE_KEYSPACE};
-use quorate_node::exports::{ChunkStream, StateInfo};
-use quorate_node::levels::LEVEL;
+use quorate_multiraft::backup::{ChunkStream, StateInfo};
+use quorate_multiraft::directory::{Directory, Kind, RANGE_KEYSPACE};
+use quorate_root::backup::{Backup, Gaps};
+use quorate_root::levels::LEVEL;
 use thiserror::Error;
 
-/// A later one is refused.
+/// A later format is refused.
 const FORMAT: u32 = 1;
 const LENGTH_BYTES: u64 = 4;
 /// No manifest and no chunk is longer.
@@ -33,10 +32,10 @@ pub enum AppendixError {
     /// The system failed.
     #[error("it cannot be read: {0}")]
     Io(#[from] io::Error),
-    /// It is not as a node writes it.
+    /// The appendix is not as a node writes it.
     #[error("it is damaged or cut short: {0}; save it again, or use another copy")]
     Damaged(&'static str),
-    /// Its format or its feature level is unknown.
+    /// The format or the feature level is unknown.
     #[error("it was saved by a later version of Quorate; use that version")]
     Newer,
 }
@@ -49,11 +48,12 @@ pub struct Manifest {
     /// The feature level of the cluster.
     #[prost(uint32, tag = "2")]
     level: u32,
-    /// Its directory, with the keyspaces, the ranges of etcd's shards, and the settings.
+    /// The cluster's directory, with the keyspaces, the ranges of etcd's shards, and the settings.
     #[prost(message, required, tag = "3")]
-    pub(crate) directory: Directory,
+    pub directory: Directory,
+    /// The states whose chunks follow.
     #[prost(message, repeated, tag = "4")]
-    pub(crate) states: Vec<StateInfo>,
+    pub states: Vec<StateInfo>,
     /// Whether the states are of any replicas, at different moments.
     #[prost(bool, tag = "5")]
     is_salvaged: bool,
@@ -62,15 +62,15 @@ pub struct Manifest {
     lost_ranges: Vec<String>,
     /// Further warnings.
     #[prost(string, repeated, tag = "7")]
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 /// A keyspace of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyspaceSummary {
-    /// Its name.
+    /// The keyspace's name.
     pub name: String,
-    /// How many shards it had.
+    /// How many shards the keyspace had.
     pub shards: usize,
     /// How many keys the backup has of it. Expired ones may count.
     pub keys: u64,
@@ -79,27 +79,22 @@ pub struct KeyspaceSummary {
 }
 
 /// An appendix whose frames were found to be complete.
-#[derive(Debug)]
-pub struct Appendix<R> {
+pub struct Appendix<'a> {
     manifest: Manifest,
-    frames: Frames<R>,
+    frames: Frames<'a>,
     /// Where the chunks of each state begin.
     offsets: Vec<u64>,
 }
 
-#[derive(Debug)]
-struct Frames<R> {
-    file: R,
+/// Fills a buffer with the bytes of a file from an offset on.
+type ReadFile<'a> = Box<dyn Fn(&mut [u8], u64) -> io::Result<()> + 'a>;
+
+struct Frames<'a> {
+    file: ReadFile<'a>,
     end: u64,
 }
 
 impl Manifest {
-    /// Each eventual prefix as text, with its W.
-    pub fn eventual_prefixes(&self) -> Vec<(String, u32)> {
-        let active = self.directory.eventual().into_iter().flat_map(|it| it.active());
-        active.map(|it| (it.prefix.escape_ascii().to_string(), it.w)).collect()
-    }
-
     pub(crate) fn of(root: &Backup, states: &[StateInfo]) -> Self {
         Manifest {
             format: FORMAT,
@@ -112,11 +107,12 @@ impl Manifest {
         }
     }
 
-    pub(crate) fn salvaged(root: &Backup, states: &[StateInfo]) -> Self {
+    /// The manifest of states that are no cut.
+    pub fn salvaged(root: &Backup, states: &[StateInfo]) -> Self {
         Manifest { is_salvaged: true, ..Manifest::of(root, states) }
     }
 
-    /// Whether it was taken without a majority, or without locks.
+    /// Whether the backup was taken without a majority, or without locks.
     pub fn is_salvaged(&self) -> bool {
         self.is_salvaged
     }
@@ -150,33 +146,14 @@ impl Manifest {
         self.directory.ranges().len()
     }
 
-    /// What is or may be missing, one sentence for each.
-    pub fn warnings(&self) -> Vec<String> {
+    /// What is or may be missing, one sentence for each, with the keyspaces' own warnings.
+    pub fn warnings(&self, of_keyspaces: impl Iterator<Item = String>) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.is_salvaged {
             warnings
                 .push("no majority has confirmed this data: the last writes may be missing".into());
         }
-        if self.is_salvaged && self.directory.shards().len() > 1 {
-            warnings.push(
-                "a Redis transaction among the last writes may be in only some of its shards"
-                    .into(),
-            );
-        }
-        if self.is_salvaged && self.directory.topics().next().is_some() {
-            warnings.push("a Kafka group's offset may be beyond the end of its partition".into());
-            if self.level() >= quorate_node::levels::KAFKA_TRANSACTIONS {
-                let torn = "a Kafka transaction among the last writes may be in only some of its partitions";
-                warnings.push(torn.into());
-            }
-        }
-        let prepared = sum(self.states.iter().map(|state| state.description.prepared));
-        if prepared > 0 {
-            warnings.push(format!(
-                "Redis transactions are in doubt ({prepared} prepared in all shards): the new cluster commits those whose \
-                 decision it has, and aborts the others"
-            ));
-        }
+        warnings.extend(of_keyspaces);
         let missing = |what| format!("no usable replica was found of {what}: that data is missing");
         let replaced = |what| {
             format!(
@@ -189,30 +166,32 @@ impl Manifest {
         warnings
     }
 
-    /// The keys of which it has nothing, in words.
+    /// The keys of which the backup has nothing, in words.
     pub fn missing(&self) -> impl Iterator<Item = String> {
         self.lost_ranges.iter().cloned().chain(self.directory.lost(&self.states))
     }
 
-    pub(crate) fn level(&self) -> Level {
+    /// The feature level of the cluster.
+    pub fn level(&self) -> Level {
         Level(self.level)
     }
 
-    pub(super) fn occupied_bytes(&self) -> u64 {
+    /// The space that the states occupied.
+    pub fn occupied_bytes(&self) -> u64 {
         sum(self.states.iter().map(|state| state.bytes))
     }
 
-    pub(super) fn to_frame(&self) -> Bytes {
+    pub(crate) fn to_frame(&self) -> Bytes {
         frame(&self.encode_to_vec())
     }
 }
 
-impl<R: ReadAt> Appendix<R> {
+impl<'a> Appendix<'a> {
     /// Opens the appendix between two offsets of a file.
     ///
     /// # Errors
     /// If a frame is missing, or the manifest is none that this version knows.
-    pub fn open(file: R, mut offset: u64, end: u64) -> Result<Self, AppendixError> {
+    pub fn open(file: ReadFile<'a>, mut offset: u64, end: u64) -> Result<Self, AppendixError> {
         let frames = Frames { file, end };
         let invalid = || AppendixError::Damaged("its list of shards is invalid");
         let manifest = Manifest::decode(frames.read(&mut offset)?).map_err(|_| invalid())?;
@@ -228,7 +207,14 @@ impl<R: ReadAt> Appendix<R> {
         Ok(Appendix { manifest, frames, offsets })
     }
 
-    /// What it holds.
+    /// As [`Appendix::open`], for an appendix in memory.
+    pub fn from_bytes(bytes: &'a [u8]) -> Result<Self, AppendixError> {
+        let read =
+            |buffer: &mut [u8], at| bytes.get(at as usize..).unwrap_or_default().read_exact(buffer);
+        Appendix::open(Box::new(read), 0, bytes.len() as u64)
+    }
+
+    /// What the appendix holds.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
@@ -248,14 +234,14 @@ impl<R: ReadAt> Appendix<R> {
     }
 }
 
-impl<R: ReadAt> Frames<R> {
+impl Frames<'_> {
     /// Passes over the frame at an offset, and returns its length.
     fn skip(&self, offset: &mut u64) -> Result<u32, AppendixError> {
         let cut_short = || AppendixError::Damaged("a shard is incomplete");
         let left =
             self.end.checked_sub(offset.saturating_add(LENGTH_BYTES)).ok_or_else(cut_short)?;
         let mut length = [0; LENGTH_BYTES as usize];
-        self.file.read_at(&mut length, *offset)?;
+        (self.file)(&mut length, *offset)?;
         let length = u32::from_le_bytes(length);
         if u64::from(length) > left || length > FRAME_BYTES_MAX {
             return Err(cut_short());
@@ -267,12 +253,12 @@ impl<R: ReadAt> Frames<R> {
     fn read(&self, offset: &mut u64) -> Result<Bytes, AppendixError> {
         let length = self.skip(offset)?;
         let mut content = vec![0; length as usize];
-        self.file.read_at(&mut content, *offset - u64::from(length))?;
+        (self.file)(&mut content, *offset - u64::from(length))?;
         Ok(content.into())
     }
 }
 
-pub(super) fn frame(content: &[u8]) -> Bytes {
+pub(crate) fn frame(content: &[u8]) -> Bytes {
     [&(content.len() as u32).to_le_bytes(), content].concat().into()
 }
 
@@ -311,8 +297,8 @@ mod tests {
         [&manifest.to_frame()[..], &frames.concat()].concat()
     }
 
-    fn open(file: &[u8]) -> Result<Appendix<&[u8]>, AppendixError> {
-        Appendix::open(file, 0, file.len() as u64)
+    fn open(file: &[u8]) -> Result<Appendix<'_>, AppendixError> {
+        Appendix::from_bytes(file)
     }
 
     #[test]

@@ -3,105 +3,66 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use quorate_etcd_keyspace::client::RangesClient;
-use quorate_frontend::node_client::NodeClient;
-use quorate_kv::store::PageRequest;
-use quorate_node::backup::Backup;
-use quorate_node::exports::{GetSources, Salvage, Selection};
-use quorate_node::ranges::salvage::Source;
-use quorate_node::ranges::{KeyMap, RangesRequest};
-use tokio::task::{JoinSet, spawn_blocking};
+use quorate_root::backup::Backup;
 
-use super::session::{Session, View};
-use super::{Manifest, Taken, directory_of, states_of, text};
+use crate::session::states_of;
+use crate::{BackupService, BackupSession, ClusterBackup, Manifest, MemberView, text};
 
-/// Why a backup is salvaged.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reason {
+pub(crate) enum SalvageReason {
     Asked,
     /// This node may only be cut off. So it gives no backup that lacks a shard, which could replace a whole one.
     NoLeader,
-    /// Some member does not know the locks yet.
-    Upgrade,
+    /// Some member does not know the cut yet. A backup that lacks a shard gets this warning.
+    Upgrade(&'static str),
 }
 
-/// `before` is root as it was when the session began.
-pub(super) async fn take(
-    node: &NodeClient,
-    session: Session,
-    before: &Backup,
-    reason: Reason,
-) -> Result<Taken, String> {
-    let (mut views, mut exports) = (Vec::new(), session.export(Selection::All));
-    while let Some(more) = exports.next().await {
-        views.extend(more);
-    }
-    let sources = sources(node, before).await?;
-    let root = node.call(Salvage(sources)).await.flatten().map_err(text)?;
-    let views = newest_readable(&session, views).await;
-    let mut manifest = Manifest::salvaged(&root, &states_of(&views));
-    let missing = manifest.missing().next();
-    match (missing, reason) {
-        (Some(what), Reason::NoLeader) => {
-            return Err(format!(
-                "this node finds no leader, and no replica of {what}; ask another node, or save what is left with --salvage"
-            ));
+impl BackupService {
+    pub(crate) async fn salvage(
+        &self,
+        mut root: Backup,
+        reason: SalvageReason,
+    ) -> Result<ClusterBackup, String> {
+        let session = BackupSession::open(self, &root).await?;
+        let views = session.all_replicas().await;
+        for part in self.parts {
+            part.salvage(self.node(), &mut root).await?;
         }
-        (Some(_), Reason::Upgrade) => manifest
-            .notes
-            .push("members that run an earlier version give no Redis keys; save them with `redis-cli --rdb FILE`".into()),
-        _ => {}
+        let views = newest_readable(views).await;
+        let mut manifest = Manifest::salvaged(&root, &states_of(&views));
+        let missing = manifest.missing().next();
+        match (missing, reason) {
+            (Some(what), SalvageReason::NoLeader) => {
+                return Err(format!(
+                    "this node finds no leader, and no replica of {what}; ask another node, or save what is left with --salvage"
+                ));
+            }
+            (Some(_), SalvageReason::Upgrade(warning)) => manifest.notes.push(warning.into()),
+            _ => {}
+        }
+        // Other members have given their newest data, and only this node's copy of the users has admitted the client.
+        if let Some(name) = (self.member_with_newer_users)().await.map_err(text)? {
+            return Err(format!("member {name} has newer users than this node; ask that member"));
+        }
+        Ok(ClusterBackup { root, manifest: Some(manifest), views, _session: Some(session) })
     }
-    Ok(Taken { root, manifest: Some(manifest), views, session: Some(session) })
-}
-
-/// This node's sound replicas of etcd's shards, and the other shards that some member answers for.
-async fn sources(node: &NodeClient, before: &Backup) -> Result<Vec<Source>, String> {
-    let mut sources = Vec::new();
-    for event_loop in node.loops() {
-        sources.extend(node.call_loop(event_loop, GetSources).await.unwrap_or_default());
-    }
-    let check = move || {
-        sources.retain(|source| source.check().is_ok());
-        sources
-    };
-    let mut sources = spawn_blocking(check).await.map_err(|error| error.to_string())?;
-    let (directory, mut probes) = (directory_of(before)?, JoinSet::new());
-    for group in directory.ranges().iter().map(|shard| shard.group()) {
-        let keys = directory.keys_of(group).filter(|_| sources.iter().all(|it| it.group != group));
-        let Some(keys) = keys else { continue };
-        let read = PageRequest {
-            range: keys,
-            at: before.revision(),
-            prefix_compaction: before.prefix_compaction(),
-            take: usize::MAX,
-            keys_only: false,
-        };
-        let read = RangesRequest::Page(read);
-        let (node, source) =
-            (node.clone(), Source::remote(group, before, RangesClient(node).fetch()));
-        probes.spawn(async move { matches!(node.call(read).await, Ok(Ok(_))).then_some(source) });
-    }
-    sources.extend(probes.join_all().await.into_iter().flatten());
-    Ok(sources)
 }
 
 /// One view of each shard: the one that has applied most, of those that can be read to their end.
-async fn newest_readable(session: &Session, mut views: Vec<View>) -> Vec<View> {
+async fn newest_readable(mut views: Vec<MemberView>) -> Vec<MemberView> {
     views.sort_by_key(|view| Reverse(view.info.recency()));
     let mut by_group = BTreeMap::new();
     for view in views {
-        if !by_group.contains_key(&view.info.group) && is_readable(session, &view).await {
+        if !by_group.contains_key(&view.info.group) && is_readable(&view).await {
             by_group.insert(view.info.group, view);
         }
     }
     by_group.into_values().collect()
 }
 
-async fn is_readable(session: &Session, view: &View) -> bool {
+async fn is_readable(view: &MemberView) -> bool {
     let mut number = 0;
     loop {
-        match session.read(view, number).await {
+        match view.read(number).await {
             Ok(Some(_)) => number += 1,
             end => return end.is_ok(),
         }

@@ -1,18 +1,22 @@
-//! Asks the members to keep [views](super::views) for one backup, and reads their chunks.
+//! Asks the members to keep [views](crate::views) for one backup, and reads their chunks.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_kv::request::Revision;
-use quorate_node::exports::{Selection, StateInfo};
-use quorate_node::service::Member;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use quorate_core::NodeId;
+use quorate_duties::BoxFuture;
+use quorate_duties::peers::PeerError;
+use quorate_duties::service::Member;
+use quorate_duties::tickets::PeerTicket;
+use quorate_multiraft::backup::StateInfo;
+use quorate_root::backup::Backup;
 
-use super::views::{ChunkId, Operation, ViewAnswer, ViewRequest, Views, addresses_of};
-use crate::change_tickets::UnderWay;
-use crate::peer_rpc;
+use crate::views::{ChunkId, ViewAnswer, ViewCall, ViewOperation, ViewRequest};
+use crate::{BackupService, BackupStep, KeptViews, LeaseRenewal, text};
 
 /// For how long a backup waits for members that hang. They join it with a later request.
 const OPEN_WITHIN: Duration = Duration::from_secs(2);
@@ -21,160 +25,173 @@ const RENEW_EVERY: Duration = Duration::from_secs(5);
 const READ_TRIES: u32 = 5;
 const READ_PAUSE: Duration = Duration::from_secs(1);
 
-/// One backup's leases on all members. Dropping it ends them.
-pub(super) struct Session {
-    members: Vec<Arc<Peer>>,
-    _ticket: UnderWay,
-    renewals: JoinSet<()>,
-    /// A session whose views belong to the same backup.
-    earlier: Option<Box<Session>>,
-}
+/// Leases on all members, for one set of views on each. They end when the session and all its views are dropped.
+pub struct BackupSession(Arc<MemberLeases>);
 
 /// A view on some member.
-pub(super) struct View {
-    pub(super) info: StateInfo,
-    member: Arc<Peer>,
+pub struct MemberView {
+    /// The state that the view shows.
+    pub info: StateInfo,
+    member: Arc<SessionMember>,
+    _leases: Arc<MemberLeases>,
 }
 
-/// The members' answers to [`Session::export`].
-pub(super) struct Exports(JoinSet<Vec<View>>);
+struct MemberLeases {
+    members: Vec<Arc<SessionMember>>,
+    renewals: OnceLock<Vec<LeaseRenewal>>,
+    _ticket: PeerTicket,
+}
 
-struct Peer {
-    views: Views,
+struct SessionMember {
+    local: KeptViews,
     member: Member,
     renewal: ViewRequest,
 }
 
-impl Session {
-    /// Has the members keep the history of etcd's shards from a revision on.
-    pub(super) async fn open(views: &Views, kept: Revision) -> Result<Self, String> {
-        let mut session = Session::new(views, kept).await?;
+impl BackupSession {
+    /// Has the members keep the history that a view of root reads from shards.
+    pub async fn open(service: &BackupService, root: &Backup) -> Result<Self, String> {
+        let session = Self::new(service, root).await?;
         session.keep_renewing();
-        timeout(OPEN_WITHIN, session.join()).await.ok();
+        service.node().timeout(OPEN_WITHIN, session.join()).await;
         Ok(session)
     }
 
-    /// Has the members take a view of their eventual keys, and returns those.
+    /// Has the members take [views of the data that is in no shard](crate::ExportUnsharded), in a new session.
     ///
-    /// A member keeps its hints only while it has the lease. So all must have joined or failed before the first view is taken:
-    /// a late one could hand a write to homes whose views are older, and delete it. For the same reason no lease is renewed
-    /// in between, which would hide that a member has restarted.
-    pub(super) async fn of_eventual(
-        views: &Views,
-        kept: Revision,
-    ) -> Result<(Self, Vec<View>), String> {
-        let mut session = Session::new(views, kept).await?;
+    /// A member keeps the data that it has passed on only while it has the lease. So all must have joined or failed before the
+    /// first view is taken: a late one could pass a write to members whose views are older, and delete it. For the same reason
+    /// no lease is renewed in between, which would hide that a member has restarted.
+    pub async fn unsharded_views(
+        service: &BackupService,
+        root: &Backup,
+    ) -> Result<Vec<MemberView>, String> {
+        let session = Self::new(service, root).await?;
         let joined = session.join().await;
-        let Exports(exports) = Exports::ask(&joined, Operation::ExportEventual(()));
-        let found = exports.join_all().await.into_iter().flatten().collect();
+        let views = session.export(&joined, ViewOperation::ExportUnsharded(())).concat().await;
         session.keep_renewing();
-        Ok((session, found))
+        Ok(views)
     }
 
-    async fn new(views: &Views, kept: Revision) -> Result<Self, String> {
-        let ticket = views.tickets.begin(views.me);
-        let (from, number) = (views.me.0, ticket.ticket.number);
-        let renewal = ViewRequest { from, number, kept_revision: kept.0, operation: None };
-        let peer =
-            |member| Arc::new(Peer { views: views.clone(), member, renewal: renewal.clone() });
-        let members = views.node.members(false).await.map_err(|error| error.to_string())?;
-        let members: Vec<Arc<Peer>> = members.members.into_iter().map(peer).collect();
-        Ok(Session { members, _ticket: ticket, renewals: JoinSet::new(), earlier: None })
-    }
-
-    /// Gives each member a lease, and returns those that have confirmed it.
-    async fn join(&self) -> Vec<Arc<Peer>> {
-        let join = async |member: Arc<Peer>| member.ask(None).await.is_ok().then_some(member);
-        let joining: JoinSet<_> = self.members.iter().cloned().map(join).collect();
-        joining.join_all().await.into_iter().flatten().collect()
-    }
-
-    fn keep_renewing(&mut self) {
-        for member in &self.members {
-            let member = member.clone();
-            self.renewals.spawn(async move {
-                loop {
-                    sleep(RENEW_EVERY).await;
-                    member.ask(None).await.ok();
-                }
-            });
+    /// Adds the wanted views of leaders until `lack` gives no error. Returns that error if all members have answered or failed.
+    pub async fn add_leaders(
+        &self,
+        views: &mut Vec<MemberView>,
+        is_wanted: &(dyn Fn(&StateInfo) -> bool + Sync),
+        lack: &(dyn Fn(&[StateInfo]) -> Option<String> + Sync),
+    ) -> Result<(), String> {
+        let mut exports = self.export(&self.0.members, ViewOperation::Export(true));
+        while let Some(error) = lack(&states_of(views)) {
+            let more = exports.next().await.ok_or(error)?;
+            views.extend(more.into_iter().filter(|view| is_wanted(&view.info)));
         }
+        Ok(())
     }
 
-    /// The same, which also keeps the views of another session. A member keeps one set of views for each.
-    pub(super) fn with(mut self, earlier: Option<Session>) -> Self {
-        self.earlier = earlier.map(Box::new);
-        self
+    /// Takes views of all replicas on the members that answer.
+    pub(crate) async fn all_replicas(&self) -> Vec<MemberView> {
+        self.export(&self.0.members, ViewOperation::Export(false)).concat().await
     }
 
-    /// Has all members take views.
-    pub(super) fn export(&self, selection: Selection) -> Exports {
-        Exports::ask(&self.members, Operation::Export(selection == Selection::Leaders))
+    async fn new(service: &BackupService, root: &Backup) -> Result<Self, String> {
+        let (node, kept_revision) = (service.node(), root.compact_revision().0);
+        let (ticket, members) =
+            (node.open_ticket(), node.members(false).await.map_err(text)?.members);
+        let renewal = ViewRequest {
+            from: node.me().0,
+            number: ticket.number,
+            kept_revision,
+            operation: None,
+        };
+        let member =
+            |member| Arc::new(SessionMember { local: service.views.clone(), member, renewal });
+        let members = members.into_iter().map(member).collect();
+        Ok(Self(Arc::new(MemberLeases { members, renewals: OnceLock::new(), _ticket: ticket })))
     }
 
-    /// A chunk of a view; none after the last. They must be read in order.
-    pub(super) async fn read(&self, view: &View, number: u64) -> Result<Option<Bytes>, String> {
-        let (group, mut tries) = (view.info.group, 1);
+    /// Gives each member a lease, and returns the members that have confirmed it.
+    async fn join(&self) -> Vec<Arc<SessionMember>> {
+        let asked: Vec<_> = self.0.members.iter().map(|member| member.ask(None)).collect();
+        let answers = join_all(asked).await.into_iter().zip(&self.0.members);
+        answers.filter(|(answer, _)| answer.is_ok()).map(|(_, member)| member.clone()).collect()
+    }
+
+    fn keep_renewing(&self) {
+        let renewals = self.0.members.iter().cloned().map(|member| {
+            let node = member.local.node.clone();
+            LeaseRenewal::start(
+                &node,
+                RENEW_EVERY,
+                Box::new(move || member.ask(None).map_ok(drop).boxed()),
+            )
+        });
+        self.0.renewals.get_or_init(|| renewals.collect());
+    }
+
+    /// The views of each member, in the order of the answers. A member that fails has none.
+    fn export(
+        &self,
+        members: &[Arc<SessionMember>],
+        operation: ViewOperation,
+    ) -> FuturesUnordered<BoxFuture<'static, Vec<MemberView>>> {
+        let export = |member: Arc<SessionMember>| {
+            let (answer, leases) = (member.ask(Some(operation)), self.0.clone());
+            let view =
+                move |info| MemberView { info, member: member.clone(), _leases: leases.clone() };
+            answer
+                .map(|it| Vec::from_iter(it.unwrap_or_default().states.into_iter().map(view)))
+                .boxed()
+        };
+        members.iter().cloned().map(export).collect()
+    }
+}
+
+impl MemberView {
+    /// The member that has the view.
+    pub fn node(&self) -> NodeId {
+        self.member.member.node
+    }
+
+    /// A chunk of the view; none after the last. Chunks must be read in order.
+    pub(crate) async fn read(&self, number: u64) -> Result<Option<Bytes>, String> {
+        let (group, mut tries) = (self.info.group, 1);
         let why = loop {
-            match view.member.ask(Some(Operation::Read(ChunkId { group, number }))).await {
+            match self.member.ask(Some(ViewOperation::Read(ChunkId { group, number }))).await {
                 Ok(ViewAnswer { failure: None, chunk, .. }) => return Ok(chunk),
                 Ok(ViewAnswer { failure: Some(why), .. }) => break why,
                 Err(why) if tries == READ_TRIES => break why,
-                Err(_) => sleep(READ_PAUSE).await,
+                Err(_) => self.member.local.node.sleep(READ_PAUSE).await,
             }
             tries += 1;
         };
-        let name = &view.member.member.info.name;
+        let name = &self.member.member.info.name;
         Err(format!("shard {group} cannot be read from {name}: {why}; try again"))
     }
 }
 
-impl View {
-    /// The member that has it.
-    pub(super) fn node(&self) -> quorate_core::NodeId {
-        self.member.member.node
-    }
-}
-
-impl Drop for Session {
+impl Drop for MemberLeases {
     fn drop(&mut self) {
-        for member in self.members.drain(..) {
+        for member in &self.members {
             // A member that does not hear this drops its views when the lease ends.
-            tokio::spawn(async move { member.ask(Some(Operation::Close(()))).await.is_ok() });
+            member.local.node.spawn("backup lease", member.ask(Some(ViewOperation::Close(()))));
         }
     }
 }
 
-impl Exports {
-    fn ask(members: &[Arc<Peer>], operation: Operation) -> Self {
-        let export = |member: Arc<Peer>| async move {
-            let answer = member.ask(Some(operation)).await;
-            let states = answer.unwrap_or_default().states;
-            states.into_iter().map(|info| View { info, member: member.clone() }).collect()
-        };
-        Exports(members.iter().cloned().map(export).collect())
-    }
-
-    /// The views of the next member that answers or fails; none after the last.
-    pub(super) async fn next(&mut self) -> Option<Vec<View>> {
-        Some(self.0.join_next().await?.unwrap_or_default())
-    }
-}
-
-impl Peer {
-    async fn ask(&self, operation: Option<Operation>) -> Result<ViewAnswer, String> {
-        let (views, request) = (&self.views, ViewRequest { operation, ..self.renewal.clone() });
-        if self.member.node == views.me {
-            return views.answer(request).await.map_err(|error| error.to_string());
-        }
-        let mut why = "it has no peer URL".to_owned();
-        for address in addresses_of(&self.member) {
-            let routes = &views.routes;
-            match peer_rpc::ask_views(&address, routes, views.cluster, request.clone()).await {
-                Ok(answer) => return Ok(answer),
-                Err(failure) => why = failure.to_string(),
+impl SessionMember {
+    fn ask(self: &Arc<Self>, operation: Option<ViewOperation>) -> BackupStep<'static, ViewAnswer> {
+        let (this, request) = (self.clone(), ViewRequest { operation, ..self.renewal });
+        Box::pin(async move {
+            let SessionMember { local, member, .. } = &*this;
+            if member.node == local.node.me() {
+                return local.answer(request).await.map_err(text);
             }
-        }
-        Err(why)
+            let reply = local.node.call_member(member, &ViewCall { request }).await;
+            reply.and_then(|it| it.answer.ok_or_else(PeerError::invalid_answer)).map_err(text)
+        })
     }
+}
+
+pub(crate) fn states_of(views: &[MemberView]) -> Vec<StateInfo> {
+    views.iter().map(|view| view.info).collect()
 }

@@ -1,7 +1,7 @@
 //! Keeps the views of a backup on each member, for the member that takes the backup.
 //!
-//! Any process can reach the peer port. So a backup is named by a [ticket](crate::change_tickets), and a member keeps or gives
-//! nothing before the member that has the ticket has confirmed it.
+//! Any process can reach the peer port. So a backup is named by a [ticket](quorate_duties::tickets), and a member keeps or
+//! gives nothing before the member that has the ticket has confirmed it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,62 +9,78 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_frontend::node_client::NodeClient;
+use quorate_duties::peers::{PeerCall, PeerServices};
+use quorate_duties::{LocalNode, calls};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Revision;
-use quorate_node::error::Error;
-use quorate_node::exports::{Export, ExportEventual, Exported, KeepHistory, Selection, StateInfo};
-use quorate_node::service::Member;
-use quorate_runtime::{Routes, tasks};
+use quorate_multiraft::backup::{Exported, Selection, StateInfo};
+use quorate_root::error::Error;
 use tokio::sync::Mutex;
-use tokio::time::Instant;
 
-use crate::change_tickets::ChangeTickets;
-use crate::config::HttpUrl;
-use crate::peer_rpc;
+use crate::text;
 
 /// For how long a member keeps the views of a backup without a request.
 const LEASE: Duration = Duration::from_secs(60);
 
 const UNKNOWN: Error = Error::Store(StoreError::PermissionDenied);
 
-/// The views on this node. A clone is a handle on the same.
+// None of these calls causes a message or a log entry.
+calls! {
+    /// Takes views of a loop's replicas.
+    ExportShards(Selection) -> Vec<Exported>;
+    /// Has the first loop take views of the data that is in no shard. Each member has another part of that data.
+    ExportUnsharded -> Vec<Exported>;
+    /// With a revision, the first loop compacts no shard beyond it, and deletes no data that it has passed to other members.
+    KeepHistory(Option<Revision>) -> ();
+}
+
+/// The views that this node keeps for backups. All clones share them.
 #[derive(Clone, Debug)]
-pub(crate) struct Views {
-    pub(super) node: NodeClient,
-    pub(super) me: NodeId,
-    pub(super) cluster: u64,
-    pub(super) routes: Routes,
-    pub(super) tickets: ChangeTickets,
+pub struct KeptViews {
+    pub(crate) node: LocalNode,
     /// By the number of the ticket.
-    backups: Arc<Mutex<BTreeMap<u64, Held>>>,
+    backups: Arc<Mutex<BTreeMap<u64, ViewLease>>>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct ViewLease {
     kept_revision: Revision,
     views: Vec<Exported>,
-    until: Instant,
+    /// The uptime at which the lease ends.
+    until: Duration,
+}
+
+#[derive(prost::Message)]
+pub(crate) struct ViewCall {
+    #[prost(message, required, tag = "16")]
+    pub(crate) request: ViewRequest,
+}
+
+#[derive(prost::Message)]
+pub(crate) struct ViewReply {
+    /// None from a version without backups of shards.
+    #[prost(message, optional, tag = "16")]
+    pub(crate) answer: Option<ViewAnswer>,
 }
 
 /// A request to a member. Without an operation it only begins or renews the backup's lease.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, Copy, prost::Message)]
 pub(crate) struct ViewRequest {
     /// The member that takes the backup.
     #[prost(uint64, tag = "1")]
-    pub(super) from: u64,
+    pub(crate) from: u64,
     /// The number of its ticket.
     #[prost(fixed64, tag = "2")]
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// The shards of etcd's keyspace are not to be compacted beyond this revision.
     #[prost(int64, tag = "3")]
-    pub(super) kept_revision: i64,
-    #[prost(oneof = "Operation", tags = "4, 5, 6, 28")]
-    pub(super) operation: Option<Operation>,
+    pub(crate) kept_revision: i64,
+    #[prost(oneof = "ViewOperation", tags = "4, 5, 6, 28")]
+    pub(crate) operation: Option<ViewOperation>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
-pub(super) enum Operation {
+pub(crate) enum ViewOperation {
     /// Take views: only of the leaders, or of all replicas.
     #[prost(bool, tag = "4")]
     Export(bool),
@@ -73,17 +89,17 @@ pub(super) enum Operation {
     /// Drop the views.
     #[prost(message, tag = "6")]
     Close(()),
-    /// Take a view of the eventual keys. Since level 12.
+    /// Take views of the data that is in no shard. Since level 12.
     #[prost(message, tag = "28")]
-    ExportEventual(()),
+    ExportUnsharded(()),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub(super) struct ChunkId {
+pub(crate) struct ChunkId {
     #[prost(uint32, tag = "1")]
-    pub(super) group: u32,
+    pub(crate) group: u32,
     #[prost(uint64, tag = "2")]
-    pub(super) number: u64,
+    pub(crate) number: u64,
 }
 
 /// The answer to a [`ViewRequest`].
@@ -91,52 +107,59 @@ pub(super) struct ChunkId {
 pub(crate) struct ViewAnswer {
     /// The views that were taken.
     #[prost(message, repeated, tag = "1")]
-    pub(super) states: Vec<StateInfo>,
+    pub(crate) states: Vec<StateInfo>,
     /// The chunk that was read; none after the last.
     #[prost(bytes = "bytes", optional, tag = "2")]
-    pub(super) chunk: Option<Bytes>,
-    /// Why it could not be read.
+    pub(crate) chunk: Option<Bytes>,
+    /// Why the chunk could not be read.
     #[prost(string, optional, tag = "3")]
-    pub(super) failure: Option<String>,
+    pub(crate) failure: Option<String>,
 }
 
-impl Views {
-    pub(crate) fn new(
-        node: NodeClient,
-        (me, cluster): (NodeId, u64),
-        routes: Routes,
-        tickets: ChangeTickets,
-    ) -> Self {
-        Views { node, me, cluster, routes, tickets, backups: Arc::default() }
+impl PeerCall for ViewCall {
+    const FIELD: u32 = 16;
+    type Reply = ViewReply;
+}
+
+impl KeptViews {
+    /// Answers the members that take backups from now on.
+    pub fn serve(node: &LocalNode, services: &mut PeerServices) -> Self {
+        let views = KeptViews { node: node.clone(), backups: Arc::default() };
+        let served = views.clone();
+        services.add(move |ViewCall { request }| {
+            let views = served.clone();
+            async move { Ok(ViewReply { answer: Some(views.answer(request).await?) }) }
+        });
+        views
     }
 
     pub(crate) async fn answer(&self, request: ViewRequest) -> Result<ViewAnswer, Error> {
         let mut answer = ViewAnswer::default();
-        if request.operation == Some(Operation::Close(())) {
+        if request.operation == Some(ViewOperation::Close(())) {
             self.change(|backups| drop(backups.remove(&request.number))).await;
             return Ok(answer);
         }
-        // Without the lease, this node may have deleted hints since other members took their views.
-        if request.operation == Some(Operation::ExportEventual(()))
+        // Without the lease, this node may have passed data on and deleted it since other members took their views.
+        if request.operation == Some(ViewOperation::ExportUnsharded(()))
             && !self.backups.lock().await.contains_key(&request.number)
         {
             return Ok(answer);
         }
         self.renew(&request).await?;
         match request.operation {
-            Some(Operation::Export(only_leaders)) => {
+            Some(ViewOperation::Export(only_leaders)) => {
                 let selection = if only_leaders { Selection::Leaders } else { Selection::All };
                 answer.states = self.keep(request.number, self.export(selection).await?).await?;
             }
-            Some(Operation::ExportEventual(())) => {
+            Some(ViewOperation::ExportUnsharded(())) => {
                 answer.states =
-                    self.keep(request.number, self.node.call(ExportEventual).await?).await?;
+                    self.keep(request.number, self.node.call(ExportUnsharded).await?).await?;
             }
-            Some(Operation::Read(chunk)) => match self.read(request.number, chunk).await {
+            Some(ViewOperation::Read(chunk)) => match self.read(request.number, chunk).await {
                 Ok(chunk) => answer.chunk = chunk,
                 Err(why) => answer.failure = Some(why),
             },
-            Some(Operation::Close(())) | None => {}
+            Some(ViewOperation::Close(())) | None => {}
         }
         Ok(answer)
     }
@@ -149,7 +172,7 @@ impl Views {
     }
 
     async fn renew(&self, request: &ViewRequest) -> Result<(), Error> {
-        let (number, until) = (request.number, Instant::now() + LEASE);
+        let (number, until) = (request.number, self.node.uptime() + LEASE);
         if let Some(held) = self.backups.lock().await.get_mut(&number) {
             held.until = until;
             return Ok(());
@@ -158,24 +181,23 @@ impl Views {
             return Err(UNKNOWN);
         }
         let held =
-            Held { kept_revision: Revision(request.kept_revision), views: Vec::new(), until };
+            ViewLease { kept_revision: Revision(request.kept_revision), views: Vec::new(), until };
         self.change(|backups| {
             backups.entry(number).or_insert(held);
         })
         .await;
-        tasks::spawn("backup expiry", self.clone().expire(number));
+        self.node.spawn("backup expiry", self.clone().expire(number));
         Ok(())
     }
 
     async fn is_confirmed(&self, from: NodeId, number: u64) -> Result<bool, Error> {
-        if from == self.me {
-            return Ok(self.tickets.has(number));
+        if from == self.node.me() {
+            return Ok(self.node.has_ticket(number));
         }
         let members = self.node.members(false).await?.members;
         let sender = members.iter().find(|member| member.node == from);
-        for address in sender.map(addresses_of).unwrap_or_default() {
-            let asked = peer_rpc::ask_back(&address, &self.routes, self.cluster, number);
-            if matches!(asked.await, Ok(Some(true))) {
+        for address in sender.map(|it| self.node.peer_addresses(it)).unwrap_or_default() {
+            if self.node.confirm_ticket(&address, number).await == Ok(Some(true)) {
                 return Ok(true);
             }
         }
@@ -186,13 +208,13 @@ impl Views {
         loop {
             let until = self.backups.lock().await.get(&number).map(|held| held.until);
             let Some(until) = until else { return };
-            tokio::time::sleep_until(until).await;
-            self.change(|backups| backups.retain(|_, held| held.until > Instant::now())).await;
+            self.node.sleep(until.saturating_sub(self.node.uptime())).await;
+            self.change(|backups| backups.retain(|_, held| held.until > self.node.uptime())).await;
         }
     }
 
     /// Changes the backups, and tells the node which history they need. The lock keeps those requests in order.
-    async fn change(&self, change: impl FnOnce(&mut BTreeMap<u64, Held>)) {
+    async fn change(&self, change: impl FnOnce(&mut BTreeMap<u64, ViewLease>)) {
         let mut backups = self.backups.lock().await;
         change(&mut backups);
         let kept = backups.values().map(|held| held.kept_revision).min();
@@ -201,7 +223,7 @@ impl Views {
     }
 
     async fn export(&self, selection: Selection) -> Result<Vec<Exported>, Error> {
-        Ok(self.node.call_loops(Export(selection)).await?.concat())
+        Ok(self.node.call_loops(ExportShards(selection)).await?.concat())
     }
 
     async fn read(&self, backup: u64, chunk: ChunkId) -> Result<Option<Bytes>, String> {
@@ -209,12 +231,7 @@ impl Views {
             held.views.iter().find(|view| view.info.group == chunk.group).cloned()
         });
         let view = view.ok_or("the member has restarted, or was cut off for too long")?;
-        let read = tokio::task::spawn_blocking(move || view.chunk(chunk.number)).await;
-        read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+        let read = self.node.run_blocking(move || view.chunk(chunk.number)).await;
+        read.map_err(text)?.map_err(text)
     }
-}
-
-pub(super) fn addresses_of(member: &Member) -> Vec<String> {
-    let urls = member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok());
-    urls.map(|url| url.address()).collect()
 }

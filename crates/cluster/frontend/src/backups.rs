@@ -1,6 +1,7 @@
 //! How an API gets a backup of the whole cluster from the server.
 
 use bytes::Bytes;
+pub use quorate_backup::BackupScope;
 use quorate_root::backup::Backup;
 use quorate_runtime::Handle;
 use tokio::sync::mpsc::Receiver;
@@ -14,27 +15,16 @@ pub type Backups = Handle<Order, Result<Cut, String>>;
 #[derive(Debug)]
 pub struct Order {
     /// What the backup is to hold.
-    pub scope: Scope,
+    pub scope: BackupScope,
     /// Needed if a Redis password guards the data.
     pub redis_login: RedisLogin,
 }
 
 impl Order {
     /// A request with no other proof than the client's login to the etcd API.
-    pub fn anonymous(scope: Scope) -> Self {
+    pub fn anonymous(scope: BackupScope) -> Self {
         Order { scope, redis_login: RedisLogin::default() }
     }
-}
-
-/// What a backup is to hold.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
-    /// The keys, leases and users of the etcd API.
-    Etcd,
-    /// All keyspaces and settings at one moment. It is [`Scope::Salvage`] if the cluster has no leader.
-    All,
-    /// The newest replicas that can be reached, each as it is.
-    Salvage,
 }
 
 /// The data of a backup. The nodes keep it for as long as `appendix` exists.

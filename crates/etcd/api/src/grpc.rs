@@ -33,7 +33,7 @@ use crate::outbound::Outbound;
 use crate::proto::{etcdserverpb as wire, health, v3electionpb};
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::access::RedisNeed;
-use quorate_frontend::backups::{Order, Scope};
+use quorate_frontend::backups::{BackupScope, Order};
 use quorate_frontend::boxed;
 use quorate_frontend::memory_budget::Reservation;
 use quorate_frontend::spans::{self, OpenSpan};
@@ -331,7 +331,7 @@ async fn carry_out_rare(
     let framed = match method {
         Method::Snapshot => {
             wire::SnapshotRequest::decode(message)?;
-            return Ok(Payload::stream(face.snapshot(Order::anonymous(Scope::Etcd)).await?));
+            return Ok(Payload::stream(face.snapshot(Order::anonymous(BackupScope::Etcd)).await?));
         }
         Method::BackupSave => {
             let order = crate::snapshot::order(crate::proto::backup::SaveRequest::decode(message)?);

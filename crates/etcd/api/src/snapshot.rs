@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_frontend::access::{OpenTo, RedisLogin};
-use quorate_frontend::backups::{Cut, Order, Scope};
+use quorate_frontend::backups::{BackupScope, Cut, Order};
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::store::dump::MEMORY_BYTES;
@@ -60,7 +60,7 @@ impl Face {
             let header = face.header(local.revision(), local.term());
             // The hashes of Redis passwords are only for a client that the server has admitted to Redis data.
             let (mut cut, has_redis_users) =
-                (None, order.scope != Scope::Etcd && face.backups.is_some());
+                (None, order.scope != BackupScope::Etcd && face.backups.is_some());
             if let Some(backups) = &face.backups {
                 let asked = async { backups.ask(order).await.map_err(|it| it.to_string())? };
                 let Some(taken) = wait_for(asked, &messages, header).await else { return };
@@ -96,7 +96,7 @@ impl Face {
 /// A request for all keyspaces, as the server takes it.
 pub(crate) fn order(request: SaveRequest) -> Order {
     let SaveRequest { salvage, redis_user, redis_password } = request;
-    let scope = if salvage { Scope::Salvage } else { Scope::All };
+    let scope = if salvage { BackupScope::Salvage } else { BackupScope::All };
     Order { scope, redis_login: RedisLogin { user: redis_user, password: redis_password } }
 }
 

@@ -36,6 +36,7 @@
 mod advance;
 mod answer;
 mod background;
+pub mod backup;
 mod batches;
 mod calls;
 mod changes;

@@ -4,10 +4,12 @@
 //!
 //! Open first: `calls.rs`, `client.rs`.
 
+mod backup;
 mod calls;
 mod client;
 pub mod transactions;
 
+pub use backup::KafkaBackup;
 pub use calls::{KafkaRequest, KafkaResponse};
 pub use client::{Broker, Catalog, KafkaClient, Leader, Shard, Topic, TopicError, TopicId};
 pub use quorate_kafka_groups as groups;

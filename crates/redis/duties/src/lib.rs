@@ -5,8 +5,10 @@
 //! Open first: `client.rs`, `orphans.rs`, `key_counts.rs`.
 
 mod client;
+mod freeze;
 pub mod key_counts;
 pub mod orphans;
 
 pub use client::{CreateSlots, ListSlotShards, SlotCommand, SlotsClient, SplitSlots};
+pub use freeze::RedisBackup;
 pub use quorate_redis_keyspace::ShardStatus;

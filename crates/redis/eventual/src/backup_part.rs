@@ -3,65 +3,64 @@
 //! The views are of different moments. Each write that was acknowledged before the backup began is on W members. A member that
 //! is being filled again may have been one of them, so it cannot make up for one that is silent.
 
+use quorate_backup::{
+    BackupPart, BackupScope, BackupService, BackupSession, BackupStep, ClusterBackup, Manifest,
+};
 use quorate_core::NodeId;
-use quorate_engine::EngineError;
-use quorate_node::directory::Kind;
-use quorate_node::eventual::{count_keys, holding_of};
-use quorate_node::exports::{ChunkStream, StateInfo};
-use quorate_node::health::{Holding, RingGaps};
+use quorate_multiraft::backup::StateInfo;
+use quorate_multiraft::directory::{EventualKeys, Kind};
+use quorate_multiraft::health::{Holding, RingGaps};
 
-use super::session::Session;
-use super::views::Views;
-use super::{Manifest, Taken, directory_of};
+/// The part of eventual keys in backups.
+#[derive(Debug)]
+pub struct EventualBackup;
 
-/// Fails if some key may be on none of the members that answer, unless `takes_what_is_left`.
-pub(super) async fn add(
-    views: &Views,
-    mut taken: Taken,
-    takes_what_is_left: bool,
-) -> Result<Taken, String> {
-    let directory = directory_of(&taken.root)?;
-    let has_prefix = directory.eventual().is_some_and(|it| it.active().next().is_some());
-    let Some(manifest) = taken.manifest.as_mut().filter(|_| has_prefix) else { return Ok(taken) };
-    let (session, found) = Session::of_eventual(views, taken.root.compact_revision()).await?;
-    let given = Vec::from_iter(found.iter().map(|it| (it.node(), it.info)));
-    if manifest.note_eventual_gaps(&given) && !takes_what_is_left {
-        let gaps = manifest.notes.join("; ");
-        return Err(format!("{gaps}; try again, or save what is left with --salvage"));
+impl BackupPart for EventualBackup {
+    /// Fails if some key may be on none of the members that answer, unless the client has asked for a salvage.
+    fn complete<'a>(
+        &self,
+        service: &'a BackupService,
+        backup: &'a mut ClusterBackup,
+        scope: BackupScope,
+    ) -> BackupStep<'a> {
+        Box::pin(async move {
+            let manifest = backup.manifest.as_mut().filter(|it| !Self::prefixes(it).is_empty());
+            let Some(manifest) = manifest else { return Ok(()) };
+            let found = BackupSession::unsharded_views(service, &backup.root).await?;
+            let given = Vec::from_iter(found.iter().map(|it| (it.node(), it.info)));
+            if Self::note_gaps(manifest, &given) && scope != BackupScope::Salvage {
+                let gaps = manifest.notes.join("; ");
+                return Err(format!("{gaps}; try again, or save what is left with --salvage"));
+            }
+            manifest.states.extend(found.iter().map(|it| it.info));
+            backup.views.extend(found);
+            Ok(())
+        })
     }
-    manifest.states.extend(found.iter().map(|it| it.info));
-    taken.views.extend(found);
-    taken.session = Some(session.with(taken.session));
-    Ok(taken)
 }
 
-impl Manifest {
-    /// The places of the members' eventual keys among the states.
-    pub(crate) fn eventual_states(&self) -> impl Iterator<Item = usize> {
-        (0..self.states.len()).filter(|it| self.states[*it].kind == u32::from(Kind::EVENTUAL.0))
+impl EventualBackup {
+    /// Each eventual prefix of a backup as text, with its W.
+    pub fn prefixes(manifest: &Manifest) -> Vec<(String, u32)> {
+        let Some(keys) = manifest.directory.eventual() else { return Vec::new() };
+        keys.active().map(|it| (it.prefix.escape_ascii().to_string(), it.w)).collect()
     }
 
-    /// How many eventual keys a restore gives. It reads their states, which `chunks` gives by their places.
-    ///
-    /// # Errors
-    /// If one cannot be read, or is damaged.
-    pub fn count_eventual_keys<'a>(
-        &self,
-        chunks: impl Fn(usize) -> ChunkStream<'a>,
-    ) -> Result<u64, EngineError> {
-        let states = self.eventual_states().map(chunks);
-        self.directory.eventual().map_or(Ok(0), |keys| count_keys(keys, states))
+    /// The places of the members' eventual keys among the states of a backup.
+    pub fn states(manifest: &Manifest) -> impl Iterator<Item = usize> {
+        (0..manifest.states.len())
+            .filter(|it| manifest.states[*it].kind == u32::from(Kind::EVENTUAL.0))
     }
 
     /// Warns of what may be missing if only these members gave their keys. Returns whether all homes of a key may be silent or
     /// refilling.
-    pub(crate) fn note_eventual_gaps(&mut self, given: &[(NodeId, StateInfo)]) -> bool {
-        let Some(keys) = self.directory.eventual() else { return false };
+    pub fn note_gaps(manifest: &mut Manifest, given: &[(NodeId, StateInfo)]) -> bool {
+        let Some(keys) = manifest.directory.eventual() else { return false };
         let state_of = |node: NodeId| given.iter().find(|it| it.0 == node).map(|it| &it.1);
-        let draining = self.directory.placement().map_or(&[][..], |it| &it.draining);
+        let draining = manifest.directory.placement().map_or(&[][..], |it| &it.draining);
         if keys.off_ring().any(|node| draining.contains(&node.0) && state_of(node).is_none()) {
             let note = "a draining member gave no eventual keys: those that it has not handed over may be missing";
-            self.notes.push(note.into());
+            manifest.notes.push(note.into());
         }
         let holding = |node| state_of(node).map_or(Holding::Silent, |it| holding_of(it, keys));
         let RingGaps { members, silent, unsure, refilling } = RingGaps::of(keys, holding);
@@ -79,10 +78,19 @@ impl Manifest {
             if silent + unsure >= homes.min(prefix.w as usize) {
                 let what = if silent + unsure >= homes { "some keys" } else { "the last writes" };
                 let name = prefix.prefix.escape_ascii();
-                self.notes.push(format!("{cause}: {what} under \"{name}\" may be missing"));
+                manifest.notes.push(format!("{cause}: {what} under \"{name}\" may be missing"));
             }
             lacks_keys |= silent + refilling >= homes;
         }
         lacks_keys
+    }
+}
+
+/// What the state of a member of the ring has.
+fn holding_of(state: &StateInfo, keys: &EventualKeys) -> Holding {
+    match state.term {
+        0 => Holding::Unknown,
+        _ if state.applied >= keys.version => Holding::Complete,
+        _ => Holding::Incomplete,
     }
 }

@@ -1,5 +1,6 @@
 //! Eventual keys in a node: their calls, and a client that knows their prefixes.
 
+mod backup_part;
 mod client;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use quorate_eventual::{Request, Response, Space, Stats};
 pub use quorate_multiraft::directory::{Directory, EventualPrefix, EventualRefusal, PrefixState};
 pub use quorate_root::error::Error;
 
+pub use backup_part::EventualBackup;
 pub use client::{ChangeError, EventualClient};
 
 calls!(impl EventualRequest -> EventualResponse);

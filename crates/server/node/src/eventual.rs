@@ -21,7 +21,7 @@ use quorate_root::levels;
 
 use crate::Node;
 use crate::node::Models;
-pub use backup::{count_keys, holding_of, restore};
+pub use backup::{count_keys, restore};
 pub(crate) use hosting::EventualHost;
 
 impl Node {

@@ -2,40 +2,72 @@
 //!
 //! The shards of etcd's keyspace are not among them: a backup has their keys in etcd's own format.
 
+use quorate_backup::{BackupPart, ExportShards, ExportUnsharded, KeepHistory, Manifest};
 use quorate_core::Mutants;
 use quorate_duties::call::Dispatch;
-use quorate_duties::calls;
 use quorate_engine::{AnyEngine, EngineError};
-use quorate_etcd_keyspace::salvage::{Source, salvage};
+use quorate_etcd_keyspace::backup::{EtcdBackup, GetSources, Salvage};
+use quorate_etcd_keyspace::salvage::salvage;
 use quorate_kafka_groups::GroupState;
+use quorate_kafka_keyspace::KafkaBackup;
 use quorate_kafka_log::{Partition, Volume};
-use quorate_kv::request::Revision;
 use quorate_multiraft::backup::restore;
 pub use quorate_multiraft::backup::{
     ChunkStream, Exported, Selection, StateInfo, restored_members,
 };
 use quorate_multiraft::directory::{Kind, RestoredShard};
 use quorate_multiraft::{Host, ROOT};
+use quorate_redis_duties::RedisBackup;
+use quorate_redis_eventual::EventualBackup;
 use quorate_redis_keyspace::SlotState;
 use quorate_root::Answer;
-use quorate_root::backup::Backup;
 use quorate_root::error::Error;
 
 use crate::Node;
+use crate::eventual::count_keys;
 use crate::node::Models;
 
-// None of these calls causes a message or a log entry.
-calls! {
-    /// Takes views of a loop's replicas.
-    Export(Selection) -> Vec<Exported>;
-    /// Takes a view of the first loop's eventual keys.
-    ExportEventual -> Vec<Exported>;
-    /// With a revision, the first loop compacts no etcd shard beyond it, and deletes no hint of eventual keys.
-    KeepHistory(Option<Revision>) -> ();
-    /// Takes views of a loop's replicas of etcd's shards.
-    GetSources -> Vec<Source>;
-    /// Asks the first loop for root, with etcd's keys from these sources.
-    Salvage(Vec<Source>) -> Result<Backup, Error>;
+/// The keyspaces that take steps in a backup. Kafka's preparation may be slow, so the Redis shards are probed after it.
+pub const BACKUP_PARTS: &[&dyn BackupPart] =
+    &[&EtcdBackup, &KafkaBackup, &RedisBackup, &EventualBackup];
+
+/// What a backup holds beside the data of the etcd API.
+#[derive(Clone, Debug, Default)]
+pub struct BackupSummary {
+    /// The keyspaces and their states.
+    pub manifest: Manifest,
+    /// What is or may be missing, one sentence for each.
+    pub warnings: Vec<String>,
+    /// How many eventual keys a restore gives.
+    pub eventual_keys: u64,
+    /// Each eventual prefix as text, with its W.
+    pub eventual_prefixes: Vec<(String, u32)>,
+}
+
+impl BackupSummary {
+    /// Reads the states that have no count of their keys. `chunks` gives a state by its place in the manifest.
+    ///
+    /// # Errors
+    /// If such a state cannot be read, or is damaged.
+    pub fn of<'a>(
+        manifest: &Manifest,
+        chunks: &dyn Fn(usize) -> ChunkStream<'a>,
+    ) -> Result<Self, EngineError> {
+        let states = EventualBackup::states(manifest).map(chunks);
+        let warnings = RedisBackup::salvage_warning(manifest)
+            .into_iter()
+            .chain(KafkaBackup::salvage_warnings(manifest))
+            .chain(RedisBackup::doubt_warning(manifest));
+        Ok(BackupSummary {
+            manifest: manifest.clone(),
+            warnings: manifest.warnings(warnings),
+            eventual_keys: manifest
+                .directory
+                .eventual()
+                .map_or(Ok(0), |keys| count_keys(keys, states))?,
+            eventual_prefixes: EventualBackup::prefixes(manifest),
+        })
+    }
 }
 
 impl Node {
@@ -51,13 +83,13 @@ impl Node {
 
 impl Models {
     pub(crate) fn call_for_backup(&mut self, call: &mut Dispatch, host: &Host) {
-        call.on(|Export(selection)| {
+        call.on(|ExportShards(selection)| {
             let mut views = self.slots.shards.export(selection, host);
             views.extend(self.coordinators.shards.export(selection, host));
             views.extend(self.partitions.shards.export(selection, host));
             Some(views)
         });
-        call.on(|ExportEventual| Some(self.eventual.export().into_iter().collect()));
+        call.on(|ExportUnsharded| Some(self.eventual.export().into_iter().collect()));
         call.on(|KeepHistory(revision)| {
             self.eventual.set_in_backup(revision.is_some());
             self.ranges.keep_history(revision);

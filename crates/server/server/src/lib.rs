@@ -13,11 +13,10 @@
 //! 6. Serve peers and clients until a shutdown is requested, or the node was removed from its cluster. If the log fails, the
 //!    process must end, because the state of the disk is unknown.
 //!
-//! [`backup`] saves a running cluster. [`restore`] and [`rebuild`] make the data directories of a new one.
+//! [`quorate_backup`] saves a running cluster. [`restore`] and [`rebuild`] make the data directories of a new one.
 //!
 //! Open first: [`config`], [`node`].
 
-pub mod backup;
 pub mod config;
 pub mod node;
 pub mod node_identity;
@@ -28,6 +27,7 @@ pub mod standalone;
 mod address_check;
 mod auth_barrier;
 mod auth_cache;
+mod backup;
 mod brokers;
 mod cache_size;
 mod callers;

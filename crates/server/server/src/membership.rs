@@ -22,7 +22,6 @@ use quorate_runtime::{Handle, Routes, RpcError, tasks};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::auth_cache::AuthCache;
-use crate::backup::views::Views;
 use crate::change_tickets::{ChangeTickets, Inquirer};
 use crate::config::HttpUrl;
 use crate::fingerprint::{Fingerprint, Fingerprints};
@@ -45,7 +44,6 @@ pub(crate) struct MembershipService {
     fingerprints: Fingerprints,
     pub(crate) digests: ShardDigests,
     tickets: ChangeTickets,
-    pub(crate) views: Views,
     /// The tokens that this node issues expire by this clock.
     pub(crate) clock: RunClock,
     pub(crate) auth: Arc<AuthCache>,
@@ -64,7 +62,6 @@ impl MembershipService {
         let tickets = ChangeTickets::default();
         MembershipService {
             digests: ShardDigests::new(node.clone()),
-            views: Views::new(node.clone(), (me, cluster), routes.clone(), tickets.clone()),
             node,
             me,
             cluster,
@@ -242,7 +239,6 @@ impl MembershipService {
             PeerRequest::Confirm(number) => Reply::Confirmed(self.tickets.has(number)),
             PeerRequest::Fingerprint(upto) => Reply::Fingerprint(self.fingerprint(upto).await?),
             PeerRequest::Shard(question) => Reply::Shard(self.digests.answer(question)),
-            PeerRequest::Views(request) => Reply::Views(self.views.answer(request).await?),
             PeerRequest::Clock => Reply::Clock(self.clock.read()),
             PeerRequest::Replicas => Reply::Replicas(self.surveyor.own_replicas().await?),
             PeerRequest::Survey => Reply::Survey(self.surveyor.last_survey()),

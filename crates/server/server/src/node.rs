@@ -324,6 +324,7 @@ async fn run(
     tasks::spawn("clock", clocks::run(client.local(), vitals.clone()));
     let (local, mut peer_services) = (client.local(), PeerServices::default());
     quorate_duties::tickets::serve(&client, &mut peer_services);
+    let views = quorate_backup::KeptViews::serve(&client, &mut peer_services);
     let awaits_broker = crate::brokers::start(&config, &client, node_identity.node());
     readiness::start(client.local(), vitals.clone(), !ports.redis.is_empty(), awaits_broker);
     tasks::spawn(
@@ -371,8 +372,7 @@ async fn run(
     );
     let guard = crate::backup::Guard::new(acl.clone(), client.clone());
     let (of_feeds, redis_guard) = (guard.of_feeds(), guard.clone().serve_administration());
-    let backups =
-        crate::backup::start(membership.views.clone(), membership.surveyor.clone(), guard);
+    let backups = crate::backup::start(views, membership.surveyor.clone(), guard);
     let maintenance =
         maintenance(&config, &node_identity, membership, metrics.clone(), whereabouts);
     let removed = maintenance.run();

@@ -21,7 +21,6 @@ use quorate_node::service::{Alarm, Member, MemberChange, Members};
 use quorate_raft::Index;
 use quorate_runtime::{Routes, RpcError, enquire_timed};
 
-use crate::backup::views::{ViewAnswer, ViewRequest};
 use crate::fingerprint::Fingerprint;
 use crate::integrity::digests::{ShardDigest, ShardQuestion};
 use crate::survey::{WireReplicas, WireSurvey};
@@ -42,8 +41,6 @@ pub(crate) enum PeerRequest {
     Confirm(u64),
     /// The fingerprint of what can be read up to a revision.
     Fingerprint(Revision),
-    /// A step of a backup.
-    Views(ViewRequest),
     /// The clock by which the tokens of the other node expire.
     Clock,
     /// That the other node refreshes its copy of the users.
@@ -73,8 +70,6 @@ pub(crate) enum Reply {
     Fingerprint(Option<Fingerprint>),
     /// To a question after a change.
     Confirmed(bool),
-    /// To a step of a backup.
-    Views(ViewAnswer),
     /// To a request for the clock.
     Clock(ClockReading),
     /// This node has refreshed its copy of the users.
@@ -162,17 +157,6 @@ pub(crate) async fn ask_back(
     }
 }
 
-/// Has the node whose peer port is at `address` take a step of a backup. Earlier versions send something else.
-pub(crate) async fn ask_views(
-    address: &str,
-    routes: &Routes,
-    cluster: u64,
-    request: ViewRequest,
-) -> Result<ViewAnswer, Failure> {
-    let answer = converse(address, routes, Some(cluster), &PeerRequest::Views(request)).await?;
-    answer.views.ok_or(Failure::Transport(RpcError::Nonsense))
-}
-
 /// Reads the clock of the node whose peer port is at `address`, and measures the round trip. Earlier versions have no clock.
 pub(crate) async fn ask_clock(
     address: &str,
@@ -247,7 +231,6 @@ async fn converse_timed(
         }
         PeerRequest::Fingerprint(upto) => question.fingerprint_upto = Some(upto.0),
         PeerRequest::Confirm(number) => question.confirm = Some(*number),
-        PeerRequest::Views(request) => question.views = Some(request.clone()),
         PeerRequest::Clock => question.clock = true,
         PeerRequest::RefreshAuth => question.refresh_auth = true,
         // An earlier version answers with its clock. It would otherwise list the members, which needs a leader.
@@ -280,7 +263,6 @@ pub(crate) fn read(cluster: u64, question: Bytes) -> Option<PeerRequest> {
         from,
         number,
         confirm,
-        views,
         clock,
         refresh_auth,
         replicas,
@@ -297,7 +279,6 @@ pub(crate) fn read(cluster: u64, question: Bytes) -> Option<PeerRequest> {
         _ if theirs != 0 && theirs != cluster => None,
         (None, None, None) if replicas && theirs != 0 => Some(PeerRequest::Replicas),
         (None, None, None) if survey && theirs != 0 => Some(PeerRequest::Survey),
-        (None, None, None) if views.is_some() && theirs != 0 => views.map(PeerRequest::Views),
         (None, None, None) if clock && theirs != 0 => Some(PeerRequest::Clock),
         (None, None, None) if refresh_auth && theirs != 0 => Some(PeerRequest::RefreshAuth),
         (None, None, None) => Some(PeerRequest::Roll),
@@ -325,7 +306,6 @@ pub(crate) fn answer(cluster: u64, outcome: Result<Reply, Error>) -> Bytes {
             answer.fingerprint = Some(found.map(there).unwrap_or_default());
         }
         Ok(Reply::Confirmed(is_confirmed)) => answer.is_confirmed = Some(is_confirmed),
-        Ok(Reply::Views(views)) => answer.views = Some(views),
         Ok(Reply::Clock(ClockReading { run, ms })) => answer.clock = Some(WireClock { run, ms }),
         Ok(Reply::AuthRefreshed(node)) => answer.auth_refreshed_by = Some(node.0),
         Ok(Reply::Replicas(replicas)) => answer.replicas = Some(replicas),
@@ -374,8 +354,6 @@ struct WireQuestion {
     /// If there is one, it asks whether the receiver has asked for the change of this number.
     #[prost(fixed64, optional, tag = "6")]
     confirm: Option<u64>,
-    #[prost(message, optional, tag = "16")]
-    views: Option<ViewRequest>,
     /// Whether it asks for the receiver's clock.
     #[prost(bool, tag = "7")]
     clock: bool,
@@ -411,8 +389,6 @@ struct WireAnswer {
     fingerprint: Option<WireFingerprint>,
     #[prost(bool, optional, tag = "6")]
     is_confirmed: Option<bool>,
-    #[prost(message, optional, tag = "16")]
-    views: Option<ViewAnswer>,
     #[prost(message, optional, tag = "7")]
     clock: Option<WireClock>,
     #[prost(uint64, optional, tag = "8")]

@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 
 use quorate_engine::DiskSpace;
 use quorate_kv::request::Revision;
+use quorate_node::exports::BackupSummary;
 use quorate_node::members::MemberInfo;
 use quorate_storage::data_dir::{self, DataDirError};
 use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
 
-use crate::backup::Manifest;
 use crate::config::{Beginning, Config, ConfigError, Settings};
 use crate::node::ServerError;
 use crate::recovery::draw_log_id;
@@ -93,9 +93,7 @@ pub struct Remains {
     /// The revision of the etcd API's keys.
     pub revision: Revision,
     /// The other keyspaces, and what may be missing.
-    pub manifest: Manifest,
-    /// How many eventual keys there are.
-    pub eventual_keys: u64,
+    pub summary: BackupSummary,
     /// How many entries of the logs are not counted in these figures, because the node did not know them to be committed.
     pub uncommitted: u64,
 }
@@ -160,8 +158,11 @@ pub fn rebuild(
     let survivors = Survivors::open(data_dir, Entries::All, others)?;
     let (remains, chunks) =
         (survivors.remains.clone(), |state: usize| survivors.views[state].chunks());
-    let shards =
-        ShardStates { manifest: &remains.manifest, chunks: &chunks, token_margin: TOKEN_MARGIN };
+    let shards = ShardStates {
+        manifest: &remains.summary.manifest,
+        chunks: &chunks,
+        token_margin: TOKEN_MARGIN,
+    };
     // Two survivors that are rebuilt must not get one id.
     let mut backup = [0; 32];
     backup[..16].copy_from_slice(&draw_log_id().0.to_le_bytes());

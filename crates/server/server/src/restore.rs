@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_api_etcd::backend::{Backend, BackendError, Summary};
+use quorate_backup::Manifest;
 use quorate_core::GroupId;
 use quorate_engine::{AnyEngine, EngineError, EngineOptions, Limits, LsmEngine, Resources};
 use quorate_kv::error::Error as StoreError;
@@ -30,11 +31,11 @@ use quorate_node::ranges::KeyMap;
 use quorate_node::restore::{
     Restore, RestoreError as FoundingError, found_cluster, raise_revision, set_directory,
 };
+use quorate_redis_eventual::EventualBackup;
 use quorate_storage::data_dir::{DataDir, DataDirError, Identity, Origin, Restoring};
 use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
 
-use crate::backup::Manifest;
 use crate::config::{Beginning, Config, ConfigError};
 use crate::event_loops::{self, loop_dir};
 use crate::recovery::draw_log_id;
@@ -374,7 +375,7 @@ fn write_replicas(
             restore_shard(engine, shard, shard.state.map(chunks), last_token)?.close()?;
         }
         if let Some(keys) = directory.eventual().filter(|_| number == 0) {
-            let states = manifest.eventual_states().map(chunks);
+            let states = EventualBackup::states(manifest).map(chunks);
             eventual::restore(
                 engines.open(eventual::EVENTUAL)?,
                 (keys, config.node),

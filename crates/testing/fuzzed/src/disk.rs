@@ -5,6 +5,7 @@ use std::path::Path;
 use prost::Message;
 use quorate_api_etcd::backend::{Backend, BackendError};
 use quorate_api_etcd::proto::mvccpb::KeyValue;
+use quorate_backup::Appendix;
 use quorate_bolt::{Extent, Writer};
 use quorate_core::{Mutants, NodeId};
 use quorate_engine::AnyEngine;
@@ -13,10 +14,9 @@ use quorate_kv::store::Store;
 use quorate_kv::store::load::Load;
 use quorate_kv::store::snapshot::{CHUNK_HEAD_BYTES, chunk_bytes};
 use quorate_node::directory::{Directory, Kind};
-use quorate_node::exports::StateInfo;
+use quorate_node::exports::{BackupSummary, StateInfo};
 use quorate_node::restore::{Restore, found_cluster};
 use quorate_raft::Membership;
-use quorate_server::backup::Appendix;
 use quorate_storage::{Log, LogId, LogOptions, MemoryVfs, Vfs, VfsFile};
 
 const DIR: &str = "log";
@@ -189,14 +189,15 @@ pub(crate) fn appendices() -> Vec<Vec<u8>> {
     }
     let frames: [&[u8]; 5] = [&manifest, b"first", b"", b"second", b""];
     let seed = frames.map(|it| [&(it.len() as u32).to_le_bytes(), it].concat()).concat();
-    let appendix = Appendix::open(&seed[..], 0, seed.len() as u64).expect("it is whole");
-    assert_eq!(appendix.manifest().warnings(), [""; 0], "its shards have all slots");
+    let missing = Appendix::from_bytes(&seed).expect("it is whole").manifest().missing().count();
+    assert_eq!(missing, 0, "its shards have all slots");
     vec![seed]
 }
 
 /// Describes an appendix, as `quorate snapshot status` does.
 pub(crate) fn appendix(bytes: &[u8]) {
-    if let Ok(appendix) = Appendix::open(bytes, 0, bytes.len() as u64) {
-        std::hint::black_box((appendix.manifest().keyspaces(), appendix.manifest().warnings()));
+    if let Ok(appendix) = Appendix::from_bytes(bytes) {
+        let summary = BackupSummary::of(appendix.manifest(), &|at| appendix.chunks(at));
+        std::hint::black_box((appendix.manifest().keyspaces(), summary.ok()));
     }
 }

@@ -39,6 +39,8 @@ pub(crate) struct Duties {
     pub(crate) requests_per_failure: fn(&RequestBody) -> Option<u64>,
     /// If set, each sleep takes a time from this range instead.
     pub(crate) sleeps: Option<Range<Duration>>,
+    /// If set, each message to a peer takes a time from this range longer.
+    pub(crate) peer_delays: Option<Range<Duration>>,
     mutants: Mutants,
     boot: Boot,
     running: BTreeMap<NodeId, Running>,
@@ -84,6 +86,7 @@ impl Duties {
         Duties {
             requests_per_failure: |_| None,
             sleeps: None,
+            peer_delays: None,
             mutants,
             boot: Box::new(boot),
             running,
@@ -157,7 +160,9 @@ impl Duties {
             }
             Effect::Send(to, event) => {
                 if let Some(delay) = clients.carry(machine, to) {
-                    self.schedule(delay, event, clients);
+                    let more =
+                        self.peer_delays.as_ref().map(|it| clients.rng().duration_by_magnitude(it));
+                    self.schedule(delay + more.unwrap_or_default(), event, clients);
                 }
             }
         }

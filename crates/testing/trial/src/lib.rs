@@ -16,11 +16,13 @@
 //! | the same with tasks and events | [`slots::services`] | `slots/services/actors.rs`, `slots/services/task_rules.rs` |
 //! | change feeds | [`feeds`] | `feeds/workload.rs`, `feeds/rules.rs` |
 //! | eventual keys | [`eventual`] | `eventual/clients.rs`, `eventual/history.rs` |
+//! | backups | [`backups`] | `backups/redis.rs`, `backups/kafka.rs` |
 //! | single faults, step by step | [`guarantees`] | `guarantees/script.rs` |
 //! | root alone | [`campaign`], [`workload`], `setting.rs` | `hunt.rs`, `churn.rs`, `engines.rs`, `watch_workload.rs` |
 //!
 //! All share `losses.rs`, `versions.rs`, `levels.rs` and `users.rs`. [`Suite`] says which of them a seed runs.
 
+pub mod backups;
 pub mod campaign;
 pub mod database;
 pub mod eventual;

@@ -15,7 +15,6 @@ use quorate_eventual::{Element, Ring};
 use quorate_multiraft::EVENTUAL;
 use quorate_multiraft::backup::{CHUNK_BYTES, ChunkStream, Exported, StateInfo};
 use quorate_multiraft::directory::{EventualKeys, Kind};
-use quorate_multiraft::health::Holding;
 use quorate_multiraft::model::Export;
 
 use super::hosting::{EventualHost, topology};
@@ -155,15 +154,6 @@ pub fn count_keys<'a>(
         Err(error) => vec![Err(error)],
     };
     quorate_eventual::count_keys(states.map(|it| batches(it).flat_map(elements)).collect())
-}
-
-/// What the state of a member of the ring has.
-pub fn holding_of(state: &StateInfo, keys: &EventualKeys) -> Holding {
-    match state.term {
-        0 => Holding::Unknown,
-        _ if state.applied >= keys.version => Holding::Complete,
-        _ => Holding::Incomplete,
-    }
 }
 
 /// The batches of a state. The caller stops at the first error.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_api_redis::acl::{Acl, Purpose, Reader};
 use quorate_feed::RedisCheck;
 use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed};
-use quorate_frontend::backups::{Order, Scope};
+use quorate_frontend::backups::{BackupScope, Order};
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
@@ -74,8 +74,10 @@ impl Guard {
     /// To be called before the data of a backup is chosen, and again after.
     pub(super) async fn admit_backup(&self, order: &Order) -> Result<(), String> {
         match order.scope {
-            Scope::Etcd => Ok(()),
-            Scope::All | Scope::Salvage => self.admit(&order.redis_login, Purpose::Backup).await,
+            BackupScope::Etcd => Ok(()),
+            BackupScope::All | BackupScope::Salvage => {
+                self.admit(&order.redis_login, Purpose::Backup).await
+            }
         }
     }
 

@@ -4,14 +4,15 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use quorate_backup::Manifest;
 use quorate_engine::EngineError;
 use quorate_node::backup::Backup;
-use quorate_node::exports::Exported;
+use quorate_node::exports::{BackupSummary, Exported};
 use quorate_node::ranges::salvage::Source;
+use quorate_redis_eventual::EventualBackup;
 
 use super::replay::{Entries, Replayed};
 use super::{RebuildError, Remains};
-use crate::backup::Manifest;
 
 /// The replicas that a new cluster begins with. Each was read to its end.
 pub(super) struct Survivors {
@@ -67,7 +68,7 @@ impl Survivors {
         // Each member has other eventual keys, and they merge.
         let mut given = Vec::new();
         for node in &mut nodes {
-            for view in node.export_eventual() {
+            for view in node.export_unsharded() {
                 let read = view.chunks().try_for_each(|chunk| chunk.map(drop));
                 if is_sound(view.info.group, read, &mut notes)? {
                     given.push((node.id(), view.info));
@@ -79,16 +80,15 @@ impl Survivors {
 
         let states: Vec<_> = views.iter().map(|view| view.info).collect();
         let mut manifest = Manifest::salvaged(&root, &states);
-        manifest.note_eventual_gaps(&given);
-        let counted = manifest.count_eventual_keys(|place| views[place].chunks());
-        let eventual_keys = counted.map_err(|error| RebuildError::Unusable(error.to_string()))?;
+        EventualBackup::note_gaps(&mut manifest, &given);
         manifest.notes.extend(notes);
+        let summary = BackupSummary::of(&manifest, &|place| views[place].chunks());
+        let summary = summary.map_err(|error| RebuildError::Unusable(error.to_string()))?;
         let bytes = states.iter().map(|it| it.bytes).chain(range_bytes.into_values()).sum::<u64>()
             + nodes[0].root_bytes();
         let ((me, others), uncommitted) =
             (nodes[0].members(), nodes.iter().map(Replayed::uncommitted).sum());
-        let remains =
-            Remains { me, others, revision: root.revision(), manifest, eventual_keys, uncommitted };
+        let remains = Remains { me, others, revision: root.revision(), summary, uncommitted };
         Ok(Survivors { remains, root, views, bytes, _nodes: nodes })
     }
 }

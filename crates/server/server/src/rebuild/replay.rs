@@ -6,12 +6,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_backup::{ExportShards, ExportUnsharded};
 use quorate_core::{Host, Input, NodeId, RequestId, Visible, World};
 use quorate_duties::Call;
 use quorate_node::backup::Backup;
 use quorate_node::event_loops::{EventLoop, Follow, GetRoot, RootState};
-use quorate_node::exports::{Export, ExportEventual, Exported, GetSources, Salvage, Selection};
+use quorate_node::exports::{Exported, Selection};
 use quorate_node::members::MemberInfo;
+use quorate_node::ranges::backup::{GetSources, Salvage};
 use quorate_node::ranges::salvage::Source;
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{self as node, DEFAULT_GROUP, Node, Record, Timer};
@@ -121,16 +123,16 @@ impl Replayed {
 
     /// Views of the replicas of all other shards.
     pub(super) fn export(&mut self) -> Vec<Exported> {
-        self.loops.iter_mut().flat_map(|it| it.ask(Export(Selection::All))).collect()
+        self.loops.iter_mut().flat_map(|it| it.ask(ExportShards(Selection::All))).collect()
     }
 
     pub(super) fn id(&self) -> quorate_core::NodeId {
         self.loops[0].config.raft.me
     }
 
-    /// A view of the eventual keys, if there are some.
-    pub(super) fn export_eventual(&mut self) -> Vec<Exported> {
-        self.loops[0].ask(ExportEventual)
+    /// Views of the data that is in no shard.
+    pub(super) fn export_unsharded(&mut self) -> Vec<Exported> {
+        self.loops[0].ask(ExportUnsharded)
     }
 
     /// A view of root, with etcd's keys from these sources.

@@ -14,8 +14,9 @@
 //! | [`RANGES`] | `RANGES_REPLAY` | `RANGES_SEEDS` |
 //! | [`DATABASE`] | `DATABASE_REPLAY` | `DATABASE_SEEDS` |
 //!
-//! `eventual.rs`, `feeds.rs`, `kafka.rs` and `services.rs` have more, whose variables are named in the same way.
+//! `backups.rs`, `eventual.rs`, `feeds.rs`, `kafka.rs` and `services.rs` have more, whose variables are named in the same way.
 
+mod backups;
 mod contention;
 mod eventual;
 mod feeds;

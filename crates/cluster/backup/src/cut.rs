@@ -1,0 +1,225 @@
+//! The steps of a backup. A *cut* is a view of each shard, such that the views tear no transaction.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{join_all, try_join};
+use quorate_core::{CollectMap, NodeId};
+use quorate_duties::{BoxFuture, LocalNode};
+use quorate_multiraft::health::NodeReport;
+use quorate_root::backup::Backup;
+use quorate_root::error::Error;
+use tokio::sync::mpsc::Sender;
+
+use crate::appendix::frame;
+use crate::salvage::SalvageReason;
+use crate::session::states_of;
+use crate::{
+    BackupPart, BackupSession, BackupStep, CutPart, KeptViews, Manifest, MemberView, directory_of,
+    text,
+};
+
+/// For how long a cut is tried, and the pause between two attempts, in which clients can write.
+const CUT_WITHIN: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(500);
+/// For how long the first attempt may stop writes. Each later one has twice the time, up to the second value.
+const LOCKED_AT_FIRST: Duration = Duration::from_secs(1);
+const LOCKED_MAX: Duration = Duration::from_secs(4);
+/// After how long without a leader the majority counts as lost.
+const LEADERLESS_MAX: Duration = Duration::from_secs(10);
+
+/// Asks all members something now.
+pub type MemberQuery<T> = Arc<dyn Fn() -> BoxFuture<'static, T> + Send + Sync>;
+
+/// What a backup is to hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupScope {
+    /// The keys, leases and users of the etcd API.
+    Etcd,
+    /// All keyspaces and settings at one moment. It is [`BackupScope::Salvage`] if the cluster has no leader.
+    All,
+    /// The newest replicas that can be reached, each as it is.
+    Salvage,
+}
+
+/// Takes backups through one node. Cheap to clone.
+#[derive(Clone)]
+pub struct BackupService {
+    /// The node's own views.
+    pub views: KeptViews,
+    /// The keyspaces, in the order in which they take each step.
+    pub parts: &'static [&'static dyn BackupPart],
+    /// Gives each member's report of its replicas; none if the node is stopping.
+    pub reports: MemberQuery<Option<BTreeMap<NodeId, NodeReport>>>,
+    /// Names a member that knows a change of the users which this node cannot get.
+    pub member_with_newer_users: MemberQuery<Result<Option<String>, Error>>,
+}
+
+/// The views of a backup. The members keep them until this is dropped.
+pub struct ClusterBackup {
+    /// The keys, leases and users of the etcd API.
+    pub root: Backup,
+    /// None if etcd's file holds everything.
+    pub manifest: Option<Manifest>,
+    /// The view of each state in the manifest.
+    pub views: Vec<MemberView>,
+    /// Keeps the history that `root` reads from shards.
+    pub(crate) _session: Option<BackupSession>,
+}
+
+impl ClusterBackup {
+    /// Sends the [appendix](crate::Appendix) in pieces, and then `Ok(None)` or an error.
+    pub async fn send_appendix(&self, pieces: &Sender<Result<Option<Bytes>, String>>) {
+        let send = |piece| pieces.send(Ok(Some(piece)));
+        let end = async {
+            let Some(manifest) = &self.manifest else { return Ok(None) };
+            send(manifest.to_frame()).await.map_err(text)?;
+            for view in &self.views {
+                for number in 0.. {
+                    let chunk = view.read(number).await?;
+                    send(frame(chunk.as_deref().unwrap_or_default())).await.map_err(text)?;
+                    if chunk.is_none() {
+                        break;
+                    }
+                }
+            }
+            Ok(None)
+        };
+        // A send fails if the client has left.
+        pieces.send(end.await).await.ok();
+    }
+}
+
+impl BackupService {
+    /// The node that takes the backups.
+    pub fn node(&self) -> &LocalNode {
+        &self.views.node
+    }
+
+    /// Takes the views of a backup.
+    pub fn take(&self, scope: BackupScope) -> BackupStep<'_, ClusterBackup> {
+        Box::pin(async move {
+            let mut backup = self.take_shards(scope).await?;
+            for part in self.parts {
+                part.complete(self, &mut backup, scope).await?;
+            }
+            Ok(backup)
+        })
+    }
+
+    async fn take_shards(&self, scope: BackupScope) -> Result<ClusterBackup, String> {
+        let (node, is_etcd) = (self.node(), scope == BackupScope::Etcd);
+        let root = node.backup().await.map_err(text)?;
+        let has_leader = node.status().await.map_err(text)?.leader.is_some();
+        let directory = directory_of(&root)?;
+        if !root.is_sharded() && (is_etcd || directory.version == 0) {
+            let is_confirmed =
+                has_leader || is_etcd || (scope == BackupScope::All && finds_leader(node).await);
+            let root = if has_leader { root } else { node.backup().await.map_err(text)? };
+            let manifest = (!is_confirmed).then(|| Manifest::salvaged(&root, &[]));
+            return Ok(ClusterBackup { root, manifest, views: Vec::new(), _session: None });
+        }
+        if is_etcd {
+            let session = BackupSession::open(self, &root).await?;
+            // The shards may be compacted as far as the newest root was. Without a leader, this node's root has to do.
+            if has_leader {
+                node.members(true).await.ok();
+            }
+            let root = node.backup().await.map_err(text)?;
+            return Ok(ClusterBackup {
+                root,
+                manifest: None,
+                views: Vec::new(),
+                _session: Some(session),
+            });
+        }
+        let upgrade = self.parts.iter().find_map(|part| part.upgrade_warning(&root, &directory));
+        let reason = match scope {
+            BackupScope::Salvage => Some(SalvageReason::Asked),
+            _ if !finds_leader(node).await => Some(SalvageReason::NoLeader),
+            _ => upgrade.map(SalvageReason::Upgrade),
+        };
+        if let Some(reason) = reason {
+            return self.salvage(root, reason).await;
+        }
+        let (deadline, mut locked_max) = (node.uptime() + CUT_WITHIN, LOCKED_AT_FIRST);
+        loop {
+            match self.try_cut(&root, &mut locked_max).await {
+                Err(why) if node.uptime() >= deadline => {
+                    return Err(format!("{why}; try again, or save what is left with --salvage"));
+                }
+                Err(_) => node.sleep(PAUSE).await,
+                backup => return backup,
+            }
+        }
+    }
+
+    async fn try_cut(
+        &self,
+        before: &Backup,
+        locked_max: &mut Duration,
+    ) -> Result<ClusterBackup, String> {
+        let mut parts = Vec::new();
+        let prepare = async {
+            for part in self.parts {
+                parts.extend(part.prepare(self).await?);
+            }
+            Ok(())
+        };
+        let (session, ()) = try_join(BackupSession::open(self, before), prepare).await?;
+        let cut = async {
+            let mut views = Vec::new();
+            for part in &mut parts {
+                views.extend(part.begin().await?);
+            }
+            let locked = cut_under_locks(self.node(), session, &mut parts, views);
+            let backup = self.node().timeout(*locked_max, locked).await;
+            *locked_max = (*locked_max * 2).min(LOCKED_MAX);
+            backup.ok_or("the shards could not be locked together in time")?
+        };
+        let backup = cut.await;
+        let endings: Vec<_> = parts.into_iter().map(CutPart::end).collect();
+        let ended: Result<(), String> = join_all(endings).await.into_iter().collect();
+        backup.and_then(|backup| ended.map(|()| backup))
+    }
+}
+
+/// Takes the views of root and of the leaders that `views` lacks.
+async fn cut_under_locks(
+    node: &LocalNode,
+    session: BackupSession,
+    parts: &mut [Box<dyn CutPart>],
+    mut views: Vec<MemberView>,
+) -> Result<ClusterBackup, String> {
+    for part in &mut *parts {
+        part.lock().await?;
+    }
+    node.members(true).await.map_err(text)?;
+    let root = node.backup().await.map_err(text)?;
+    let directory = directory_of(&root)?;
+    session
+        .add_leaders(&mut views, &|state| parts.iter().all(|part| part.admits(state)), &|states| {
+            directory.lost(states).first().map(|lost| format!("no leader has {lost}"))
+        })
+        .await?;
+    for part in &*parts {
+        part.unlock().await?;
+    }
+    // Of several views of a shard, the one that has applied most stays.
+    views.sort_by_key(|view| view.info.applied);
+    let by_group: BTreeMap<_, _> = views.into_iter().map(|it| (it.info.group, it)).collect_map();
+    let views = Vec::from_iter(by_group.into_values());
+    let manifest = Some(Manifest::of(&root, &states_of(&views)));
+    Ok(ClusterBackup { root, manifest, views, _session: Some(session) })
+}
+
+async fn finds_leader(node: &LocalNode) -> bool {
+    let found = async {
+        while node.members(true).await.is_err() {
+            node.sleep(PAUSE).await;
+        }
+    };
+    node.timeout(LEADERLESS_MAX, found).await.is_some()
+}
