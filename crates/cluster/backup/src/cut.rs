@@ -1,16 +1,15 @@
 //! The steps of a backup. A *cut* is a view of each shard, such that the views tear no transaction.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join};
-use quorate_core::{CollectMap, NodeId};
-use quorate_duties::{BoxFuture, LocalNode};
-use quorate_multiraft::health::NodeReport;
+use quorate_core::CollectMap;
+use quorate_duties::LocalNode;
+use quorate_duties::peers::PeerServices;
+use quorate_members::LocalMember;
 use quorate_root::backup::Backup;
-use quorate_root::error::Error;
 use tokio::sync::mpsc::Sender;
 
 use crate::appendix::frame;
@@ -30,9 +29,6 @@ const LOCKED_MAX: Duration = Duration::from_secs(4);
 /// After how long without a leader the majority counts as lost.
 const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 
-/// Asks all members something now.
-pub type MemberQuery<T> = Arc<dyn Fn() -> BoxFuture<'static, T> + Send + Sync>;
-
 /// What a backup is to hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupScope {
@@ -47,14 +43,10 @@ pub enum BackupScope {
 /// Takes backups through one node. Cheap to clone.
 #[derive(Clone)]
 pub struct BackupService {
-    /// The node's own views.
-    pub views: KeptViews,
-    /// The keyspaces, in the order in which they take each step.
-    pub parts: &'static [&'static dyn BackupPart],
-    /// Gives each member's report of its replicas; none if the node is stopping.
-    pub reports: MemberQuery<Option<BTreeMap<NodeId, NodeReport>>>,
-    /// Names a member that knows a change of the users which this node cannot get.
-    pub member_with_newer_users: MemberQuery<Result<Option<String>, Error>>,
+    /// The member that takes the backups. Its survey must run.
+    pub member: LocalMember,
+    pub(crate) views: KeptViews,
+    pub(crate) parts: &'static [&'static dyn BackupPart],
 }
 
 /// The views of a backup. The members keep them until this is dropped.
@@ -93,6 +85,19 @@ impl ClusterBackup {
 }
 
 impl BackupService {
+    /// Also keeps views for the backups of other members from now on. `parts` take each step in their order.
+    pub fn start(
+        member: &LocalMember,
+        parts: &'static [&'static dyn BackupPart],
+        services: &mut PeerServices,
+    ) -> Self {
+        BackupService {
+            member: member.clone(),
+            views: KeptViews::serve(&member.node, services),
+            parts,
+        }
+    }
+
     /// The node that takes the backups.
     pub fn node(&self) -> &LocalNode {
         &self.views.node

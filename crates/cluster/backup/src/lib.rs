@@ -26,10 +26,11 @@ use quorate_multiraft::directory::Directory;
 use quorate_root::backup::Backup;
 
 pub use appendix::{Appendix, AppendixError, KeyspaceSummary, Manifest};
-pub use cut::{BackupScope, BackupService, ClusterBackup, MemberQuery};
+pub use cut::{BackupScope, BackupService, ClusterBackup};
 pub use part::{BackupPart, BackupStep, CutPart, LeaseRenewal};
 pub use session::{BackupSession, MemberView};
-pub use views::{ExportShards, ExportUnsharded, KeepHistory, KeptViews};
+use views::KeptViews;
+pub use views::{ExportShards, ExportUnsharded, KeepHistory};
 
 /// The directory in a view of root.
 pub fn directory_of(root: &Backup) -> Result<Directory, String> {

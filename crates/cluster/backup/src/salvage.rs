@@ -40,7 +40,7 @@ impl BackupService {
             _ => {}
         }
         // Other members have given their newest data, and only this node's copy of the users has admitted the client.
-        if let Some(name) = (self.member_with_newer_users)().await.map_err(text)? {
+        if let Some(name) = self.member.member_with_newer_users().await.map_err(text)? {
             return Err(format!("member {name} has newer users than this node; ask that member"));
         }
         Ok(ClusterBackup { root, manifest: Some(manifest), views, _session: Some(session) })

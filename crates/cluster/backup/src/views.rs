@@ -36,7 +36,7 @@ calls! {
 
 /// The views that this node keeps for backups. All clones share them.
 #[derive(Clone, Debug)]
-pub struct KeptViews {
+pub(crate) struct KeptViews {
     pub(crate) node: LocalNode,
     /// By the number of the ticket.
     backups: Arc<Mutex<BTreeMap<u64, ViewLease>>>,
@@ -123,7 +123,7 @@ impl PeerCall for ViewCall {
 
 impl KeptViews {
     /// Answers the members that take backups from now on.
-    pub fn serve(node: &LocalNode, services: &mut PeerServices) -> Self {
+    pub(crate) fn serve(node: &LocalNode, services: &mut PeerServices) -> Self {
         let views = KeptViews { node: node.clone(), backups: Arc::default() };
         let served = views.clone();
         services.add(move |ViewCall { request }| {

@@ -169,7 +169,7 @@ impl NewestTerms {
         directory: &Directory,
         kind: Kind,
     ) -> Result<Self, String> {
-        let reports = (service.reports)().await.ok_or("the node is stopping")?;
+        let reports = service.member.vitals.ask_members().await.ok_or("the node is stopping")?;
         let mut reported = BTreeMap::new();
         for (node, report) in &reports {
             if let NodeReport::Replicas(replicas) = report {

@@ -2,6 +2,7 @@
 
 mod backup_part;
 mod client;
+mod removal;
 
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ pub use quorate_root::error::Error;
 
 pub use backup_part::EventualBackup;
 pub use client::{ChangeError, EventualClient};
+pub use removal::{RingRemovalCheck, with_ring_memory};
 
 calls!(impl EventualRequest -> EventualResponse);
 

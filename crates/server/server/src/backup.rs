@@ -4,31 +4,24 @@ mod access;
 
 use std::sync::Arc;
 
-use quorate_backup::{BackupService, KeptViews, Manifest, text};
+use quorate_backup::{BackupService, Manifest, text};
+use quorate_duties::peers::PeerServices;
 use quorate_frontend::backups::{Backups, Cut, Order};
+use quorate_members::LocalMember;
 use quorate_node::exports::BACKUP_PARTS;
 use quorate_runtime::handle::Question;
 use quorate_runtime::tasks;
 use tokio::sync::mpsc::channel;
 
-use crate::survey::Surveyor;
 pub(crate) use access::Guard;
 
 /// Begins to take backups. It ends when all handles are dropped.
-pub(crate) fn start(views: KeptViews, surveyor: Surveyor, guard: Arc<Guard>) -> Backups {
-    let vitals = surveyor.vitals.clone();
-    let service = BackupService {
-        views,
-        parts: BACKUP_PARTS,
-        reports: Arc::new(move || {
-            let vitals = vitals.clone();
-            Box::pin(async move { vitals.ask_members().await })
-        }),
-        member_with_newer_users: Arc::new(move || {
-            let surveyor = surveyor.clone();
-            Box::pin(async move { surveyor.member_with_newer_users().await })
-        }),
-    };
+pub(crate) fn start(
+    member: &LocalMember,
+    services: &mut PeerServices,
+    guard: Arc<Guard>,
+) -> Backups {
+    let service = BackupService::start(member, BACKUP_PARTS, services);
     let (backups, mut asked) = Backups::channel();
     tasks::spawn("backups", async move {
         while let Some(question) = asked.recv().await {

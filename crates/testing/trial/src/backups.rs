@@ -13,23 +13,21 @@ mod kafka;
 mod redis;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::ready;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join;
-use quorate_backup::{Appendix, BackupScope, BackupService, KeptViews, text};
+use quorate_backup::{Appendix, BackupScope, BackupService, text};
 use quorate_core::{Mutants, NodeId, RequestId};
-use quorate_duties::event_loops::GetReplicas;
-use quorate_duties::{BoxFuture, LocalNode};
+use quorate_duties::BoxFuture;
 use quorate_engine::AnyEngine;
+use quorate_members::LocalMember;
 use quorate_multiraft::Model;
 use quorate_node::Node;
 use quorate_node::directory::RestoredShard;
 use quorate_node::exports::{BACKUP_PARTS, restore_shard};
-use quorate_node::health::NodeReport;
 use quorate_node::levels::LEVEL;
 use quorate_node::service::NodeResponse;
 use quorate_raft::Membership;
@@ -110,13 +108,16 @@ impl BackupTrial {
         let shared = ledger.clone();
         let mut duties = Duties::new(mutants, move |node, services| {
             quorate_redis_duties::orphans::start(node);
-            let (local, ledger) = (node.clone(), Arc::downgrade(&shared));
-            let service = BackupService {
-                views: KeptViews::serve(node, services),
-                parts: BACKUP_PARTS,
-                reports: Arc::new(move || reports(local.clone(), ledger.upgrade()).boxed()),
-                member_with_newer_users: Arc::new(|| ready(Ok(None)).boxed()),
+            quorate_kafka_keyspace::verdicts::start(node);
+            let member = LocalMember {
+                node: node.clone(),
+                vitals: Default::default(),
+                election_timeout: Duration::from_secs(1),
+                serves_redis: true,
+                removal_checks: &[],
             };
+            member.start_survey(services);
+            let service = BackupService::start(&member, BACKUP_PARTS, services);
             lock(&shared).services.insert(node.me(), service);
         });
         duties.peer_delays = Some(PEER_DELAYS);
@@ -141,24 +142,6 @@ impl BackupTrial {
             }
         }
     }
-}
-
-/// The replicas of the machines that answer within a second.
-async fn reports(
-    node: LocalNode,
-    ledger: Option<SharedLedger>,
-) -> Option<BTreeMap<NodeId, NodeReport>> {
-    let (ledger, mut reports) = (ledger?, BTreeMap::new());
-    let others: Vec<_> = lock(&ledger).services.values().map(|it| it.node().clone()).collect();
-    for other in others {
-        if let Some(Ok(loops)) =
-            node.timeout(Duration::from_secs(1), other.call_loops(GetReplicas)).await
-        {
-            let replicas = loops.into_iter().flat_map(|it| it.replicas).collect();
-            reports.insert(other.me(), NodeReport::Replicas(replicas));
-        }
-    }
-    Some(reports)
 }
 
 async fn back_up(service: BackupService, ledger: SharedLedger, is_healed: bool) -> Option<()> {

@@ -8,8 +8,8 @@ use quorate_core::Mutants;
 
 use super::spans::{Reach, Spans, cover, reach};
 use crate::auth::acl::Acls;
-use crate::auth::kafka::Verifier;
 use crate::auth::redis::RedisUsers;
+use crate::auth::scram::Verifier;
 use crate::auth::{Access, Denial, PasswordHash, Permission, Principal, ROOT, TokenKey, User};
 use crate::request::{KeyRange, RangeEnd};
 
@@ -133,7 +133,7 @@ impl AuthTable {
         self.settings.enabled.as_ref().map(|(key, _)| key)
     }
 
-    /// Kafka's ACLs.
+    /// The grants and denials on named resources.
     pub fn acls(&self) -> &Acls {
         &self.acls
     }
