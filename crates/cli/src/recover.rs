@@ -46,7 +46,7 @@ pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
         let remains = rebuild::inspect(&args.data_dir, &args.with).map_err(CliError::not_done)?;
         let mut lines = describe(&remains);
         let advice = "if the data directory of another member is left, add it with --with DIR";
-        lines.extend(remains.manifest.missing().next().map(|_| advice.into()));
+        lines.extend(remains.summary.manifest.missing().next().map(|_| advice.into()));
         lines.push("nothing was changed; add --yes to make this node a new cluster".into());
         lines
     };
@@ -65,6 +65,7 @@ pub(crate) fn force_new_cluster(data_dir: &Path) -> Result<(), CliError> {
         if !rebuild::is_unfinished(data_dir)
             && let Some(what) = rebuild::inspect(data_dir, &[])
                 .map_err(CliError::not_done)?
+                .summary
                 .manifest
                 .missing()
                 .next()
@@ -110,12 +111,12 @@ fn recover(
 }
 
 fn describe(remains: &Remains) -> Vec<String> {
-    let Remains { me, others, revision, manifest, eventual_keys, uncommitted } = remains;
+    let Remains { me, others, revision, summary, uncommitted } = remains;
     let mut names: Vec<String> = others.iter().map(|it| printable(&it.name).to_string()).collect();
     names.sort();
     let mut lines =
         vec![format!("{} has the etcd keys up to revision {}", printable(&me.name), revision.0)];
-    lines.extend(contents::keyspaces(manifest, *eventual_keys));
+    lines.extend(contents::keyspaces(summary));
     if *uncommitted > 0 {
         lines.push(format!(
             "log entries that are not counted above, and that --yes applies too: {uncommitted}"
@@ -124,6 +125,6 @@ fn describe(remains: &Remains) -> Vec<String> {
     lines.extend(
         (!names.is_empty()).then(|| format!("members that are left out: {}", names.join(", "))),
     );
-    lines.extend(contents::warnings(manifest));
+    lines.extend(contents::warnings(summary));
     lines
 }

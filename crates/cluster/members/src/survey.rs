@@ -102,7 +102,7 @@ struct WireSurvey {
 
 impl LocalMember {
     /// Begins the surveys. They end when the node stops.
-    pub(crate) fn start_survey(&self, services: &mut PeerServices) {
+    pub fn start_survey(&self, services: &mut PeerServices) {
         let local = self.clone();
         services.add(move |_: FetchSurvey| ok(SurveyReply { survey: Some(local.last_survey()) }));
         let local = self.clone();

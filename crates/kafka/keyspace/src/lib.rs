@@ -6,6 +6,7 @@
 //! | [`hosting`] | executes those calls in an event loop |
 //! | `client.rs` | sends them for the Kafka API, and changes topics |
 //! | [`verdicts`] | the duty that finishes transactions |
+//! | `backup.rs` | holds commits, and orders the views of a backup |
 //! | [`brokers`] | the duty that registers a node as a broker |
 //!
 //! What must never live here: Kafka's wire format, or reading a clock, a socket, a file or randomness (`clippy.toml`).
@@ -13,6 +14,7 @@
 //! Open first: `calls.rs`, `client.rs`, `verdicts.rs`.
 
 pub mod acl;
+mod backup;
 pub mod brokers;
 mod calls;
 mod client;
@@ -20,6 +22,7 @@ pub mod hosting;
 mod quota;
 pub mod verdicts;
 
+pub use backup::KafkaBackup;
 pub use calls::{AskCoordinator, AskPartitions, GetLeaders, GetUnfinished, Unfinished};
 pub use client::{Broker, Catalog, KafkaClient, Leader, Shard, Topic, TopicError, TopicId};
 pub use quorate_kafka_groups as groups;

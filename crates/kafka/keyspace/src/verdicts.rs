@@ -11,13 +11,11 @@ use futures_util::{FutureExt, StreamExt, stream};
 use quorate_core::GroupId;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_multiraft::EventLoop;
-use quorate_multiraft::directory::{COORDINATORS, Directory};
+use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
 use tokio::sync::mpsc;
 
-use crate::groups::transactions::{
-    Census, DOUBT_AFTER_MS, Ending, Hold, Participant, Ticket, Verdict,
-};
+use crate::groups::transactions::{Census, DOUBT_AFTER_MS, Ending, Participant, Ticket, Verdict};
 use crate::groups::{Command, Reply, Request};
 use crate::log::{self, Routed};
 use crate::{AskCoordinator, Failure, GetUnfinished, KafkaClient, Unfinished};
@@ -139,24 +137,6 @@ impl KafkaClient {
             Reply::Verdict(verdict) => self.deliver(verdict, &[of]).await,
             _ => Ok(()),
         }
-    }
-
-    /// Makes all coordinators put off commits for a time, or ends that if it is zero. A holder's call replaces its earlier one.
-    ///
-    /// Returns a count that rises with each step of a commit. If two calls give the same, views of the coordinators and then of
-    /// the partitions that were taken between them tear no transaction.
-    ///
-    /// # Errors
-    /// If a coordinator has not confirmed. The others may hold.
-    pub async fn hold_commits(&self, holder: u64, time: Duration) -> Result<u64, Failure> {
-        let hold = Hold { holder, time_ms: time.as_millis().try_into().unwrap_or(u64::MAX) };
-        let ask = |shard| self.ask_coordinator(Request::for_shard(shard, Command::Hold(hold)));
-        let mut sum = 0;
-        for answer in (0..COORDINATORS).map(ask).collect::<Vec<_>>() {
-            let Reply::Count(count) = answer.await? else { return Err(Failure::Overloaded) };
-            sum += count;
-        }
-        Ok(sum)
     }
 
     /// The work of all event loops. It fails if the node has stopped.

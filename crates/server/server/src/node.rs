@@ -369,11 +369,7 @@ async fn run(
     );
     let guard = crate::backup::Guard::new(acl.clone(), client.clone());
     let (of_feeds, redis_guard) = (guard.of_feeds(), guard.clone().serve_administration());
-    let backups = crate::backup::start(
-        crate::backup::views::Views::serve(client.clone(), &mut peer_services),
-        member.clone(),
-        guard,
-    );
+    let backups = crate::backup::start(&member, &mut peer_services, guard);
     peer_requests::serve(cluster, peer_services, enquired);
     let leader = peer_requests::forward_changes(member.clone());
     let removed = maintenance(&config, member, metrics.clone()).run();

@@ -1,0 +1,70 @@
+//! Takes a backup without locks and without a majority, from the newest replicas that can be read.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use quorate_root::backup::Backup;
+
+use crate::session::states_of;
+use crate::{BackupService, BackupSession, ClusterBackup, Manifest, MemberView, text};
+
+pub(crate) enum SalvageReason {
+    Asked,
+    /// This node may only be cut off. So it gives no backup that lacks a shard, which could replace a whole one.
+    NoLeader,
+    /// Some member does not know the cut yet. A backup that lacks a shard gets this warning.
+    Upgrade(&'static str),
+}
+
+impl BackupService {
+    pub(crate) async fn salvage(
+        &self,
+        mut root: Backup,
+        reason: SalvageReason,
+    ) -> Result<ClusterBackup, String> {
+        let session = BackupSession::open(self, &root).await?;
+        let views = session.all_replicas().await;
+        for part in self.parts {
+            part.salvage(self.node(), &mut root).await?;
+        }
+        let views = newest_readable(views).await;
+        let mut manifest = Manifest::salvaged(&root, &states_of(&views));
+        let missing = manifest.missing().next();
+        match (missing, reason) {
+            (Some(what), SalvageReason::NoLeader) => {
+                return Err(format!(
+                    "this node finds no leader, and no replica of {what}; ask another node, or save what is left with --salvage"
+                ));
+            }
+            (Some(_), SalvageReason::Upgrade(warning)) => manifest.notes.push(warning.into()),
+            _ => {}
+        }
+        // Other members have given their newest data, and only this node's copy of the users has admitted the client.
+        if let Some(name) = self.member.member_with_newer_users().await.map_err(text)? {
+            return Err(format!("member {name} has newer users than this node; ask that member"));
+        }
+        Ok(ClusterBackup { root, manifest: Some(manifest), views, _session: Some(session) })
+    }
+}
+
+/// One view of each shard: the one that has applied most, of those that can be read to their end.
+async fn newest_readable(mut views: Vec<MemberView>) -> Vec<MemberView> {
+    views.sort_by_key(|view| Reverse(view.info.recency()));
+    let mut by_group = BTreeMap::new();
+    for view in views {
+        if !by_group.contains_key(&view.info.group) && is_readable(&view).await {
+            by_group.insert(view.info.group, view);
+        }
+    }
+    by_group.into_values().collect()
+}
+
+async fn is_readable(view: &MemberView) -> bool {
+    let mut number = 0;
+    loop {
+        match view.read(number).await {
+            Ok(Some(_)) => number += 1,
+            end => return end.is_ok(),
+        }
+    }
+}
