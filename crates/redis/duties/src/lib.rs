@@ -6,8 +6,12 @@
 
 mod client;
 mod creation;
+mod freeze;
 pub mod key_counts;
+mod member;
 pub mod orphans;
 
 pub use client::{CreateSlots, ListSlotShards, SlotCommand, SlotsClient, SplitSlots};
+pub use freeze::RedisBackup;
+pub use member::{SlotsRemovalCheck, quota};
 pub use quorate_redis_keyspace::ShardStatus;

@@ -11,6 +11,7 @@
 //!
 //! Open first: `prefixes.rs`, `host.rs`, `client.rs`.
 
+mod backup_part;
 mod client;
 mod host;
 mod prefixes;
@@ -22,9 +23,10 @@ pub use quorate_multiraft::GUEST as EVENTUAL;
 pub use quorate_multiraft::directory::Directory;
 pub use quorate_root::error::Error;
 
+pub use backup_part::EventualBackup;
 pub use client::{ChangeError, EventualClient};
 pub use host::EventualHost;
-pub use host::backup::{count_keys, holding_of, restore};
+pub use host::backup::{count_keys, restore};
 pub use host::calls::{AskMachine, AwaitDirectory, Change, GetMachineStats};
 pub use prefixes::{EventualRefusal, PrefixDirectory, check_prefix};
 pub use ring_health::{EVENTUAL_KEYSPACE, Holding, RingGaps, RingHealth, RingMemory, assess_ring};

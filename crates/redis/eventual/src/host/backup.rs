@@ -17,7 +17,7 @@ use quorate_multiraft::directory::Kind;
 use quorate_multiraft::model::Export;
 
 use super::{EventualHost, topology};
-use crate::{EVENTUAL, EventualKeys, Holding};
+use crate::{EVENTUAL, EventualKeys};
 
 const LENGTH_BYTES: usize = 4;
 /// No batch is longer: it ends with the element that fills a chunk.
@@ -154,15 +154,6 @@ pub fn count_keys<'a>(
         Err(error) => vec![Err(error)],
     };
     quorate_eventual::count_keys(states.map(|it| batches(it).flat_map(elements)).collect())
-}
-
-/// What the state of a member of the ring has.
-pub fn holding_of(state: &StateInfo, keys: &EventualKeys) -> Holding {
-    match state.term {
-        0 => Holding::Unknown,
-        _ if state.applied >= keys.version => Holding::Complete,
-        _ => Holding::Incomplete,
-    }
 }
 
 /// The batches of a state. The caller stops at the first error.
