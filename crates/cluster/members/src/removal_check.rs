@@ -12,10 +12,11 @@ use futures_util::future::{join_all, ok};
 use quorate_core::NodeId;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_multiraft::directory::Directory;
-use quorate_multiraft::health::{Health, can_do_without};
+use quorate_multiraft::health::{Health, KeyspaceHealth, can_do_without};
 use quorate_root::error::Error;
 
 use crate::LocalMember;
+use crate::vitals::Reports;
 
 /// Long enough for an election, and less than a client waits for the removal.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
@@ -39,6 +40,15 @@ pub trait RemovalCheck: Debug + Sync {
         _may_lose_keys: bool,
     ) -> Checking<'a> {
         Box::pin(ok(()))
+    }
+
+    /// The health of keys outside of shards, for a survey.
+    fn assess_unsharded(
+        &self,
+        _directory: &Directory,
+        _reports: &Reports,
+    ) -> Option<KeyspaceHealth> {
+        None
     }
 
     /// Sees the result of each survey, because a member that is down later cannot say what it had.

@@ -186,8 +186,11 @@ impl LocalMember {
                 // A lost leader is noticed within two election timeouts, and the election follows.
                 let new = || Assessor::new(3 * self.election_timeout);
                 let (known, now) = ((&*directory, &*root), self.node.uptime());
-                let health =
+                let mut health =
                     assessor.get_or_insert_with(new).assess(known, &nodes, &previous.health, now);
+                for check in self.removal_checks {
+                    health.keyspaces.extend(check.assess_unsharded(&directory, &nodes));
+                }
                 Survey { is_pending: false, is_own: true, health, without_redis }
             };
             let pause =

@@ -3,13 +3,13 @@
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use quorate_command::error::CliError;
 use quorate_command::{print, wait_for};
+use quorate_kafka_catalog::is_topic_name;
 use quorate_kafka_wire::messages::{
     AclCreation, CreateAclsRequest, DeleteAclsFilter, DeleteAclsRequest, DescribeAclsRequest,
 };
 use quorate_kv::auth::acl::{
     self, Acl, CLUSTER_NAME, Effect, Pattern, ResourceType, USER_PREFIX, WILDCARD,
 };
-use quorate_kafka_catalog::is_topic_name;
 use quorate_quoting::printable;
 use quorate_terminal::table::{self, Align};
 

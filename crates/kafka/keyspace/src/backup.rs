@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use futures_util::future::try_join3;
 use futures_util::{FutureExt, TryFutureExt};
-use quorate_kafka_catalog::TopicDirectory;
 use quorate_backup::{
     BackupPart, BackupService, BackupSession, BackupStep, CutPart, LeaseRenewal, Manifest,
     MemberView, directory_of, text,
 };
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_multiraft::backup::StateInfo;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::health::NodeReport;

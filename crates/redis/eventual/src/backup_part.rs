@@ -8,9 +8,9 @@ use quorate_backup::{
 };
 use quorate_core::NodeId;
 use quorate_multiraft::backup::StateInfo;
-use crate::{PrefixDirectory, EventualKeys};
-use quorate_multiraft::directory::{Kind};
-use crate::{Holding, RingGaps};
+use quorate_multiraft::directory::Kind;
+
+use crate::{EventualKeys, Holding, PrefixDirectory, RingGaps};
 
 /// The part of eventual keys in backups.
 #[derive(Debug)]

@@ -1,40 +1,40 @@
-//! The background tasks of a node's eventual keys: they follow the prefixes, pass on that space is used up, and fetch figures.
+//! The duties of a node's eventual keys: they follow the prefixes, pass on that space is used up, and fetch figures.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_access::AuthCache;
-use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::vitals::{KeyspaceSize, Vitals};
-use quorate_node::directory::SLOT_KEYSPACE;
-use quorate_node::error::Error;
-use quorate_redis_eventual::machine::Space;
-use quorate_redis_eventual::{EventualClient, PrefixDirectory};
-use quorate_runtime::tasks;
+use quorate_duties::LocalNode;
+use quorate_eventual::Space;
+use quorate_members::vitals::{KeyspaceSize, Vitals};
+use quorate_multiraft::directory::SLOT_KEYSPACE;
+
+use crate::removal::with_ring_memory;
+use crate::{Error, EventualClient, PrefixDirectory};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// Starts the tasks. They also run without the Redis API, because the node may be a home of keys.
-pub(crate) fn start(
-    node: &NodeClient,
-    users: &Arc<AuthCache>,
-    vitals: &Vitals,
-) -> Arc<EventualClient> {
-    let client = Arc::new(EventualClient::new(node.local()));
-    tasks::spawn("eventual prefixes", follow(client.clone(), users.clone()));
-    tasks::spawn("eventual space", check(node.clone(), client.clone(), vitals.clone()));
+/// Starts the duties. They also run without the Redis API, because the node may be a home of keys.
+pub fn start(node: &LocalNode, users: &Arc<AuthCache>, vitals: &Vitals) -> Arc<EventualClient> {
+    let client = Arc::new(EventualClient::new(node.clone()));
+    node.spawn("eventual prefixes", follow(node.clone(), client.clone(), users.clone()));
+    node.spawn("eventual space", check(node.clone(), client.clone(), vitals.clone()));
     client
 }
 
 /// Ends when the node has stopped.
-async fn follow(client: Arc<EventualClient>, users: Arc<AuthCache>) -> Result<(), Error> {
+async fn follow(
+    node: LocalNode,
+    client: Arc<EventualClient>,
+    users: Arc<AuthCache>,
+) -> Result<(), Error> {
     let mut known = None;
     loop {
         let directory = client.next_directory(known).await?;
         // Eventual keys are served without a lease. The users that admit their clients must not be older than the prefixes.
         let active = directory.eventual().map_or(0, |it| it.active().count() as u64);
         if active > client.active_count() && users.load().await.is_err() {
-            tokio::time::sleep(CHECK_EVERY).await;
+            node.sleep(CHECK_EVERY).await;
             continue;
         }
         known = Some(directory.version);
@@ -43,7 +43,7 @@ async fn follow(client: Arc<EventualClient>, users: Arc<AuthCache>) -> Result<()
 }
 
 /// Each node goes by its own disk and quota: an alarm would need a majority. Ends when the node has stopped.
-async fn check(node: NodeClient, client: Arc<EventualClient>, vitals: Vitals) -> Result<(), Error> {
+async fn check(node: LocalNode, client: Arc<EventualClient>, vitals: Vitals) -> Result<(), Error> {
     client.await_directory(|it| it.eventual().is_some()).await;
     loop {
         let is_exceeded =
@@ -60,11 +60,9 @@ async fn check(node: NodeClient, client: Arc<EventualClient>, vitals: Vitals) ->
         if let Some(keys) = directory.eventual() {
             vitals.eventual_prefixes.send_replace(keys.active().cloned().collect());
             let is_complete = stats.as_ref().is_some_and(|it| it.is_complete);
-            quorate_redis_eventual::with_ring_memory(&node, |memory| {
-                memory.note_ring(keys, is_complete)
-            });
+            with_ring_memory(&node, |memory| memory.note_ring(keys, is_complete));
         }
         vitals.eventual.send_replace(stats);
-        tokio::time::sleep(CHECK_EVERY).await;
+        node.sleep(CHECK_EVERY).await;
     }
 }

@@ -5,6 +5,7 @@
 //! | [`PrefixDirectory`] | declares prefixes in root's directory, and keeps the ring current |
 //! | [`EventualHost`] | runs the machine on the node's log, envelopes and timers |
 //! | [`EventualClient`] | calls the machine, and knows the prefixes |
+//! | [`start`] | starts the duties that follow the prefixes and the free space |
 //! | [`RingHealth`] | says which members lack keys, and whether a member may be removed |
 //!
 //! What must never live here: RESP, how values merge, or reading a clock, a socket, a file or randomness.
@@ -13,8 +14,10 @@
 
 mod backup_part;
 mod client;
+mod duties;
 mod host;
 mod prefixes;
+mod removal;
 mod ring_health;
 
 pub use quorate_catalog::eventual::{EventualKeys, EventualPrefix, PrefixState};
@@ -25,8 +28,10 @@ pub use quorate_root::error::Error;
 
 pub use backup_part::EventualBackup;
 pub use client::{ChangeError, EventualClient};
+pub use duties::start;
 pub use host::EventualHost;
 pub use host::backup::{count_keys, restore};
 pub use host::calls::{AskMachine, AwaitDirectory, Change, GetMachineStats};
 pub use prefixes::{EventualRefusal, PrefixDirectory, check_prefix};
-pub use ring_health::{EVENTUAL_KEYSPACE, Holding, RingGaps, RingHealth, RingMemory, assess_ring};
+pub use removal::RingRemovalCheck;
+pub use ring_health::{EVENTUAL_KEYSPACE, Holding, RingGaps, RingHealth, RingMemory};

@@ -6,10 +6,13 @@ use quorate_core::NodeId;
 use quorate_duties::LocalNode;
 use quorate_members::LocalMember;
 use quorate_members::removal_check::{Checking, RemovalCheck};
+use quorate_members::vitals::Reports;
 use quorate_multiraft::directory::Directory;
-use quorate_multiraft::health::{Health};
-use crate::{RingHealth, PrefixDirectory, RingMemory};
+use quorate_multiraft::health::{Health, KeyspaceHealth};
 use quorate_root::error::Error;
+
+use crate::ring_health::assess_ring;
+use crate::{PrefixDirectory, RingHealth, RingMemory};
 
 /// Refuses to remove a member that may have the last copy of an eventual key.
 #[derive(Debug)]
@@ -38,6 +41,10 @@ impl RemovalCheck for RingRemovalCheck {
         })
     }
 
+    fn assess_unsharded(&self, directory: &Directory, reports: &Reports) -> Option<KeyspaceHealth> {
+        assess_ring(directory, reports)
+    }
+
     fn note_health(&self, node: &LocalNode, directory: &Directory, health: &Health) {
         if let Some(keys) = directory.eventual() {
             with_ring_memory(node, |memory| memory.note_health(keys, health));
@@ -46,6 +53,6 @@ impl RemovalCheck for RingRemovalCheck {
 }
 
 /// Reads or changes what a node has seen of the ring since its start.
-pub fn with_ring_memory<T>(node: &LocalNode, act: impl FnOnce(&mut RingMemory) -> T) -> T {
+pub(crate) fn with_ring_memory<T>(node: &LocalNode, act: impl FnOnce(&mut RingMemory) -> T) -> T {
     act(&mut node.state::<Mutex<RingMemory>>().lock().unwrap_or_else(PoisonError::into_inner))
 }

@@ -170,7 +170,7 @@ impl RingHealth for EventualKeys {
 }
 
 /// The health of the ring, which follows that of the shards in a [`Health`]. None while no prefix is active.
-pub fn assess_ring(
+pub(crate) fn assess_ring(
     directory: &Directory,
     nodes: &BTreeMap<NodeId, NodeReport>,
 ) -> Option<KeyspaceHealth> {

@@ -18,7 +18,7 @@ pub use quorate_multiraft::backup::{
 use quorate_multiraft::directory::{Kind, RestoredShard};
 use quorate_multiraft::{Host, ROOT};
 use quorate_redis_duties::RedisBackup;
-use quorate_redis_eventual::{PrefixDirectory, EventualBackup};
+use quorate_redis_eventual::{EventualBackup, PrefixDirectory};
 use quorate_redis_keyspace::SlotState;
 use quorate_root::Answer;
 use quorate_root::error::Error;

@@ -37,7 +37,6 @@ mod discovery;
 mod disk_reserve;
 mod engines;
 mod event_loops;
-mod eventual;
 mod founders;
 mod kafka;
 mod memory_size;

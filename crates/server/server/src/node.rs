@@ -343,7 +343,7 @@ async fn run(
     let (me, auth) =
         (node_identity.node(), AuthCache::new(client.local(), config.election_timeout));
     let caches_users = !ports.redis.is_empty() || !ports.kafka.is_empty();
-    let eventual = crate::eventual::start(&client, &auth, &vitals);
+    let eventual = quorate_redis_eventual::start(&client.local(), &auth, &vitals);
     let admits_alone = cluster_store::admits_alone(eventual.clone());
     let barrier = UsersBarrier::start(auth.clone(), &mut peer_services, caches_users, admits_alone);
     tasks::spawn("peer admission", self::callers(&config, &node_identity, &client).serve(called));

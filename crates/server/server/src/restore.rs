@@ -25,13 +25,13 @@ use quorate_node::DEFAULT_GROUP;
 use quorate_node::backup::Backup;
 use quorate_node::directory::{Directory, Kind, RestoredShard, ShardEntry};
 use quorate_node::event_loops::{EVENT_LOOPS_MAX, EventLoop};
-use quorate_redis_eventual as eventual;
 use quorate_node::exports::{ChunkStream, restore_partition, restore_shard, restored_members};
 use quorate_node::ranges::KeyMap;
 use quorate_node::restore::{
     Restore, RestoreError as FoundingError, found_cluster, raise_revision, set_directory,
 };
-use quorate_redis_eventual::{PrefixDirectory, EventualBackup};
+use quorate_redis_eventual as eventual;
+use quorate_redis_eventual::{EventualBackup, PrefixDirectory};
 use quorate_storage::data_dir::{DataDir, DataDirError, Identity, Origin, Restoring};
 use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_kafka_catalog::TopicDirectory;
 use quorate_backup::{Appendix, text};
 use quorate_core::Mutants;
 use quorate_duties::LocalNode;
+use quorate_kafka_catalog::TopicDirectory;
 use quorate_kafka_keyspace::groups::transactions::{
     End, Enlist, Init, Participant, Stage, State, Ticket,
 };
