@@ -18,13 +18,12 @@ pub use quorate_multiraft::backup::{
 use quorate_multiraft::directory::{Kind, RestoredShard};
 use quorate_multiraft::{Host, ROOT};
 use quorate_redis_duties::RedisBackup;
-use quorate_redis_eventual::{EventualBackup, PrefixDirectory};
+use quorate_redis_eventual::{EventualBackup, PrefixDirectory, count_keys};
 use quorate_redis_keyspace::SlotState;
 use quorate_root::Answer;
 use quorate_root::error::Error;
 
 use crate::Node;
-use crate::eventual::count_keys;
 use crate::node::Models;
 
 /// The keyspaces that take steps in a backup. Kafka's preparation may be slow, so the Redis shards are probed after it.
