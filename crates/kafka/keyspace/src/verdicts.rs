@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::{FutureExt, StreamExt, stream};
 use quorate_core::GroupId;
 use quorate_duties::{BoxFuture, LocalNode};
-use quorate_kafka_catalog::{COORDINATORS, TopicDirectory};
+use quorate_kafka_catalog::{ TopicDirectory};
 use quorate_multiraft::EventLoop;
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
