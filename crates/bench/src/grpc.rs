@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
-use quorate_api_etcd::ResponseDecoder;
 use quorate_client::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, TxnResponse};
+use quorate_http::ResponseDecoder;
 use tonic::Code;
 
 use crate::connection::{Answer, Call, REPLY_BYTES_MAX, Request};

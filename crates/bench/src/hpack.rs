@@ -1,6 +1,6 @@
 //! The headers of gRPC calls in HPACK (RFC 7541), as far as the generator needs them: it writes its own, and reads the status.
 
-use quorate_api_etcd::ResponseDecoder;
+use quorate_http::ResponseDecoder;
 
 /// The size of the dynamic table that each side begins with.
 pub(crate) const TABLE_BYTES: u32 = 4096;

@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
-use quorate_api_etcd::{
-    FaceConfig, MESSAGE_OVERHEAD_BYTES, METRICS_CONNECTIONS_MAX, PASSWORD_BYTES_MAX,
-};
+use quorate_api_etcd::{FaceConfig, MESSAGE_OVERHEAD_BYTES, PASSWORD_BYTES_MAX};
 use quorate_core::NodeId;
 use quorate_frontend::node_client::LONG_WRITE_TRIES;
+use quorate_http::{HttpConfig, METRICS_CONNECTIONS_MAX};
 use quorate_kv::request::{KEY_BYTES_MAX, LEASE_TTL_SECONDS_MAX, NAME_BYTES_MAX, TXN_DEPTH_MAX};
 use quorate_kv::store::{Allowance, GUARD_BYTES_MAX, UNGUARDED_KEYS_MAX};
 use quorate_kv::watch::WATCHES_PER_STREAM_MAX;
@@ -79,7 +78,7 @@ fn requests() -> Vec<Row> {
 }
 
 fn node() -> Vec<Row> {
-    let face = FaceConfig::new(0, NodeId(1));
+    let (face, http) = (FaceConfig::new(0, NodeId(1)), HttpConfig::default());
     let raft = raft::Config::new(NodeId(1), Vec::new());
     let files = 1 << 16;
     let reserve = files - open_files::for_clients(files, 0);
@@ -89,9 +88,9 @@ fn node() -> Vec<Row> {
         "connections of each port for metrics", METRICS_CONNECTIONS_MAX, "", "the connection is closed";
         "the time for the head of an HTTP/1.1 request, or the preface of HTTP/2", "30 s", "", "the connection is closed";
         "the headers of an HTTP/2 request", "16 MiB, of which 16 KiB may come from HPACK's tables", "", "the connection is closed";
-        "calls under way on one connection", grouped(face.calls_per_connection_max.into()), "`--max-concurrent-streams`",
+        "calls under way on one connection", grouped(http.calls_per_connection_max.into()), "`--max-concurrent-streams`",
             "the client waits, as HTTP/2 has it";
-        "requests that have begun to arrive, together", bytes(face.unfinished_bytes_max), "",
+        "requests that have begun to arrive, together", bytes(http.unfinished_bytes_max), "",
             "`etcdserver: too many requests`";
         "writes and linearizable reads under way", number(raft.requests_max), "", "`etcdserver: too many requests`";
         "writes under way, together", bytes(raft.proposal_bytes_max), "", "`etcdserver: too many requests`";

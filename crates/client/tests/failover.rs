@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quorate_api_etcd::{Face, FaceConfig};
+use quorate_api_etcd::{FaceConfig, router_without_server};
 use quorate_client::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
@@ -162,8 +162,8 @@ impl Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string().parse().unwrap();
         let (handle, mut questions) = Handle::channel();
-        let face = Face::new(FaceConfig::new(1, OWN), handle.clone(), handle, Arc::default());
-        tokio::spawn(quorate_api_etcd::serve(listener, Arc::new(face), std::future::pending()));
+        let router = router_without_server(FaceConfig::new(1, OWN), Default::default(), handle);
+        tokio::spawn(router.serve(listener, std::future::pending()));
         let node = self.clone();
         tokio::spawn(async move {
             while let Some(question) = questions.recv().await {

@@ -16,10 +16,13 @@ const FILES: [&str; 6] = [
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
-    let descriptors = protox::compile(FILES, ["proto"])?;
+    println!("cargo:rerun-if-changed=linked/shards.proto");
+    let mut descriptors = protox::compile(FILES, ["proto", "linked"])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     // The JSON gateway reads there what each message is like.
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
+    // `quorate-admin-proto` has the code for these messages.
+    descriptors.file.retain(|file| file.name() != "shards.proto");
     tonic_prost_build::configure()
         // `quorate-api-etcd` dispatches on the method's path itself.
         .build_server(false)

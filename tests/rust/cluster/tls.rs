@@ -179,7 +179,7 @@ fn a_cluster_serves_those_with_a_good_certificate_and_takes_new_ones_without_a_r
         ["--client-cert-auth", "--peer-client-cert-auth=true", "--peer-cert-allowed-cn=node"],
     ];
     let mut flags = flags.concat();
-    flags.push("--log-level=info,quorate_api_etcd=debug");
+    flags.push("--log-level=info,quorate_http=debug");
     let nodes = Nodes::start(dir, 3, ("https", "https"), &flags);
     let with = |words: &[&'static str], credentials: &[&'static str]| [words, credentials].concat();
 

@@ -1,18 +1,19 @@
 //! The commands of operators: their names, access rules and audit subjects. `shards.proto` defines the messages.
 //!
-//! The API that owns the port serves every command of [`Command::ALL`], so a new command needs no change there.
+//! The gRPC service of the port serves every command of [`Command::ALL`], so a new command needs no change there.
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_etcd_proto::shards::{self as wire, configure_request::Change};
-pub use quorate_feed::FeedError;
+use quorate_admin_proto::shards::{self as wire, configure_request::Change};
+use quorate_duties::BoxFuture;
 use quorate_frontend::access::{OpenTo, RedisNeed};
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::vitals::Vitals;
+use quorate_multiraft::directory::SLOT_KEYSPACE;
 use quorate_root::error::Error as NodeError;
 
 use crate::audit::{member, part};
-use crate::{feeds, health, recovery, shards, topology, version};
+use crate::endpoints::Endpoints;
+use crate::{health, recovery, shards, topology, version};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,9 +50,9 @@ pub enum Command {
     FeedList,
     /// Deletes a change feed.
     FeedDelete,
-    /// Lists the shards of the Kafka API.
+    /// Lists the partitions of topics, and their coordinators.
     PartitionList,
-    /// Removes a member that may have the last copy of eventual keys.
+    /// Removes a member that may have the last copy of keys that are in no shard.
     MemberGiveUp,
     /// Reads the node's version.
     Version,
@@ -66,10 +67,34 @@ pub enum CommandError {
     /// The node returned an error.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// A command on a change feed has failed.
-    #[error(transparent)]
-    Feed(#[from] FeedError),
+    /// The request is wrong. Nothing has happened.
+    #[error("{0}")]
+    Invalid(String),
+    /// The cluster's state does not permit the command. Nothing has happened.
+    #[error("{0}")]
+    Refused(String),
+    /// The user lacks a permission.
+    #[error("{0}")]
+    Denied(String),
 }
+
+/// One request of a user that has met [`Command::open_to`].
+#[derive(Debug)]
+pub struct CommandCall<'a> {
+    /// The command.
+    pub command: Command,
+    /// The encoded request.
+    pub message: Bytes,
+    /// The node's health and keyspaces.
+    pub endpoints: &'a Endpoints,
+    /// Calls the node as the request's user.
+    pub node: &'a NodeClient,
+    /// The Redis user that has met [`Command::redis_need`].
+    pub redis_user: Option<&'a str>,
+}
+
+/// A command in flight. Its result is the encoded response.
+pub type Executing<'a> = BoxFuture<'a, Result<Vec<u8>, CommandError>>;
 
 impl Command {
     /// The protobuf service that declares the commands.
@@ -174,7 +199,9 @@ impl Command {
     pub fn redis_need(self, node: &NodeClient, message: &Bytes) -> Option<RedisNeed> {
         match self {
             Command::FeedCreate => {
-                Some(RedisNeed::Prefix(feeds::redis_prefix(message.clone())?, node.user().cloned()))
+                let feed = wire::CreateFeedRequest::decode(message.clone()).ok()?;
+                (feed.keyspace == SLOT_KEYSPACE)
+                    .then(|| RedisNeed::Prefix(feed.prefix, node.user().cloned()))
             }
             Command::FeedDelete => None,
             _ => Some(RedisNeed::Administration),
@@ -238,56 +265,40 @@ impl Command {
             }
         })
     }
-
-    /// Executes a request as the user of `node`, and returns the encoded response. The caller must have checked
-    /// [`Command::open_to`]. `leader` passes changes of members on to root's leader. `redis_user` has met
-    /// [`Command::redis_need`].
-    ///
-    /// # Errors
-    /// See [`CommandError`].
-    pub async fn execute(
-        self,
-        (node, redis_user): (&NodeClient, Option<&str>),
-        leader: &NodeClient,
-        vitals: &Vitals,
-        message: Bytes,
-    ) -> Result<Vec<u8>, CommandError> {
-        match self {
-            Command::ShardList => run(message, |it| shards::shard_list(node, it)).await,
-            Command::KeyspaceCreate => run(message, |it| shards::keyspace_create(node, it)).await,
-            Command::ShardSplit => run(message, |it| shards::shard_split(node, it)).await,
-            Command::ReplicaMove => run(message, |it| shards::replica_move(node, it)).await,
-            Command::Placement => run(message, |it| shards::placement(node, it)).await,
-            Command::PlacementChange => run(message, |it| shards::placement_change(node, it)).await,
-            Command::RangeList => run(message, |it| shards::range_list(node, vitals, it)).await,
-            Command::RangeSplit => run(message, |it| shards::range_split(node, it)).await,
-            Command::Topology => run(message, |it| topology::topology(node, it)).await,
-            Command::ReplicasSet => run(message, |it| topology::set_replicas(node, it)).await,
-            Command::DataNodeAdd => run(message, |it| topology::add_data_node(leader, it)).await,
-            Command::Health => run(message, |it| health::health(node, vitals, it)).await,
-            Command::ShardRecover => run(message, |it| recovery::recover(node, vitals, it)).await,
-            Command::FeedCreate => run(message, |it| feeds::create(node, redis_user, it)).await,
-            Command::FeedList => run(message, |it| feeds::list(node, it)).await,
-            Command::FeedDelete => run(message, |it| feeds::delete(node, it)).await,
-            Command::PartitionList => run(message, |it| shards::partition_list(node, it)).await,
-            Command::MemberGiveUp => run(message, |it| topology::give_up_member(leader, it)).await,
-            Command::Version => run(message, |it| version::version(vitals.version, it)).await,
-        }
-    }
 }
 
-/// Decodes the request, runs its handler, and encodes the response.
-async fn run<Q, A, E, F>(
-    message: Bytes,
-    handler: impl FnOnce(Q) -> F,
-) -> Result<Vec<u8>, CommandError>
-where
-    Q: Message + Default,
-    A: Message,
-    E: Into<CommandError>,
-    F: Future<Output = Result<A, E>>,
-{
-    Ok(handler(Q::decode(message)?).await.map_err(E::into)?.encode_to_vec())
+impl CommandCall<'_> {
+    /// Executes the command. `leader` passes changes of members on to root's leader.
+    pub fn execute<'a>(&'a self, leader: &'a NodeClient) -> Executing<'a> {
+        let CommandCall { endpoints, node, .. } = *self;
+        match self.command {
+            Command::ReplicaMove => self.run(|it| shards::replica_move(node, it)),
+            Command::Placement => self.run(|it| shards::placement(node, it)),
+            Command::PlacementChange => self.run(|it| shards::placement_change(node, it)),
+            Command::Topology => self.run(|it| topology::topology(endpoints, node, it)),
+            Command::ReplicasSet => self.run(|it| topology::set_replicas(node, it)),
+            Command::DataNodeAdd => self.run(|it| topology::add_data_node(leader, it)),
+            Command::Health => self.run(|it| health::health(endpoints, node, it)),
+            Command::ShardRecover => self.run(|it| recovery::recover(endpoints, node, it)),
+            Command::MemberGiveUp => self.run(|it| topology::give_up_member(leader, it)),
+            Command::Version => self.run(|it| version::version(endpoints.vitals.version, it)),
+            _ => endpoints.keyspaces.iter().find_map(|it| it.execute(self)).unwrap_or_else(|| {
+                Box::pin(async { Err(NodeError::Unsupported("this command's keyspace").into()) })
+            }),
+        }
+    }
+
+    /// Decodes the request, runs its handler, and encodes the response.
+    pub fn run<'a, Q, A, E, F>(&self, handler: impl FnOnce(Q) -> F) -> Executing<'a>
+    where
+        Q: Message + Default,
+        A: Message,
+        E: Into<CommandError>,
+        F: Future<Output = Result<A, E>> + Send + 'a,
+    {
+        let handling = Q::decode(self.message.clone()).map(handler);
+        Box::pin(async move { Ok(handling?.await.map_err(E::into)?.encode_to_vec()) })
+    }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `files` | serves the page, whose files are in `page/` |
+//! | `calls` | answers the calls of the page, and identifies their users |
 //! | `report` | says what this node knows about the cluster |
 //! | `history` | keeps this node's rates and latencies of the last day |
 //! | `events` | keeps the last changes that this node has seen |
@@ -10,6 +11,7 @@
 //! No call here asks another node, so each is answered without a majority. The page asks every member, and combines the answers.
 //! Each client API shows its own data as a [`DataView`], with its own permission checks.
 
+mod calls;
 mod events;
 pub(crate) mod files;
 mod history;
@@ -22,7 +24,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::Principal;
 use quorate_root::error::Error;
 use quorate_runtime::tasks;
@@ -31,11 +32,12 @@ use serde_json::Value;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::endpoints::Endpoints;
+pub use calls::ConsoleLogin;
 use events::{Look, Observer};
 use history::History;
 
 /// The beginning of the paths of the console's calls.
-pub const PREFIX: &str = "/console/api/";
+const PREFIX: &str = "/console/api/";
 /// How many items a page of a list has.
 pub const PAGE_ITEMS: usize = 50;
 /// How often the node's state is compared with the previous one. A state that lasts less long may give no event.
@@ -52,6 +54,12 @@ pub trait DataView: Debug + Send + Sync {
     /// Whether its calls fail while the node has no leader.
     fn needs_leader(&self) -> bool {
         true
+    }
+
+    /// Whether every node has this view, and shows the same data in the JSON gateway. A report does not list such a view, and a
+    /// check for DNS rebinding would protect nothing.
+    fn is_built_in(&self) -> bool {
+        false
     }
 
     /// Whether the page of another member may make this call. Such a call must reveal no key and no value.
@@ -90,12 +98,16 @@ pub enum Refusal {
     /// The data cannot be read now.
     #[error("{0}")]
     Unavailable(String),
+    /// The API has its own code and text for the error.
+    #[error(transparent)]
+    Status(#[from] tonic::Status),
 }
 
 /// The console of one node.
 #[derive(Debug)]
 pub struct Console {
     endpoints: Arc<Endpoints>,
+    login: Arc<dyn ConsoleLogin>,
     views: Vec<Arc<dyn DataView>>,
     started: Instant,
     /// Tells this run of the node from earlier ones.
@@ -106,13 +118,18 @@ pub struct Console {
 
 impl Console {
     /// Begins to record the history and the events. That ends when the node stops.
-    pub fn start(endpoints: Arc<Endpoints>, views: Vec<Arc<dyn DataView>>) -> Arc<Self> {
+    pub fn start(
+        endpoints: Arc<Endpoints>,
+        login: Arc<dyn ConsoleLogin>,
+        views: Vec<Arc<dyn DataView>>,
+    ) -> Arc<Self> {
         let started = Instant::now();
         let console = Arc::new(Console {
             history: Mutex::new(History::new(started, history::read(&endpoints))),
             observer: Mutex::new(Observer::new(endpoints.member, started)),
             run: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros(),
             endpoints,
+            login,
             views,
             started,
         });
@@ -124,24 +141,6 @@ impl Console {
             }
         });
         console
-    }
-
-    /// The view with this name, if the node serves its API.
-    pub fn view(&self, name: &str) -> Option<&dyn DataView> {
-        self.views.iter().find(|view| view.name() == name).map(Arc::as_ref)
-    }
-
-    /// What this node knows about the cluster, with the events after the one with this number, as the user of `node` may see it.
-    ///
-    /// # Errors
-    /// See [`NodeClient`].
-    pub async fn report(&self, node: &NodeClient, events_after: u64) -> Result<Value, Error> {
-        report::of(self, node, events_after).await
-    }
-
-    /// The rates and latencies of the last so many seconds, or of as many as are kept.
-    pub fn history(&self, seconds: u64) -> Value {
-        lock(&self.history).to_json(Duration::from_secs(seconds), Instant::now())
     }
 
     async fn record_history(&self) {

@@ -6,7 +6,7 @@
 //! | `/health` | whether no alarm is raised and a linearizable read succeeds, in JSON; `?serializable=true` asks this replica alone, `?exclude=NOSPACE` ignores an alarm |
 //! | `/livez` | whether this replica answers at all |
 //! | `/readyz` | whether the cluster answers through this replica, and the node has regained its votes since its start |
-//! | `/readyz/eventual_keys` | whether the node serves eventual keys, also without a majority; `?prefix=cart:` asks for one prefix |
+//! | `/readyz/NAME` | one of those checks, or [a keyspace's own](crate::keyspace::KeyspaceProbe) |
 //! | `/version` | the version of etcd whose behaviour the node has |
 //! | `/metrics` | counters and gauges, in Prometheus' text, or OpenMetrics if that is accepted |
 //!
@@ -16,23 +16,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header};
 use quorate_core::NodeId;
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::plain_http::{TEXT, text};
+use quorate_frontend::plain_http::{HttpApi, TEXT, text};
 use quorate_frontend::vitals::Vitals;
 use quorate_frontend::watch_server::WatchServer;
+use quorate_http::{HttpPort, HttpRoute, ResponseBody, RouteRequest, RouteResponse};
 use quorate_root::error::Error;
 use quorate_runtime::Metrics as RuntimeMetrics;
 use quorate_tls::LogThrottle;
 
-use crate::console::files;
+use crate::console::{DataView, files};
+use crate::keyspace::KeyspaceAdmin;
+use crate::metrics::grpc::GrpcMetrics;
 use crate::metrics::{self, ApiMetrics, Counters};
 use crate::probes::{self, Check, health, probe};
 
 pub(crate) const JSON: &str = "application/json";
 const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const LEADER_CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// The endpoints of one node, with the state that they report.
 #[derive(Clone, Debug)]
@@ -47,9 +52,15 @@ pub struct Endpoints {
     pub runtime: Arc<RuntimeMetrics>,
     /// The node's watches.
     pub watch_server: Arc<WatchServer>,
-    /// The counters of proposals, connections and health checks.
+    /// The counters of proposals and health checks.
     pub counters: Arc<Counters>,
-    /// The metrics that client APIs add.
+    /// The HTTP port that serves the endpoints.
+    pub port: Arc<HttpPort>,
+    /// All keyspaces, in the order of their metrics.
+    pub keyspaces: Vec<Arc<dyn KeyspaceAdmin>>,
+    /// The counters of the port's gRPC calls.
+    pub grpc_metrics: Arc<GrpcMetrics>,
+    /// The metrics of all client APIs, those of gRPC included.
     pub api_metrics: Vec<Arc<dyn ApiMetrics>>,
     /// How long a health check waits for a read.
     pub health_timeout: Duration,
@@ -59,6 +70,30 @@ pub struct Endpoints {
     pub error_text: fn(Error) -> String,
     /// Limits the log lines about failed health checks.
     pub log_throttle: Arc<LogThrottle>,
+}
+
+/// The parts that a node's optional APIs add to its HTTP port.
+#[derive(Debug, Default)]
+pub struct Mounts {
+    /// The APIs that speak HTTP.
+    pub apis: Vec<Arc<dyn HttpApi>>,
+    /// The APIs' metrics, in the order of `/metrics`.
+    pub metrics: Vec<Arc<dyn ApiMetrics>>,
+    /// The APIs' views in the console.
+    pub views: Vec<Arc<dyn DataView>>,
+}
+
+impl HttpRoute for Endpoints {
+    fn takes(&self, _: &Parts) -> bool {
+        true
+    }
+
+    fn handle(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {
+        Box::pin(async move {
+            let RouteRequest { head, .. } = &request;
+            self.respond(&head.method, &head.uri, &head.headers).await.map(ResponseBody::plain)
+        })
+    }
 }
 
 impl Endpoints {
@@ -75,11 +110,14 @@ impl Endpoints {
             Some((endpoint, check)) => (endpoint, Some(check)),
             None => (&path[1.min(path.len())..], None),
         };
+        let of_keyspace = self
+            .keyspaces
+            .iter()
+            .find_map(|it| it.probe().filter(|it| Some(it.name) == check))
+            .map(Check::Keyspace);
         let checks = match (endpoint, check) {
             ("livez", _) => Check::LIVE,
-            ("readyz", Some(name)) if Check::ON_REQUEST.iter().any(|it| it.name() == name) => {
-                Check::ON_REQUEST
-            }
+            ("readyz", _) if of_keyspace.is_some() => of_keyspace.as_slice(),
             ("readyz", _) => Check::READY,
             ("health" | "version" | "metrics", None) => &[],
             _ if files::file(path).is_some() => &[],
@@ -108,6 +146,13 @@ impl Endpoints {
     /// Whether this replica can be read, as `/livez` checks.
     pub async fn is_live(&self) -> bool {
         probes::read(self, true).await.is_ok()
+    }
+
+    /// Ends when the node has no leader, or has stopped.
+    pub async fn leaderless(&self) {
+        while self.node.status().await.is_ok_and(|status| status.leader.is_some()) {
+            tokio::time::sleep(LEADER_CHECK_EVERY).await;
+        }
     }
 
     /// The version of etcd without its patch: `3.7`.

@@ -2,29 +2,32 @@
 //!
 //! | module | what it does | what a client API passes in |
 //! |---|---|---|
-//! | [`endpoints`] | answers plain HTTP: the console's files, probes and `/metrics` | requests that are not its own |
+//! | [`keyspace`] | adds the commands, metrics and probes of each keyspace | a [`KeyspaceAdmin`](keyspace::KeyspaceAdmin) |
+//! | [`endpoints`] | answers plain HTTP: the console's files, probes and `/metrics` | its [`Mounts`](endpoints::Mounts) |
 //! | [`console`] | answers the calls of the console, and keeps its history and events | a [`DataView`](console::DataView) |
 //! | [`command`] | executes the commands of operators, such as a split of a shard | the encoded request, and its user |
 //! | [`metrics`] | counts, and encodes for Prometheus | an [`ApiMetrics`](metrics::ApiMetrics) |
 //! | [`audit`] | writes the audit log | the method, user, subject and outcome of a change |
 //! | [`spans`] | follows sampled requests through the event loops, and exports all spans | the span of each sampled request |
 //!
-//! What must never live here: a dependency on a client API, the name of one of its methods, or a listener. The etcd API owns
-//! the HTTP port, and identifies users. Probes and metrics keep etcd's formats, so that tools for etcd work.
+//! What must never live here: a dependency on a keyspace or a client API, the name of an API's method, or a listener.
+//! The etcd API identifies users. Probes and metrics keep etcd's formats, so that tools for etcd work.
 //!
-//! Open first: `endpoints.rs`, `command.rs`, `metrics.rs`.
+//! Open first: `keyspace.rs`, `endpoints.rs`, `command.rs`.
 
 pub mod audit;
 pub mod command;
 pub mod console;
 pub mod endpoints;
-mod feeds;
 mod health;
+pub mod keyspace;
 pub mod metrics;
+pub mod private_names;
 mod probes;
 mod recovery;
 mod shards;
 pub mod spans;
-mod topic_names;
 pub mod topology;
 mod version;
+
+pub use quorate_admin_proto::shards as wire;

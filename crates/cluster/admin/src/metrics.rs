@@ -5,8 +5,6 @@
 //! begin with `quorate_`.
 
 pub mod encode;
-mod eventual;
-mod feeds;
 pub mod grpc;
 mod health;
 mod peers;
@@ -14,10 +12,8 @@ pub mod probes;
 mod process;
 pub mod requests;
 mod scrape;
-mod shards;
 mod spans;
 mod storage;
-pub mod transactions;
 mod vitals;
 
 use std::borrow::Cow;
@@ -26,9 +22,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
-use quorate_etcd_keyspace::client::RangesClient;
 use quorate_frontend::request_stats::BUCKETS;
-use quorate_redis_duties::SlotsClient;
 use quorate_root::error::Error;
 use quorate_runtime::metrics::Durations;
 
@@ -84,7 +78,6 @@ pub struct Counters {
     proposals_failed: AtomicU64,
     health_checks_passed: AtomicU64,
     health_checks_failed: AtomicU64,
-    connections: AtomicI64,
 }
 
 /// A command in flight.
@@ -98,11 +91,6 @@ impl Counters {
     pub fn proposal(&self) -> Proposal<'_> {
         self.proposals_pending.fetch_add(1, Relaxed);
         Proposal { counters: self }
-    }
-
-    /// Counts a connection that was opened (1) or closed (-1).
-    pub fn count_connection(&self, change: i64) {
-        self.connections.fetch_add(change, Relaxed);
     }
 
     pub(crate) fn count_health_check(&self, passed: bool) {
@@ -129,37 +117,29 @@ impl Drop for Proposal<'_> {
 pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error> {
     let Endpoints { node, member, vitals, .. } = endpoints;
     let status = node.status().await?;
-    // There are no shards before the first feature level.
-    let shards = match status.level.0 {
-        0 => Vec::new(),
-        _ => SlotsClient(node).shards().await.unwrap_or_default(),
-    };
-    let ranges = match status.level >= quorate_root::levels::RANGES {
-        true => crate::health::ranges(node, vitals).await.unwrap_or_default(),
-        false => Vec::new(),
-    };
-    let contention = match status.level >= quorate_root::levels::RANGES {
-        true => RangesClient(node).contention().await.ok(),
-        false => None,
-    };
+    let mut shards = Vec::new();
+    for keyspace in &endpoints.keyspaces {
+        if let Some(collecting) = keyspace.shard_metrics(endpoints, status.level) {
+            shards.push(collecting.await);
+        }
+    }
     let critical_zones = match status.level >= quorate_root::levels::KEYSPACES {
         true => node.topology().await.map_or(0, |topology| topology.risks.len()),
         false => 0,
     };
     // A scraper has no user.
     let mut health = vitals.survey.borrow().health.clone();
-    crate::topic_names::hide(node, &mut health.keyspaces, |it| &mut it.name).await;
+    crate::private_names::hide(endpoints, node, &mut health.keyspaces, |it| &mut it.name).await;
     let members = node.members(false).await.map(|it| it.members).unwrap_or_default();
     let members = members.iter().map(|member| member.node).collect();
     let peers = peers::PeerMetrics { me: *member, members, runtime: endpoints.runtime.clone() };
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Scrape { endpoints: endpoints.clone(), status }));
     registry.register_collector(Box::new(peers));
-    registry.register_collector(Box::new(shards::Shards { member: *member, shards }));
-    registry.register_collector(Box::new(shards::Ranges(ranges, contention)));
-    registry.register_collector(Box::new(shards::CriticalZones(critical_zones)));
+    shards.into_iter().for_each(|it| registry.register_collector(it));
+    registry.register_collector(Box::new(health::CriticalZones(critical_zones)));
     registry.register_collector(Box::new(health::HealthMetrics(health)));
-    registry.register_collector(Box::new(vitals::VitalsMetrics(vitals.clone())));
+    registry.register_collector(Box::new(vitals::VitalsMetrics(endpoints.clone())));
     registry.register_collector(Box::new(storage::StorageMetrics(vitals.clone())));
     registry.register_collector(Box::new(spans::SpanMetrics(node.spans().cloned())));
     let mut text = String::with_capacity(16 * 1024);

@@ -1,30 +1,41 @@
-//! Hides the names of topics from users that may not see all of them.
+//! Hides the [private names](PrivateNames) of keyspaces from users that may not see all of them.
+
+use std::collections::HashMap;
 
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
-use quorate_kafka_keyspace::KafkaClient;
-use quorate_multiraft::directory::TOPIC_PREFIX;
 
-/// Unless the user of `node` has the role root or authentication is off, renames each keyspace `topic/NAME` to `topic/#SHARD`,
-/// after the shard of its first partition. The topics move to the end, in the order of those shards.
-pub(crate) async fn hide<T>(
+use crate::endpoints::Endpoints;
+use crate::keyspace::PrivateNames;
+
+pub(crate) fn of(endpoints: &Endpoints) -> Vec<PrivateNames> {
+    endpoints.keyspaces.iter().filter_map(|it| it.private_names()).collect()
+}
+
+/// Unless the user of `node` has the role root or authentication is off, replaces each private name by its prefix, `#` and its
+/// first shard. The renamed items move to the end, in the order of those shards.
+pub async fn hide<T>(
+    endpoints: &Endpoints,
     node: &NodeClient,
     items: &mut Vec<T>,
     keyspace: fn(&mut T) -> &mut String,
 ) {
-    let is_topic = |item: &mut T| keyspace(item).starts_with(TOPIC_PREFIX);
-    if !items.iter_mut().any(is_topic) || OpenTo::Root.check(node).await.is_ok() {
+    let private = of(endpoints);
+    let prefix_of = |name: &str| private.iter().map(|it| it.prefix).find(|it| name.starts_with(it));
+    let is_private = |item: &mut T| prefix_of(keyspace(item)).is_some();
+    if !items.iter_mut().any(is_private) || OpenTo::Root.check(node).await.is_ok() {
         return;
     }
-    let catalog = KafkaClient::new(node).catalog(false).await.unwrap_or_default();
+    let directory = node.cluster(false).await.unwrap_or_default().directory;
+    let shards: HashMap<_, _> = directory.keyspaces().map(|it| (it.name, it.shards)).collect();
     let renamed = |mut item: T| {
         let name = keyspace(&mut item);
-        // A topic that was just deleted is left out.
-        let shard = catalog.topic(name.strip_prefix(TOPIC_PREFIX)?)?.partition(0)?.group.0;
-        *name = format!("{TOPIC_PREFIX}#{shard}");
+        // A keyspace that was just deleted is left out.
+        let shard = shards.get(name.as_str())?.first()?.group().0;
+        *name = format!("{}#{shard}", prefix_of(name)?);
         Some((shard, item))
     };
-    let mut topics: Vec<_> = items.extract_if(.., is_topic).filter_map(renamed).collect();
-    topics.sort_by_key(|(shard, _)| *shard);
-    items.extend(topics.into_iter().map(|(_, item)| item));
+    let mut hidden: Vec<_> = items.extract_if(.., is_private).filter_map(renamed).collect();
+    hidden.sort_by_key(|(shard, _)| *shard);
+    items.extend(hidden.into_iter().map(|(_, item)| item));
 }

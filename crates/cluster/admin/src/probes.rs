@@ -2,31 +2,30 @@
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
-use percent_encoding::percent_decode_str;
 use quorate_duties::service::Alarm;
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyRange, Query, RangeRequest};
-use quorate_multiraft::EVENTUAL;
 use quorate_multiraft::ROOT;
-use quorate_multiraft::directory::{EventualPrefix, Kind};
+use quorate_multiraft::directory::Kind;
 use quorate_root::error::Error;
 
 use crate::endpoints::{Endpoints, JSON};
+use crate::keyspace::KeyspaceProbe;
 
 /// How many shards a failed check names.
 const SHARDS_NAMED_MAX: usize = 10;
 
 /// One check of `/livez` or `/readyz`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Check {
     DataCorruption,
     SerializableRead,
     LinearizableRead,
     NonLearner,
     Votes,
-    EventualKeys,
+    Keyspace(KeyspaceProbe),
 }
 
 impl Check {
@@ -39,9 +38,6 @@ impl Check {
         Check::Votes,
     ];
 
-    /// Checks below `/readyz/` that `/readyz` itself does not run.
-    pub(crate) const ON_REQUEST: &[Check] = &[Check::EventualKeys];
-
     pub(crate) fn name(self) -> &'static str {
         match self {
             Check::DataCorruption => "data_corruption",
@@ -49,7 +45,7 @@ impl Check {
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
             Check::Votes => "votes",
-            Check::EventualKeys => "eventual_keys",
+            Check::Keyspace(probe) => probe.name,
         }
     }
 
@@ -68,7 +64,13 @@ impl Check {
                 is_learner.then(|| "etcdserver: the node is a learner".to_owned())
             }
             Check::Votes => missing_votes(endpoints).await?,
-            Check::EventualKeys => unserved_eventual_keys(endpoints, query).await?,
+            Check::Keyspace(probe) => {
+                // The state that the check reads does not change while the node hangs.
+                let status =
+                    tokio::time::timeout(endpoints.health_timeout, endpoints.node.status()).await;
+                status.map_err(|_| Error::TimedOut)??;
+                (probe.failure)(endpoints, query)
+            }
         })
     }
 }
@@ -81,11 +83,13 @@ async fn missing_votes(endpoints: &Endpoints) -> Result<Option<String>, Error> {
     if missing.contains(&ROOT) || !(status.is_counted || status.is_learner) {
         return Ok(Some("this node has yet to catch up and regain its vote in the cluster".into()));
     }
-    if *missing == [EVENTUAL] {
-        let text = "this node has yet to be sent its eventual keys; that needs all members, so start or remove those that are down";
+    let why_not_ready = |group| endpoints.keyspaces.iter().find_map(|it| it.why_not_ready(group));
+    if let [only] = missing[..]
+        && let Some(text) = why_not_ready(only)
+    {
         return Ok(Some(text.into()));
     }
-    let shards = missing.iter().filter(|it| **it != EVENTUAL);
+    let shards = missing.iter().filter(|it| why_not_ready(**it).is_none());
     let mut named: Vec<_> =
         shards.clone().take(SHARDS_NAMED_MAX).map(|it| it.0.to_string()).collect();
     if let more @ 1.. = shards.count() - named.len() {
@@ -93,37 +97,6 @@ async fn missing_votes(endpoints: &Endpoints) -> Result<Option<String>, Error> {
     }
     let text = "this node has yet to catch up and regain its vote in these shards";
     Ok((!named.is_empty()).then(|| format!("{text}: {}", named.join(", "))))
-}
-
-/// Says why the node cannot both read and write each prefix that the query names, or else any prefix. It needs no majority.
-async fn unserved_eventual_keys(
-    endpoints: &Endpoints,
-    query: &str,
-) -> Result<Option<String>, Error> {
-    // The vitals of a node that hangs stay as they were.
-    let status = tokio::time::timeout(endpoints.health_timeout, endpoints.node.status()).await;
-    status.map_err(|_| Error::TimedOut)??;
-    let vitals = &endpoints.vitals;
-    if !*vitals.admits_redis_clients.borrow() {
-        return Ok(Some("this node admits no Redis clients".into()));
-    }
-    let prefixes = vitals.eventual_prefixes.borrow();
-    let mut named = Vec::new();
-    for name in query.split('&').filter_map(|pair| pair.strip_prefix("prefix=")) {
-        let name = Vec::from_iter(percent_decode_str(name));
-        let Some(prefix) = prefixes.iter().find(|it| it.prefix == name) else {
-            return Ok(Some(format!("\"{}\" is no eventual prefix", name.escape_ascii())));
-        };
-        named.push(prefix);
-    }
-    let needs = |it: &&EventualPrefix| u64::from(it.r.max(it.w));
-    let prefix = named.into_iter().max_by_key(needs).or(prefixes.iter().min_by_key(needs));
-    let Some(prefix) = prefix else { return Ok(Some("this node knows no eventual prefix".into())) };
-    let (needed, up) =
-        (needs(&prefix), vitals.eventual.borrow().as_ref().map_or(0, |it| it.ring_members_up));
-    let name = prefix.prefix.escape_ascii();
-    Ok((up < needed)
-        .then(|| format!("\"{name}\" needs {needed} members, and this node reaches {up}")))
 }
 
 /// Answers `/health`.

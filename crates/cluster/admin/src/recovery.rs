@@ -1,19 +1,15 @@
 //! The handler of the command that [recovers shards](quorate_multiraft::recovery).
 
-use bytes::Bytes;
+use quorate_admin_proto::shards as wire;
 use quorate_core::GroupId;
-use quorate_etcd_keyspace::KeyMap;
-use quorate_etcd_keyspace::client::RangesClient;
-use quorate_etcd_proto::shards as wire;
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::vitals::Vitals;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{KeyRange, RangeEnd, Revision};
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::recovery::{self, Finding, Plan, Refusal, Request, Successor};
 use quorate_root::error::Error;
 
 use crate::audit::member;
+use crate::endpoints::Endpoints;
 
 /// How often a decision is made that other changes of the directory keep overtaking.
 const TRIES: u32 = 10;
@@ -21,15 +17,15 @@ const TRIES: u32 = 10;
 const SHARDS_NAMED_MAX: usize = 64;
 
 pub(crate) async fn recover(
+    endpoints: &Endpoints,
     node: &NodeClient,
-    vitals: &Vitals,
     request: wire::RecoverRequest,
 ) -> Result<wire::RecoverResponse, Error> {
     if request.all != request.ids.is_empty() {
         return Err(Error::Refused("a recovery that names both some shards and all, or neither"));
     }
     for _ in 0..TRIES {
-        match try_once(node, vitals, &request).await {
+        match try_once(endpoints, node, &request).await {
             Err(Error::Store(StoreError::DirectoryChanged)) => {}
             outcome => return outcome,
         }
@@ -48,15 +44,15 @@ pub(crate) fn subject(request: &wire::RecoverRequest) -> String {
 }
 
 async fn try_once(
+    endpoints: &Endpoints,
     node: &NodeClient,
-    vitals: &Vitals,
     request: &wire::RecoverRequest,
 ) -> Result<wire::RecoverResponse, Error> {
     // A node that is cut off from root would take all shards for lost.
     node.members(true).await?;
     let root = node.root_state().await?;
     let directory = Directory::read(root.directory.clone()).unwrap_or_default();
-    let reports = vitals.ask_members().await.ok_or(Error::NoLeader)?;
+    let reports = endpoints.vitals.ask_members().await.ok_or(Error::NoLeader)?;
     let asked = Request {
         shards: &request.ids.iter().copied().map(GroupId).collect(),
         allows_empty: request.allow_empty || !request.confirm,
@@ -66,18 +62,17 @@ async fn try_once(
     };
     let Plan { directory: next, findings } =
         recovery::plan(&directory, asked).map_err(Error::Refused)?;
-    let last_commits = RangesClient(node).last_commits().await?;
+    let mut shards: Vec<_> =
+        findings.into_iter().map(|it| (it.clone(), shard(it, request.confirm))).collect();
+    for keyspace in &endpoints.keyspaces {
+        keyspace.describe_recovery(node, &directory, &mut shards).await?;
+    }
     if let Some(next) = next.filter(|_| request.confirm) {
         node.call(quorate_duties::event_loops::Propose(next)).await?;
-        findings.iter().for_each(log);
+        shards.iter().for_each(|(finding, _)| log(finding));
     }
-    let described = |finding: Finding| {
-        let keys = directory.keys_of(finding.group);
-        let range = keys.map(|keys| range(keys, last_commits.get(&finding.group), &finding));
-        wire::ShardRecovery { range, ..shard(finding, request.confirm) }
-    };
     Ok(wire::RecoverResponse {
-        shards: findings.into_iter().map(described).collect(),
+        shards: shards.into_iter().map(|(_, shard)| shard).collect(),
         is_balancing: directory.placement().is_some_and(|it| it.is_balancing),
     })
 }
@@ -118,17 +113,6 @@ fn shard(finding: Finding, is_done: bool) -> wire::ShardRecovery {
                 ..shard
             }
         }
-    }
-}
-
-fn range(keys: KeyRange, last_commit: Option<&Revision>, finding: &Finding) -> wire::RangeRecovery {
-    let remains = finding.outcome.as_ref().ok().and_then(|it| it.remains.as_ref());
-    wire::RangeRecovery {
-        start: keys.start,
-        end: if let RangeEnd::Before(end) = keys.end { end } else { Bytes::new() },
-        revision: remains.map_or(0, |it| it.description.revision),
-        // It is unknown if the shard was split since the directory was read.
-        last_commit: last_commit.unwrap_or(&Revision::LAST).0,
     }
 }
 

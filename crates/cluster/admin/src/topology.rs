@@ -2,15 +2,15 @@
 
 use std::hash::{BuildHasher, RandomState};
 
+use quorate_admin_proto::shards as wire;
 use quorate_core::NodeId;
 use quorate_duties::service::MemberChange;
-use quorate_etcd_proto::shards as wire;
 use quorate_frontend::node_client::NodeClient;
-use quorate_multiraft::directory::Kind;
 use quorate_root::error::Error;
 use quorate_root::topology::{KeyspaceSummary, MemberLoad, Topology, ZoneRisk};
 
-use crate::topic_names;
+use crate::endpoints::Endpoints;
+use crate::private_names;
 
 /// Ids below this one are for simulated nodes, which are numbered from one.
 const RESERVED_IDS: u64 = 1 << 16;
@@ -22,14 +22,15 @@ pub fn draw_id(peer_urls: &[String]) -> NodeId {
 }
 
 pub(crate) async fn topology(
+    endpoints: &Endpoints,
     node: &NodeClient,
     _: wire::TopologyRequest,
 ) -> Result<wire::TopologyResponse, Error> {
     let Topology { members, mut keyspaces, risks } = node.topology().await?;
-    topic_names::hide(node, &mut keyspaces, |it| &mut it.name).await;
+    private_names::hide(endpoints, node, &mut keyspaces, |it| &mut it.name).await;
     Ok(wire::TopologyResponse {
         nodes: members.into_iter().map(member).collect(),
-        keyspaces: keyspaces.into_iter().map(keyspace).collect(),
+        keyspaces: keyspaces.into_iter().map(|it| keyspace(endpoints, it)).collect(),
         risks: risks.into_iter().map(risk).collect(),
     })
 }
@@ -71,14 +72,12 @@ fn member(MemberLoad { member, replicas, bytes }: MemberLoad) -> wire::Node {
     }
 }
 
-fn keyspace(KeyspaceSummary { name, kind, replicas, shards }: KeyspaceSummary) -> wire::Keyspace {
-    let kind = match kind {
-        Kind::SLOTS => "slots".into(),
-        Kind::RANGES => "ranges".into(),
-        Kind::TOPIC => "topic".into(),
-        Kind::COORDINATORS => "coordinators".into(),
-        Kind(number) => number.to_string(),
-    };
+fn keyspace(
+    endpoints: &Endpoints,
+    KeyspaceSummary { name, kind, replicas, shards }: KeyspaceSummary,
+) -> wire::Keyspace {
+    let known = endpoints.keyspaces.iter().find_map(|it| it.kind_name(kind));
+    let kind = known.map_or_else(|| kind.0.to_string(), str::to_owned);
     wire::Keyspace { name, kind, replicas, shards }
 }
 

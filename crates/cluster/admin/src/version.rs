@@ -1,6 +1,6 @@
 //! The handler of the command that asks a node for its version.
 
-use quorate_etcd_proto::shards as wire;
+use quorate_admin_proto::shards as wire;
 use quorate_frontend::version::Version;
 use quorate_root::error::Error;
 

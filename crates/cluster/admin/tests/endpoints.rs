@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use http::HeaderMap;
 use quorate_admin::endpoints::Endpoints;
+use quorate_admin::metrics::grpc::GrpcMetrics;
 use quorate_core::{GroupId, NodeId};
 use quorate_duties::service::{Members, NodeRequest, NodeResponse, RequestBody, Role, Status};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_frontend::watch_server::WatchServer;
+use quorate_http::{HttpConfig, HttpPort};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Revision;
 use quorate_multiraft::health::{KeyspaceHealth, ShardHealth};
@@ -47,6 +49,9 @@ impl FakeNode {
             vitals: Default::default(),
             runtime: Arc::default(),
             counters: Arc::default(),
+            port: HttpPort::new(HttpConfig::default()),
+            keyspaces: Vec::new(),
+            grpc_metrics: Arc::new(GrpcMetrics::new(std::iter::empty())),
             api_metrics: Vec::new(),
             health_timeout: long,
             etcd_version: "3.6.0",

@@ -82,6 +82,11 @@ impl NodeClient {
         self.with(|process| process.loops = loops)
     }
 
+    /// The same client, with its own limits for reading long answers.
+    pub fn with_readers(self, readers: StoreReaders) -> Self {
+        self.with(|process| process.readers = readers)
+    }
+
     /// The same client, for a node that may record spans.
     pub fn with_spans(self, spans: Option<Arc<Spans>>) -> Self {
         self.with(|process| process.spans = spans)

@@ -15,7 +15,7 @@ pub const TEXT: &str = "text/plain; charset=utf-8";
 /// What [`HttpApi::respond`] returns.
 pub type Responding<'a> = Pin<Box<dyn Future<Output = Response<Bytes>> + Send + 'a>>;
 
-/// An API that shares the client port with etcd's.
+/// An API on the HTTP port that takes and gives whole bodies.
 pub trait HttpApi: Debug + Send + Sync {
     /// The beginning of its paths.
     fn prefix(&self) -> &'static str;

@@ -32,11 +32,11 @@ use quorate_frontend::listener::KeepAlive;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, Sleep};
 
-use crate::grpc::Payload;
-pub(crate) use body::RequestBody;
+use crate::ResponseBody;
+pub(crate) use body::{Closed, StreamBody};
 use connection::Connection;
 use frame::Violation;
-pub(crate) use head::Head;
+pub use head::Head;
 pub use hpack::ResponseDecoder;
 
 /// The size of the buffer for reading. It grows from the first to the second while reads fill it.
@@ -57,18 +57,18 @@ pub(crate) struct Limits {
 
 /// The reply to a request.
 #[derive(Debug)]
-pub(crate) enum Reply {
+pub enum Http2Reply {
     /// A gRPC call is answered. All of these have the same headers.
-    Call(Payload),
+    Call(ResponseBody),
     /// Any other response.
-    Other(Box<Response<Payload>>),
+    Other(Box<Response<ResponseBody>>),
 }
 
 /// A request in flight. It is dropped if the client resets the request or leaves.
-pub(crate) type Replying = Pin<Box<dyn Future<Output = Reply> + Send>>;
+pub type Replying = Pin<Box<dyn Future<Output = Http2Reply> + Send>>;
 
 /// Begins to reply to a request.
-pub(crate) type Service = Box<dyn FnMut(&Head<'_>, RequestBody) -> Replying + Send>;
+pub(crate) type Service = Box<dyn FnMut(&Head<'_>, StreamBody) -> Replying + Send>;
 
 /// Why a connection broke.
 #[derive(Debug, thiserror::Error)]

@@ -9,7 +9,7 @@
 //! As in etcd, hosts are not checked in TLS, where the certificate has to be valid for them, nor for gRPC over HTTP/2, which
 //! pages can't use without TLS.
 //!
-//! Departure: a request from a page whose origin `--cors` does not list is refused. etcd carries it out, and only prevents the
+//! Departure: a request from a page whose origin `--cors` does not list is refused. etcd executes it, and only prevents the
 //! page from reading the answer.
 
 use std::net::IpAddr;
@@ -22,27 +22,24 @@ use http::{Method, Response, StatusCode};
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_tls::LogThrottle;
 
-use crate::face::FaceConfig;
-use crate::grpc::Payload;
-use crate::websocket;
+use crate::{HttpConfig, ResponseBody};
 
-/// What allows any host, or any origin.
+/// The entry that allows any host, or any origin.
 const ANY: &str = "*";
 
-/// What the pages of an origin that is allowed may do.
+/// The methods and headers that the pages of an allowed origin may use.
 const ALLOWED: [(HeaderName, &str); 2] = [
     (header::ACCESS_CONTROL_ALLOW_METHODS, "POST, GET, OPTIONS, PUT, DELETE"),
     (header::ACCESS_CONTROL_ALLOW_HEADERS, "accept, content-type, authorization"),
 ];
 
-/// Answers what a page may not ask, and its question whether it may. Goes on with the origin that is to be told that it may
-/// read the answer.
+/// Answers forbidden requests and CORS preflights. For other requests, returns the origin that may read the response.
 pub(crate) fn admit(
-    config: &FaceConfig,
+    config: &HttpConfig,
     log_throttle: &LogThrottle,
     head: &Parts,
     is_tls: bool,
-) -> ControlFlow<Response<Payload>, Option<HeaderValue>> {
+) -> ControlFlow<Response<ResponseBody>, Option<HeaderValue>> {
     let called = called(head);
     let host = host(&called);
     if !is_tls && !is_listed(&config.host_whitelist, host) {
@@ -65,11 +62,11 @@ pub(crate) fn admit(
         named_origin(config, head)
     };
     // A WebSocket is opened by a GET, but the messages over it may change data.
-    let is_safe = head.method.is_safe() && !websocket::is_asked_for(&head.headers);
+    let is_safe = head.method.is_safe() && !asks_for_websocket(&head.headers);
     match allowed {
         // OPTIONS succeeds for every path: load balancers use it as a health check.
         allowed if head.method == Method::OPTIONS => {
-            let mut response = Response::new(Payload::default());
+            let mut response = Response::new(ResponseBody::default());
             label(config, &mut response, allowed);
             ControlFlow::Break(response)
         }
@@ -83,19 +80,19 @@ pub(crate) fn admit(
 
 /// Whether a page of another origin has sent a request, and `--cors` does not list that origin. A browser sends the user's
 /// certificate with such a request without asking, so the certificate must not log the user in.
-pub(crate) fn is_from_unlisted_origin(config: &FaceConfig, head: &Parts) -> bool {
+pub fn is_from_unlisted_origin(config: &HttpConfig, head: &Parts) -> bool {
     named_origin(config, head).is_none() && is_cross_origin(&head.headers, &called(head))
 }
 
 /// The origin of the page that has sent a request, if `--cors` lists it by name.
-pub(crate) fn named_origin(config: &FaceConfig, head: &Parts) -> Option<HeaderValue> {
+pub(crate) fn named_origin(config: &HttpConfig, head: &Parts) -> Option<HeaderValue> {
     let origin = head.headers.get(header::ORIGIN);
     origin.filter(|origin| config.cors.iter().any(|known| **origin == *known)).cloned()
 }
 
 /// The host of the page that has sent a request, if another site may have pointed that name to this node. No site can do so
 /// with an address or a local name, nor in TLS.
-pub(crate) fn rebindable_host<'a>(config: &FaceConfig, head: &'a Parts) -> Option<&'a str> {
+pub fn rebindable_host<'a>(config: &HttpConfig, head: &'a Parts) -> Option<&'a str> {
     let name = plain_host(head.headers.get(header::ORIGIN)?.to_str().ok()?)?;
     let is_local = !name.contains('.') || name.ends_with(".localhost");
     let is_named = config.host_whitelist.iter().any(|known| known.eq_ignore_ascii_case(name))
@@ -104,18 +101,18 @@ pub(crate) fn rebindable_host<'a>(config: &FaceConfig, head: &'a Parts) -> Optio
 }
 
 /// The host of a URL without TLS and without a path.
-pub(crate) fn plain_host(url: &str) -> Option<&str> {
+pub fn plain_host(url: &str) -> Option<&str> {
     url.strip_prefix("http://").map(host)
 }
 
-fn allows_all(config: &FaceConfig) -> bool {
+fn allows_all(config: &HttpConfig) -> bool {
     config.cors.is_empty() || config.cors.iter().any(|known| known == ANY)
 }
 
 /// Tells a browser whose pages may read the answer, if any may, and caches that those of others may not.
 pub(crate) fn label(
-    config: &FaceConfig,
-    response: &mut Response<Payload>,
+    config: &HttpConfig,
+    response: &mut Response<ResponseBody>,
     allowed: Option<HeaderValue>,
 ) {
     let headers = response.headers_mut();
@@ -159,23 +156,27 @@ fn is_listed(hosts: &[String], host: &str) -> bool {
     hosts.is_empty() || hosts.iter().any(|known| known == ANY || known.eq_ignore_ascii_case(host))
 }
 
+/// Whether a request asks for a WebSocket.
+pub(crate) fn asks_for_websocket(headers: &HeaderMap) -> bool {
+    let says = |name: HeaderName, word: &str| {
+        let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+        values.flat_map(|value| value.split(',')).any(|said| said.trim().eq_ignore_ascii_case(word))
+    };
+    says(header::CONNECTION, "upgrade") && says(header::UPGRADE, "websocket")
+}
+
 #[cfg(test)]
 mod tests {
     use http::Request;
-    use quorate_core::NodeId;
 
     use super::*;
 
-    fn config(hosts: &[&str], cors: &[&str]) -> FaceConfig {
+    fn config(hosts: &[&str], cors: &[&str]) -> HttpConfig {
         let list = |words: &[&str]| words.iter().map(|word| word.to_string()).collect();
-        FaceConfig {
-            host_whitelist: list(hosts),
-            cors: list(cors),
-            ..FaceConfig::new(1, NodeId(1))
-        }
+        HttpConfig { host_whitelist: list(hosts), cors: list(cors), ..HttpConfig::default() }
     }
 
-    fn status(config: &FaceConfig, is_tls: bool, method: &str, headers: &[(&str, &str)]) -> u16 {
+    fn status(config: &HttpConfig, is_tls: bool, method: &str, headers: &[(&str, &str)]) -> u16 {
         let mut request = Request::builder().method(method).uri("/v3/kv/put");
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -267,5 +268,23 @@ mod tests {
             assert_eq!(status(&config, false, "GET", &socket), expected, "{cors:?} {socket:?}");
             assert_eq!(status(&config, false, "OPTIONS", headers), 200, "{cors:?} {headers:?}");
         }
+    }
+
+    fn headers(fields: &[(HeaderName, &'static str)]) -> HeaderMap {
+        fields.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value))).collect()
+    }
+
+    #[test]
+    fn an_upgrade_asks_for_websocket_in_two_headers_that_may_say_more() {
+        let upgrade = (header::UPGRADE, "websocket");
+        for connection in ["Upgrade", "keep-alive, Upgrade"] {
+            assert!(asks_for_websocket(&headers(&[
+                upgrade.clone(),
+                (header::CONNECTION, connection)
+            ])));
+        }
+        assert!(!asks_for_websocket(&headers(&[upgrade])));
+        let other = [(header::UPGRADE, "h2c"), (header::CONNECTION, "Upgrade")];
+        assert!(!asks_for_websocket(&headers(&other)));
     }
 }

@@ -2,7 +2,7 @@
 //! when the node stops.
 
 use std::convert::Infallible;
-use std::ops::ControlFlow;
+use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -18,25 +18,17 @@ use hyper_util::rt::TokioIo;
 use quorate_frontend::head_timeout::{HeadTimeout, Requests, UnderWay};
 use quorate_frontend::listener::{Caller, ClientListener, KeepAlive};
 use quorate_tls::{LogThrottle, Stream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::console;
-use crate::error::Error;
-use crate::face::Face;
-use crate::gateway;
-use crate::grpc::{self, Payload, is_grpc};
-use crate::http2::{self, Head, Limits, Reply, Replying, RequestBody};
-use crate::metadata::Metadata;
-use crate::other_api;
-use crate::pages;
-use crate::websocket;
+use crate::http2::{self, Head, Http2Reply, Limits, Replying};
+use crate::{HttpBody, HttpRouter, ResponseBody, RouteRequest, is_grpc, pages};
 
 /// How long a client may take to send the preface of HTTP/2, or the head of an HTTP/1.1 request.
 const HEAD_WITHIN: Duration = Duration::from_secs(30);
 /// So much of an HTTP/2 request's head needs none of the memory budget, so that a probe is answered when that is used up.
 const FREE_HEAD_BYTES: usize = 4 << 10;
-/// What a client is sent that speaks plain HTTP to a port of TLS.
+/// The response to a client that speaks plain HTTP to a port of TLS.
 const NOT_TLS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
 this port speaks TLS only; write https:// for it\n";
@@ -45,65 +37,61 @@ this port speaks TLS only; write https:// for it\n";
 /// monitored when clients use all of theirs.
 pub const METRICS_CONNECTIONS_MAX: usize = 64;
 
-/// Serves clients at a listener until `shutdown` is ready, then lets calls under way end for
-/// [`drain_timeout_ms`](crate::FaceConfig::drain_timeout_ms) and cuts off the rest.
-///
-/// Calls run on the runtime that this runs on; one thread is enough. If a client goes away, its call is dropped, and the
-/// node's answer is discarded.
-///
-/// # Errors
-/// [`Error::Accept`] if the port is lost.
-pub fn serve(
-    client_listener: impl Into<ClientListener>,
-    face: Arc<Face>,
-    shutdown: impl Future<Output = ()> + Send + 'static,
-) -> Serving {
-    boxed(client_listener.into(), face, Box::pin(shutdown), false)
-}
+/// The future of [`HttpRouter::serve`]. It fails if the listener is lost.
+pub type Serving = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
 
-/// As [`serve`], but there are only the endpoints for probes and scrapers.
-///
-/// # Errors
-/// As [`serve`].
-pub fn serve_metrics(
-    client_listener: impl Into<ClientListener>,
-    face: Arc<Face>,
-    shutdown: impl Future<Output = ()> + Send + 'static,
-) -> Serving {
-    boxed(client_listener.into(), face, Box::pin(shutdown), true)
-}
+impl HttpRouter {
+    /// Serves clients at a listener until `shutdown` is ready, then lets calls in flight end for
+    /// [`drain_timeout_ms`](crate::HttpConfig::drain_timeout_ms) and cuts off the rest.
+    ///
+    /// Calls run on the caller's runtime; one thread is enough. If a client goes away, its call is dropped.
+    pub fn serve(
+        &self,
+        listener: impl Into<ClientListener>,
+        shutdown: impl Future<Output = ()> + Send + 'static,
+    ) -> Serving {
+        boxed(listener.into(), Arc::new(self.clone()), Box::pin(shutdown), false)
+    }
 
-/// What [`serve`] returns.
-pub type Serving = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
+    /// Serves only the fallback route, for probes and scrapers.
+    pub fn serve_metrics(
+        &self,
+        listener: ClientListener,
+        shutdown: impl Future<Output = ()> + Send + 'static,
+    ) -> Serving {
+        boxed(listener, Arc::new(self.clone()), Box::pin(shutdown), true)
+    }
+}
 
 /// An `async fn` is compiled by each crate that awaits it, with all that it awaits. Behind a box it is compiled here, once.
 #[inline(never)]
 fn boxed(
     client_listener: ClientListener,
-    face: Arc<Face>,
+    router: Arc<HttpRouter>,
     shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
     is_for_metrics: bool,
 ) -> Serving {
-    Box::pin(accept_all(client_listener, face, shutdown, is_for_metrics))
+    Box::pin(accept_all(client_listener, router, shutdown, is_for_metrics))
 }
 
 async fn accept_all(
     client_listener: ClientListener,
-    face: Arc<Face>,
+    router: Arc<HttpRouter>,
     mut shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
     is_for_metrics: bool,
-) -> Result<(), Error> {
+) -> io::Result<()> {
+    let port = &router.port;
     let log_throttle = Arc::new(LogThrottle::default());
     let permits = match is_for_metrics {
         true => Arc::new(Semaphore::new(METRICS_CONNECTIONS_MAX)),
-        false => face.connections.clone(),
+        false => port.permits.clone(),
     };
-    let keep_alive = face
+    let keep_alive = port
         .config
         .keep_alive_interval
-        .map(|interval| KeepAlive { interval, timeout: face.config.keep_alive_timeout });
+        .map(|interval| KeepAlive { interval, timeout: port.config.keep_alive_timeout });
     let accepting = client_listener.accept_with(permits, keep_alive, log_throttle.clone());
-    let limits = Limits { streams_max: face.config.calls_per_connection_max, keep_alive };
+    let limits = Limits { streams_max: port.config.calls_per_connection_max, keep_alive };
     let is_closing = watch::Sender::new(false);
     // Dropping the set ends every connection, and with it every call.
     let mut connections = JoinSet::new();
@@ -111,13 +99,13 @@ async fn accept_all(
         let (accepted, permit) = tokio::select! {
             () = &mut shutdown => break,
             Some(_) = connections.join_next() => continue,
-            accepted = accepting.next() => accepted.map_err(Error::Accept)?,
+            accepted = accepting.next() => accepted?,
         };
-        let (face, log_throttle) = (face.clone(), log_throttle.clone());
+        let (router, log_throttle) = (router.clone(), log_throttle.clone());
         let mut is_closing = is_closing.subscribe();
         connections.spawn(async move {
             // Before the handshake, so that it counts as long as it is open.
-            let _open = OpenConnection::new(face.clone(), permit);
+            let _open = router.port.open_connection(permit);
             let address = accepted.address();
             let Some((stream, caller)) = accepted.open(NOT_TLS).await else { return };
             let is_tls = caller.is_tls;
@@ -125,7 +113,7 @@ async fn accept_all(
                 let common_name = caller.shown_name();
                 tracing::debug!(%address, common_name, "a client shook hands");
             }
-            let client = Arc::new(Client { face, caller, is_for_metrics });
+            let client = Arc::new(Client { router, caller, is_for_metrics });
             let closing = async move {
                 // The wait fails only if this task is being cut off.
                 let _ = is_closing.wait_for(|is_closing| *is_closing).await;
@@ -140,8 +128,8 @@ async fn accept_all(
         });
     }
     drop(accepting);
-    face.is_stopping.send_replace(true);
-    let drain_timeout = Duration::from_millis(face.config.drain_timeout_ms);
+    port.is_stopping.send_replace(true);
+    let drain_timeout = Duration::from_millis(port.config.drain_timeout_ms);
     is_closing.send_replace(true);
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(drain_timeout, drained).await.is_err() {
@@ -150,9 +138,9 @@ async fn accept_all(
     Ok(())
 }
 
-/// What the requests of one connection share.
+/// The state that the requests of one connection share.
 struct Client {
-    face: Arc<Face>,
+    router: Arc<HttpRouter>,
     caller: Caller,
     is_for_metrics: bool,
 }
@@ -173,14 +161,16 @@ impl Client {
             () = &mut closing => return Ok(()),
         };
         if is_http2 {
-            let service = Box::new(move |head: &Head<'_>, body| self.reply(head, body));
+            let service =
+                Box::new(move |head: &Head<'_>, body| self.reply(head, HttpBody::Http2(body)));
             return Ok(http2::serve(stream, limits, service, closing).await?);
         }
         let service = service_fn(move |mut request: Request<Incoming>| {
             let (client, under_way) = (self.clone(), requests.begin());
-            let is_socket = websocket::is_asked_for(request.headers());
+            let is_socket = pages::asks_for_websocket(request.headers());
             let upgrade = is_socket.then(|| (hyper::upgrade::on(&mut request), under_way.clone()));
             Box::pin(async move {
+                let request = request.map(|body| HttpBody::Http1(Box::new(body)));
                 let answer = client.respond(request, upgrade).await;
                 Ok::<_, Infallible>(answer.map(|payload| Answer { payload, _under_way: under_way }))
             })
@@ -198,11 +188,11 @@ impl Client {
     }
 
     /// Begins to reply to a request over HTTP/2.
-    fn reply(self: &Arc<Self>, head: &Head<'_>, body: RequestBody) -> Replying {
-        let other = |response| Reply::Other(Box::new(response));
+    fn reply(self: &Arc<Self>, head: &Head<'_>, body: HttpBody) -> Replying {
+        let other = |response| Http2Reply::Other(Box::new(response));
         if self.is_for_metrics || !is_grpc(head.content_type) {
             // Such a request keeps its head, and HPACK lets a few bytes of a client stand for a long one.
-            let mut reservation = self.face.memory_budget.reservation();
+            let mut reservation = self.router.port.memory_budget.reservation();
             let long_bytes = head.parts_bytes().saturating_sub(FREE_HEAD_BYTES);
             if let Err(error) = reservation.grow_to(long_bytes) {
                 let refusal = refusal(StatusCode::TOO_MANY_REQUESTS, &error);
@@ -217,75 +207,22 @@ impl Client {
                 })
             });
         }
-        let method = match grpc::method_at(&self.face, head.path()) {
-            Ok(method) => method,
-            Err(error) => return Box::pin(std::future::ready(other(grpc::refusal(error)))),
-        };
-        let metadata = Metadata::of_fields(head.headers(), self.caller.certified_user());
-        let face = self.face.clone();
-        Box::pin(async move {
-            match grpc::call(&face, method, metadata, body).await {
-                Ok(payload) => Reply::Call(payload),
-                Err(error) => other(grpc::refusal(error)),
-            }
-        })
+        self.router.grpc.clone().call(head, &self.caller, body)
     }
 
-    /// Answers what is no gRPC over HTTP/2. Only HTTP/1.1 has an `upgrade` to a WebSocket.
-    async fn respond<B>(
+    /// Answers a request other than gRPC over HTTP/2. Only HTTP/1.1 has an `upgrade` to a WebSocket.
+    async fn respond(
         &self,
-        request: Request<B>,
+        request: Request<HttpBody>,
         upgrade: Option<(OnUpgrade, UnderWay)>,
-    ) -> Response<Payload>
-    where
-        B: Body<Data = Bytes> + Send + Unpin + 'static,
-    {
-        let Client { face, caller, is_for_metrics } = self;
+    ) -> Response<ResponseBody> {
         let (head, body) = request.into_parts();
-        let path = head.uri.path();
-        let common_name = caller.certified_user();
-        if *is_for_metrics {
-            return face
-                .admin
-                .respond(&head.method, &head.uri, &head.headers)
-                .await
-                .map(Payload::plain);
+        let request =
+            RouteRequest { head, body, caller: &self.caller, certified_user: None, upgrade };
+        match self.is_for_metrics {
+            true => self.router.fallback.clone().handle(request).await,
+            false => self.router.respond(request).await,
         }
-        let allowed = match pages::admit(&face.config, &face.log_throttle, &head, caller.is_tls) {
-            ControlFlow::Break(answer) => return answer,
-            ControlFlow::Continue(origin) => origin,
-        };
-        let common_name =
-            common_name.filter(|_| !pages::is_from_unlisted_origin(&face.config, &head));
-        if let Some(api) = face.other_api.as_deref().filter(|api| path.starts_with(api.prefix())) {
-            return other_api::respond(face, api, head, body, caller.address, common_name).await;
-        }
-        let mut answer =
-            if is_grpc(head.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes)) {
-                let metadata = Metadata::of(&head.headers, common_name);
-                let call =
-                    async { grpc::call(face, grpc::method_at(face, path)?, metadata, body).await };
-                call.await.map_or_else(grpc::refusal, grpc::answered)
-            } else if gateway::below_prefix(path).is_some() {
-                match upgrade {
-                    Some((upgrade, under_way)) => {
-                        websocket::open(face, &head, common_name, upgrade, under_way)
-                    }
-                    None => {
-                        let metadata = Metadata::of_json(&head.headers, common_name);
-                        gateway::respond(face, &head.method, path, metadata, body).await
-                    }
-                }
-            } else if let Some(calls) = &face.console
-                && path.starts_with(quorate_admin::console::PREFIX)
-            {
-                let from = (caller.address, caller.certified_user());
-                Box::pin(console::respond(face, calls, &head, body, from)).await
-            } else {
-                face.admin.respond(&head.method, &head.uri, &head.headers).await.map(Payload::plain)
-            };
-        pages::label(&face.config, &mut answer, allowed);
-        answer
     }
 }
 
@@ -294,9 +231,9 @@ fn is_not_http(error: &(dyn std::error::Error + Send + Sync + 'static)) -> bool 
     error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse)
 }
 
-/// An answer. Its request counts as under way until this is dropped.
+/// An answer. Its request counts as in flight until this is dropped.
 struct Answer {
-    payload: Payload,
+    payload: ResponseBody,
     _under_way: UnderWay,
 }
 
@@ -320,28 +257,9 @@ impl Body for Answer {
     }
 }
 
-fn refusal(status: StatusCode, error: &dyn std::error::Error) -> Response<Payload> {
-    let mut response = Response::new(Payload::plain(format!("{error}\n")));
+fn refusal(status: StatusCode, error: &dyn std::error::Error) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::plain(format!("{error}\n")));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     response
-}
-
-/// Counts a connection for as long as it is open.
-pub(crate) struct OpenConnection {
-    face: Arc<Face>,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl OpenConnection {
-    pub(crate) fn new(face: Arc<Face>, permit: OwnedSemaphorePermit) -> Self {
-        face.admin.counters.count_connection(1);
-        OpenConnection { face, _permit: permit }
-    }
-}
-
-impl Drop for OpenConnection {
-    fn drop(&mut self) {
-        self.face.admin.counters.count_connection(-1);
-    }
 }

@@ -146,7 +146,7 @@ impl Face {
         let query = || AuthQuery::Password(name.clone());
         let (is_local, answer) = tokio::select! {
             biased;
-            () = self.leaderless(), if self.accepts_local_login => (true, self.read_auth(query(), true).await),
+            () = self.admin.leaderless(), if self.accepts_local_login => (true, self.read_auth(query(), true).await),
             answer = self.ask_auth(query()) => (false, answer),
         };
         let (term, asked) = answer?;

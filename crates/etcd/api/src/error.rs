@@ -2,7 +2,7 @@
 
 use std::io;
 
-use quorate_admin::command::{CommandError, FeedError};
+use quorate_admin::command::CommandError;
 use quorate_frontend::password::{PASSWORD_BYTES_MAX, PasswordError};
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error as NodeError;
@@ -31,9 +31,9 @@ pub enum Error {
     /// A change of users is incomplete, because the passwords of a Redis user could not be ended.
     #[error("etcdserver: the change may not hold for Redis clients yet; repeat it: {0}")]
     RedisPasswords(String),
-    /// A command on a change feed was refused.
+    /// An administration command was refused.
     #[error("{1}")]
-    Feed(Code, String),
+    Command(Code, String),
     /// A compaction was accepted, and is not made yet. Success would promise that earlier revisions are gone.
     #[error(
         "the compaction waits for a change feed, and is made when that has caught up or is deleted; see `quorate feed list`"
@@ -171,7 +171,7 @@ impl Error {
             Error::MessageTooLarge { .. } | Error::AnswerTooLarge { .. } => Code::ResourceExhausted,
             Error::PasswordTooLong => Code::InvalidArgument,
             Error::Password(_) => Code::Internal,
-            Error::Feed(code, _) => *code,
+            Error::Command(code, _) => *code,
             Error::CompactionDeferred => Code::DeadlineExceeded,
             Error::RedisGuard(_) => Code::PermissionDenied,
             Error::RedisPasswords(_) => Code::Unavailable,
@@ -220,12 +220,10 @@ impl From<CommandError> for Error {
     fn from(error: CommandError) -> Error {
         match error {
             CommandError::Malformed(error) => error.into(),
-            CommandError::Node(error) | CommandError::Feed(FeedError::Node(error)) => error.into(),
-            CommandError::Feed(FeedError::Invalid(why)) => Error::Feed(Code::InvalidArgument, why),
-            CommandError::Feed(FeedError::Refused(why)) => {
-                Error::Feed(Code::FailedPrecondition, why)
-            }
-            CommandError::Feed(denied) => Error::Feed(Code::PermissionDenied, denied.to_string()),
+            CommandError::Node(error) => error.into(),
+            CommandError::Invalid(why) => Error::Command(Code::InvalidArgument, why),
+            CommandError::Refused(why) => Error::Command(Code::FailedPrecondition, why),
+            CommandError::Denied(why) => Error::Command(Code::PermissionDenied, why),
         }
     }
 }

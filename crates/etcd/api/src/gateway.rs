@@ -21,9 +21,10 @@ use http::{HeaderValue, Method as Verb, Response, StatusCode, header};
 use hyper::body::Body;
 use quorate_admin::command::Command;
 use quorate_frontend::plain_http::{TEXT, text};
+use quorate_http::status::{http_status, json_error};
 use serde::Serialize;
 use tokio::sync::mpsc::{Sender, channel};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::error::Error;
 use crate::face::{Face, MESSAGE_OVERHEAD_BYTES};
@@ -115,7 +116,7 @@ where
         return response;
     }
     let answer = carry_out(face, method, metadata, body).await;
-    answer.unwrap_or_else(|status| refusal(&status))
+    answer.unwrap_or_else(|status| json_error(&status))
 }
 
 /// [`PATHS`], and the paths of the administration commands.
@@ -151,7 +152,7 @@ where
     let schema = Schema::of(method);
     // Base64 makes four bytes of three.
     let bytes_max = (face.config.request_bytes_max + MESSAGE_OVERHEAD_BYTES) / 3 * 4;
-    let mut values = Values::new(body, bytes_max, face.memory_budget.reservation());
+    let mut values = Values::new(body, bytes_max, face.admin.port.memory_budget.reservation());
     let first = values.next().await?;
     let is_stream = method.shape() == Shape::BidiStream;
     let first = match first {
@@ -270,15 +271,7 @@ fn stream(
     response
 }
 
-/// What etcd's gateway says instead of an answer. Only etcd 3.5 and earlier have `error`, and their clients read it.
-#[derive(Serialize)]
-struct Refusal<'a> {
-    error: &'a str,
-    code: i32,
-    message: &'a str,
-}
-
-/// What it says in the middle of a stream.
+/// The line that ends a failed stream.
 #[derive(Serialize)]
 struct LastLine<'a> {
     error: Broken<'a>,
@@ -294,16 +287,6 @@ struct Broken<'a> {
     http_status: &'a str,
 }
 
-pub(crate) fn refusal(status: &Status) -> Response<Payload> {
-    let message = status.message();
-    let refusal = Refusal { error: message, code: status.code() as i32, message };
-    let json = serde_json::to_vec(&refusal).expect("text and a number make JSON");
-    let mut response = Response::new(Payload::plain(json));
-    *response.status_mut() = http_status(status.code());
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
-    response
-}
-
 fn error_line(status: &Status) -> Bytes {
     let http = http_status(status.code());
     let error = Broken {
@@ -316,26 +299,6 @@ fn error_line(status: &Status) -> Bytes {
     let mut json = serde_json::to_vec(&LastLine { error }).expect("text and numbers make JSON");
     json.push(b'\n');
     json.into()
-}
-
-/// HTTP's word for each of gRPC's codes, as the gateway of etcd 3.5 chooses it.
-fn http_status(code: Code) -> StatusCode {
-    match code {
-        Code::Ok => StatusCode::OK,
-        Code::Cancelled => StatusCode::REQUEST_TIMEOUT,
-        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
-            StatusCode::BAD_REQUEST
-        }
-        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
-        Code::NotFound => StatusCode::NOT_FOUND,
-        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
-        Code::PermissionDenied => StatusCode::FORBIDDEN,
-        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
-        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
-    }
 }
 
 #[cfg(test)]

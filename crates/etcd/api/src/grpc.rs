@@ -12,12 +12,14 @@
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use http::{HeaderMap, HeaderValue, Response, header};
-use hyper::body::{Body, Frame, SizeHint};
+use http::{HeaderValue, Response, header};
+use hyper::body::Body;
 use prost::Message;
+use quorate_admin::command::CommandCall;
+use quorate_http::ResponseBodyOf;
+use quorate_http::status::trailers;
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error as NodeError;
 use tonic::{Code, Status};
@@ -40,98 +42,11 @@ use quorate_frontend::spans::{self, OpenSpan};
 
 /// What stands before a message: whether it is compressed, and its length.
 pub(crate) const PREFIX_BYTES: usize = 5;
-const GRPC_MESSAGE: &str = "grpc-message";
 /// The first byte of a compressed message. That of a plain one is 0.
 const COMPRESSED: u8 = 1;
 
-/// The content of a response.
-#[derive(Debug)]
-pub(crate) enum Payload {
-    /// Data; then, if it `has_status`, the trailers of a call that has succeeded.
-    Whole { data: Bytes, has_status: bool },
-    /// Messages with their prefixes, or pieces of one, as they come; then the status. The connection takes one when it has
-    /// room for it, and the producer waits until then.
-    Stream { messages: Outbound, is_over: bool },
-}
-
-impl Default for Payload {
-    fn default() -> Self {
-        Payload::plain(Bytes::new())
-    }
-}
-
-impl From<Bytes> for Payload {
-    fn from(data: Bytes) -> Self {
-        Payload::plain(data)
-    }
-}
-
-impl Payload {
-    /// Data without trailers.
-    pub(crate) fn plain(data: impl Into<Bytes>) -> Self {
-        Payload::Whole { data: data.into(), has_status: false }
-    }
-
-    /// Messages with what stands before them, as they come, and the verdict.
-    pub(crate) fn stream(messages: impl Into<Outbound>) -> Self {
-        Payload::Stream { messages: messages.into(), is_over: false }
-    }
-
-    /// A message with what stands before it, and the verdict that all went well.
-    pub(crate) fn unary(framed: Bytes) -> Self {
-        Payload::Whole { data: framed, has_status: true }
-    }
-}
-
-impl Body for Payload {
-    type Data = Bytes;
-    type Error = std::convert::Infallible;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        match self.get_mut() {
-            Payload::Whole { data, .. } if !data.is_empty() => {
-                Poll::Ready(Some(Ok(Frame::data(std::mem::take(data)))))
-            }
-            Payload::Whole { has_status, .. } => {
-                let success = || Ok(Frame::trailers(trailers(&Status::ok(""))));
-                Poll::Ready(std::mem::take(has_status).then(success))
-            }
-            Payload::Stream { is_over: true, .. } => Poll::Ready(None),
-            Payload::Stream { messages, is_over } => {
-                let verdict = match ready!(messages.poll_recv(context)) {
-                    Some(Ok(message)) => return Poll::Ready(Some(Ok(Frame::data(message)))),
-                    Some(Err(error)) => Status::from(error),
-                    None => Status::ok(""),
-                };
-                *is_over = true;
-                Poll::Ready(Some(Ok(Frame::trailers(trailers(&verdict)))))
-            }
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Payload::Whole { data, has_status } => data.is_empty() && !has_status,
-            Payload::Stream { is_over, .. } => *is_over,
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Payload::Whole { data, has_status: false } => SizeHint::with_exact(data.len() as u64),
-            // A length known beforehand becomes a header, which only plain HTTP has a use for.
-            Payload::Whole { .. } | Payload::Stream { .. } => SizeHint::default(),
-        }
-    }
-}
-
-/// Whether a request with this `content-type` is a gRPC call.
-pub(crate) fn is_grpc(content_type: Option<&[u8]>) -> bool {
-    content_type.is_some_and(|kind| kind.starts_with(b"application/grpc"))
-}
+/// The body of a response, with a stream that the gateway and the metrics can still read.
+pub(crate) type Payload = ResponseBodyOf<Outbound>;
 
 /// The method at a path. A call of an unknown one is counted.
 pub(crate) fn method_at(face: &Face, path: &str) -> Result<Method, Error> {
@@ -179,7 +94,7 @@ where
                 Method::Watch | Method::LeaseKeepAlive | Method::Observe | Method::HealthWatch
             ) {
                 // It would never end by itself. With this error clients go on at another node; one that is cut off gives up.
-                messages.end_when(face.stopping(), NodeError::Stopped);
+                messages.end_when(face.admin.port.stopping(), NodeError::Stopped);
             }
             messages.answer(call, method.shape());
         }
@@ -232,7 +147,14 @@ where
     let encoding = metadata.encoding;
     let inbound = |body| {
         let metrics = face.grpc_metrics.clone();
-        Inbound::new(body, encoding, bytes_max, face.memory_budget.reservation(), metrics, method)
+        Inbound::new(
+            body,
+            encoding,
+            bytes_max,
+            face.admin.port.memory_budget.reservation(),
+            metrics,
+            method,
+        )
     };
     if method == Method::Watch {
         let inbound = inbound(body);
@@ -247,7 +169,7 @@ where
     if method == Method::LeaseKeepAlive {
         return Ok(Payload::stream(caller.lease_keep_alive(inbound(body))));
     }
-    let reservation = face.memory_budget.reservation();
+    let reservation = face.admin.port.memory_budget.reservation();
     let message = read_message(body, encoding, face.config.request_bytes_max, reservation).await?;
     face.grpc_metrics.count_received(method.index(), message.len());
     let _held = reserve_long_request(face, method, message.len())?;
@@ -281,7 +203,7 @@ fn reserve_long_request(
     if method.is_logged() || bytes <= SMALL_BYTES {
         return Ok(None);
     }
-    let mut reservation = face.memory_budget.reservation();
+    let mut reservation = face.admin.port.memory_budget.reservation();
     reservation.grow_to(bytes)?;
     Ok(Some(reservation))
 }
@@ -412,8 +334,14 @@ async fn carry_out_rare(
         }
         Method::Downgrade => unary(message, |request| face.downgrade(request)).await,
         Method::Admin(command) => {
-            let (caller, vitals) = ((&face.node, face.redis_user.as_deref()), &face.admin.vitals);
-            frame_encoded(&command.execute(caller, &face.leading_node, vitals, message).await?)
+            let call = CommandCall {
+                command,
+                message,
+                endpoints: &face.admin,
+                node: &face.node,
+                redis_user: face.redis_user.as_deref(),
+            };
+            frame_encoded(&call.execute(&face.leading_node).await?)
         }
     };
     Ok(Payload::unary(framed?))
@@ -485,22 +413,6 @@ pub(crate) fn refusal(error: Error) -> Response<Payload> {
     }
     response.headers_mut().extend(trailers(&Status::from(error)));
     response
-}
-
-/// The trailers with the outcome of a call. Only the bytes that gRPC requires are percent-encoded, as in etcd: people and
-/// scripts read the message.
-fn trailers(verdict: &Status) -> HeaderMap {
-    let mut trailers = HeaderMap::with_capacity(2);
-    trailers.insert(Status::GRPC_STATUS, HeaderValue::from(verdict.code() as i32));
-    if !verdict.message().is_empty() {
-        let encoded = verdict.message().bytes().map(|byte| match byte {
-            b' '..=b'~' if byte != b'%' => char::from(byte).to_string(),
-            _ => format!("%{byte:02X}"),
-        });
-        let message = HeaderValue::try_from(encoded.collect::<String>());
-        trailers.insert(GRPC_MESSAGE, message.expect("what a header can't hold is encoded"));
-    }
-    trailers
 }
 
 /// Reads the one message of a unary call, up to the end of what the client sends.
@@ -576,21 +488,10 @@ fn join(whole: Bytes, piece: Bytes, bytes_max: usize) -> Bytes {
 }
 
 /// The next piece of the body, or none at its end.
-pub(crate) async fn next_piece<B>(mut body: Pin<&mut B>) -> Result<Option<Bytes>, Error>
-where
-    B: Body<Data = Bytes>,
-{
-    loop {
-        match std::future::poll_fn(|context| body.as_mut().poll_frame(context)).await {
-            None => return Ok(None),
-            // Trailers of a request say nothing that a unary call needs.
-            Some(Ok(frame)) => match frame.into_data() {
-                Ok(data) => return Ok(Some(data)),
-                Err(_) => continue,
-            },
-            Some(Err(_)) => return Err(Error::Disconnected),
-        }
-    }
+pub(crate) async fn next_piece<B: Body<Data = Bytes>>(
+    body: Pin<&mut B>,
+) -> Result<Option<Bytes>, Error> {
+    quorate_http::next_piece(body).await.map_err(|_| Error::Disconnected)
 }
 
 #[cfg(test)]

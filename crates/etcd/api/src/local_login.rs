@@ -27,8 +27,6 @@ use crate::token::signing;
 const PREFIX: &str = "local.";
 /// A token is for one run of a command.
 const TTL: Duration = Duration::from_secs(60);
-/// How often a login that waits for the leader checks that there still is one.
-const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// Gives the tokens of local logins, and finds out whose they are.
 pub(crate) struct LocalTokens {
@@ -101,13 +99,6 @@ impl Face {
             None => Err(StoreError::InvalidAuthToken.into()),
             Some(principal) if method.needs_no_majority() => Ok(self.asked_by(principal)),
             Some(_) => Err(NodeError::NoLeader.into()),
-        }
-    }
-
-    /// Ends when the node has no leader, or has stopped.
-    pub(crate) async fn leaderless(&self) {
-        while self.node.status().await.is_ok_and(|status| status.leader.is_some()) {
-            tokio::time::sleep(CHECK_EVERY).await;
         }
     }
 }

@@ -6,9 +6,10 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use quorate_admin::metrics::grpc::OpenCall;
+use quorate_http::MessageStream;
 use quorate_root::error::Error as NodeError;
 use tokio::sync::mpsc::Receiver;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::error::Error;
 use crate::grpc::PREFIX_BYTES;
@@ -100,5 +101,11 @@ impl Outbound {
         if let Some((call, _)) = self.call.take() {
             call.end(code);
         }
+    }
+}
+
+impl MessageStream for Outbound {
+    fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        self.poll_recv(context).map_err(Status::from)
     }
 }

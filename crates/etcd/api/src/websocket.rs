@@ -15,7 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::stream::SplitSink;
 use futures_util::{SinkExt, StreamExt};
-use http::header::{self, HeaderName};
+use http::header;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use hyper::upgrade::{OnUpgrade, Upgraded};
@@ -35,7 +35,6 @@ use crate::face::{Face, MESSAGE_OVERHEAD_BYTES};
 use crate::gateway;
 use crate::grpc::{Payload, next_piece};
 use crate::metadata::Metadata;
-use crate::serve::OpenConnection;
 use quorate_frontend::memory_budget::Reservation;
 
 /// The server appends this to the client's key, and answers with the hash (RFC 6455, section 1.3).
@@ -108,15 +107,6 @@ impl AsyncWrite for Counted {
     }
 }
 
-/// Whether a request asks for a WebSocket.
-pub(crate) fn is_asked_for(headers: &HeaderMap) -> bool {
-    let says = |name: HeaderName, word: &str| {
-        let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
-        values.flat_map(|value| value.split(',')).any(|said| said.trim().eq_ignore_ascii_case(word))
-    };
-    says(header::CONNECTION, "upgrade") && says(header::UPGRADE, "websocket")
-}
-
 /// Opens a WebSocket for calls of the method at the request's path.
 pub(crate) fn open(
     face: &Arc<Face>,
@@ -139,10 +129,9 @@ pub(crate) fn open(
         return text(StatusCode::NOT_FOUND, TEXT, "Not Found\n");
     }
     // The WebSocket outlives the request that opens it, so it has a permit of its own.
-    let Ok(permit) = face.connections.clone().try_acquire_owned() else {
+    let Some(open) = face.admin.port.try_open_connection() else {
         return text(StatusCode::SERVICE_UNAVAILABLE, TEXT, "too many connections\n");
     };
-    let open = OpenConnection::new(face.clone(), permit);
     let (metadata, protocol) = metadata(headers, common_name);
     let face = face.clone();
     tokio::spawn(async move {
@@ -192,7 +181,7 @@ async fn converse(face: &Arc<Face>, path: &str, metadata: Metadata, upgraded: Up
     let config = WebSocketConfig::default()
         .max_message_size(Some(bytes_max))
         .max_frame_size(Some(bytes_max));
-    let unread = Unread::new(face.memory_budget.reservation());
+    let unread = Unread::new(face.admin.port.memory_budget.reservation());
     let io = Counted { io: TokioIo::new(upgraded), unread: unread.clone() };
     let socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
     let (sink, mut source) = socket.split();
@@ -254,7 +243,7 @@ async fn send(sink: &mut SplitSink<Socket, Message>, line: Bytes) -> Result<(), 
 mod tests {
     use super::*;
 
-    fn headers(said: &[(HeaderName, &'static str)]) -> HeaderMap {
+    fn headers(said: &[(header::HeaderName, &'static str)]) -> HeaderMap {
         said.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value))).collect()
     }
 
@@ -262,17 +251,6 @@ mod tests {
     fn a_key_is_answered_as_the_standard_shows() {
         let key = HeaderValue::from_static("dGhlIHNhbXBsZSBub25jZQ==");
         assert_eq!(accept(&key), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
-    }
-
-    #[test]
-    fn an_upgrade_is_asked_for_in_two_headers_that_may_say_more() {
-        let upgrade = (header::UPGRADE, "websocket");
-        for connection in ["Upgrade", "keep-alive, Upgrade"] {
-            assert!(is_asked_for(&headers(&[upgrade.clone(), (header::CONNECTION, connection)])));
-        }
-        assert!(!is_asked_for(&headers(&[upgrade])));
-        let other = [(header::UPGRADE, "h2c"), (header::CONNECTION, "Upgrade")];
-        assert!(!is_asked_for(&headers(&other)));
     }
 
     #[test]

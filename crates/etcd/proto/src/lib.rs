@@ -81,17 +81,7 @@ pub mod v3electionpb {
     tonic::include_proto!("v3electionpb");
 }
 
-/// The shards of the hash keyspace, which etcd does not have.
-#[allow(
-    missing_docs,
-    unreachable_pub,
-    clippy::all,
-    clippy::allow_attributes_without_reason,
-    reason = "generated code answers to its generator's style"
-)]
-pub mod shards {
-    tonic::include_proto!("quorate.shards");
-}
+pub use quorate_admin_proto::shards;
 
 /// Backups of all keyspaces, which etcd does not have.
 #[allow(

@@ -6,6 +6,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `admin/` | has the commands, metrics and console view of topics and feeds |
 //! | `serve.rs`, `connection.rs`, `frames.rs` | accept clients, read their requests, and answer in order |
 //! | `browse.rs` | runs the reads of the console in a session |
 //! | `apis.rs` | the table of APIs, for dispatch, ApiVersions and the docs |
@@ -22,6 +23,7 @@
 //! Open first: `apis.rs`, `connection.rs`, `produce.rs`.
 
 mod access;
+pub mod admin;
 mod apis;
 pub mod audit;
 mod backpressure;

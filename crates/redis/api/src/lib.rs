@@ -7,6 +7,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `admin/` | has the commands, metrics, probe and console view of the keyspace |
 //! | `browse.rs` | runs the reads of the console in a session |
 //! | `serve.rs`, `connection.rs` | accept clients, and read their requests |
 //! | `session/` | executes one connection's commands |
@@ -34,6 +35,7 @@
 
 mod access;
 pub mod acl;
+pub mod admin;
 mod answer;
 pub mod audit;
 mod batcher;

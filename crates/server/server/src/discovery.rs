@@ -1,15 +1,16 @@
-//! The registry's DNS server and probes on a node.
+//! The registry's DNS server and probes on a node, and the settings of Consul's API.
 
 use std::sync::Arc;
 
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_agent::{Agent, start_probes};
+use quorate_api_consul::{BODY_BYTES_MAX, Config as ConsulConfig};
 use quorate_dns::{Server, Sockets};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::config::Config;
+use crate::config::{Config, HttpUrl};
 
 /// Runs both until `stopped` changes or its sender is gone. They share `files_max` files. Returns their metrics.
 pub(crate) fn serve(
@@ -39,4 +40,16 @@ pub(crate) fn serve(
         });
     }
     vec![probes, Arc::new(RequestMetrics { api: "dns", stats: server.stats().clone() })]
+}
+
+/// The settings of Consul's API, if the node serves it.
+pub(crate) fn consul_config(config: &Config, cluster_id: u64) -> Option<ConsulConfig> {
+    let url = config.advertise_client_urls.iter().find_map(|url| url.parse::<HttpUrl>().ok());
+    config.consul.then(|| ConsulConfig {
+        cluster_id,
+        host: url.map_or_else(|| config.peer_url.host.clone(), |url| url.host),
+        body_bytes_max: config.max_request_bytes.min(BODY_BYTES_MAX),
+        audit: config.audit,
+        probe_networks: config.probe_networks.clone(),
+    })
 }

@@ -202,7 +202,8 @@ fn serve(
     mut stopped: watch::Receiver<()>,
 ) -> Result<(), ServerError> {
     let Setup { config, port, metrics, resources, spans, .. } = setup;
-    let observer = spans.map(|spans| observer(&spans, config.raft.me));
+    let observer =
+        spans.map(|spans| observer(&spans, config.raft.me, Node::set_observer, Node::raft));
     let config = node::Config { groups: Vec::new(), event_loop, ..config };
     let is_alone = |_: &DataDir<DiskVfs>| Ok(root.has_only_copy(config.raft.me, event_loop));
     let recovered =

@@ -8,6 +8,7 @@ use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_api_etcd::AuthBarrier;
+use quorate_api_kafka::admin::KafkaView;
 use quorate_api_kafka::audit::Audited;
 use quorate_api_kafka::{Config as ApiConfig, Service, Syncing, UserTable};
 use quorate_core::NodeId;
@@ -23,7 +24,6 @@ use tokio::task::JoinSet;
 
 use crate::auth_cache::AuthCache;
 use crate::config::Config;
-use crate::console::KafkaView;
 use crate::node_users::NodeUsers;
 
 /// How often a node that starts looks whether it is a broker.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_admin::metrics::transactions::TransactionMetrics;
+use quorate_api_kafka::admin::TransactionMetrics;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_node::kafka::groups::transactions::{DOUBT_AFTER_MS, Participant, Ticket};

@@ -5,10 +5,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_admin::endpoints::Mounts;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::spans::{Exporter, observer};
 use quorate_agent::Agent;
-use quorate_api_etcd::{ClientListener, Face, FaceConfig, TokenKind};
+use quorate_api_etcd::{EtcdAdmin, Face, FaceConfig, TokenKind};
+use quorate_api_kafka::admin::KafkaAdmin;
+use quorate_api_redis::admin::RedisAdmin;
 use quorate_core::NodeId;
 use quorate_duties::peers::PeerServices;
 use quorate_frontend::event_loops::EventLoops;
@@ -288,7 +291,9 @@ async fn run(
     };
     let (driver, handle) =
         Driver::<_, NodeCodec, _>::start(node_config.clone(), recovered, options);
-    let driver = driver.with_observer(spans.as_ref().map(|it| observer(it, node_identity.node())));
+    let driver = driver.with_observer(
+        spans.as_ref().map(|it| observer(it, node_identity.node(), Node::set_observer, Node::raft)),
+    );
     check_state(&config, driver.node())?;
     log_start(&config, &node_identity);
     let connections_max = connections_max(&config, files_max, driver.node(), &node_identity);
@@ -378,24 +383,25 @@ async fn run(
     let removed = maintenance.run();
 
     let (stop, stopped) = watch::channel(());
-    let face_config = face_config(&config, &node_identity, auth_token, connections_max);
-    let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
-    let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier);
-    let face = face.with_redis_passwords(crate::redis_users::serve_passwords(acl.clone()));
-    let face = face.with_kafka(config.kafka.is_some()).with_spans(spans);
-    let face = face.with_vitals(vitals.clone()).with_backups(backups).with_redis_guard(redis_guard);
+    let face_config = face_config(&config, &node_identity, auth_token);
+    let port = crate::http::port(&config, connections_max);
+    let mut endpoints = face_config.endpoints(client.clone(), port, metrics.clone());
+    endpoints.vitals = vitals.clone();
+    let leader = NodeClient::new(leader, DEFAULT_GROUP, StoreReaders::default(), metrics);
+    let redis_passwords = crate::redis_users::serve_passwords(acl.clone());
     tasks::spawn(
         "etcd shards",
         ranges::keep(client.clone(), config.shards, config.event_loops, !config.zone.is_empty()),
     );
     tasks::spawn("zone risks", zones::log_risks(client.clone(), !config.zone.is_empty()));
-    let feeds: Arc<dyn ApiMetrics> = Arc::new(quorate_feed::start(&client, me, of_feeds));
+    let feeds = quorate_feed::start(&client, me, of_feeds);
+    endpoints.keyspaces =
+        vec![Arc::new(RedisAdmin), Arc::new(EtcdAdmin), Arc::new(KafkaAdmin { feeds })];
     let agent = Agent::start(&client, me, config.consul);
-    let (face, services) =
-        crate::consul::attach(face, &config, (agent.clone(), cluster), &auth, &stopped);
     let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, vitals.clone()));
-    let transactions = Some(crate::kafka_transactions::start(&client) as _);
-    let face = face.with_api_metrics(transactions.filter(|_| config.kafka.is_some()));
+    let transactions = Some(crate::kafka_transactions::start(&client) as Arc<dyn ApiMetrics>);
+    let mut mounts = Mounts::default();
+    mounts.metrics.extend(transactions.filter(|_| config.kafka.is_some()));
     let kafka =
         kafka::serve(ports.kafka, &config, connections_max, node, users, &stopped, &mut faces);
     let node = (client, me, is_restart, acl, vitals, eventual);
@@ -409,10 +415,29 @@ async fn run(
     );
     let discovery =
         discovery::serve(ports.dns, &config, connections_max, &agent, &stopped, &mut faces);
-    let (api_metrics, views): (Vec<_>, Vec<_>) = redis.into_iter().chain(kafka).unzip();
-    let face = face.with_api_metrics(api_metrics.into_iter().chain(discovery).chain([feeds]));
-    let face = face.with_console(views.into_iter().chain(services));
-    serve_clients(ports.clients, ports.metrics, face, &stopped, &mut faces);
+    for (metrics, view) in redis.into_iter().chain(kafka) {
+        mounts.metrics.push(metrics);
+        mounts.views.push(view);
+    }
+    mounts.metrics.extend(discovery);
+    if let Some(settings) = discovery::consul_config(&config, cluster) {
+        let passwords = quorate_frontend::password::Passwords::new(config.bcrypt_cost);
+        let users = Arc::new(crate::node_users::NodeUsers { cache: auth.clone(), passwords });
+        quorate_api_consul::Service::new(agent.clone(), users, settings, stopped.clone())
+            .mount(&mut mounts);
+    }
+    let router = crate::http::router(endpoints, mounts, |endpoints| {
+        Face::new(face_config, endpoints, leader)
+            .with_clocks(clock, clocks)
+            .with_auth_barrier(barrier)
+            .with_redis_passwords(redis_passwords)
+            .with_kafka(config.kafka.is_some())
+            .with_backups(backups)
+            .with_redis_guard(redis_guard)
+            // Other members may serve the registry, or this one did earlier.
+            .with_reserved_prefix((!config.consul).then(quorate_api_consul::registry_marker))
+    });
+    crate::http::serve(ports.clients, ports.metrics, &router, &stopped, &mut faces);
     let mut end = End::Asked;
     let run = driver.run(async {
         tokio::select! {
@@ -501,29 +526,6 @@ fn check_state(config: &Config, node: &Node) -> Result<(), ServerError> {
             data_dir: config.data_dir.display().to_string(),
         }),
         None => Ok(()),
-    }
-}
-
-/// Serves clients at all listeners, until `stopped` changes or its sender is gone.
-fn serve_clients(
-    clients: Vec<ClientListener>,
-    metrics: Vec<ClientListener>,
-    face: Face,
-    stopped: &watch::Receiver<()>,
-    faces: &mut JoinSet<FaceOutcome>,
-) {
-    let face = Arc::new(face);
-    let stop = || {
-        let mut stopped = stopped.clone();
-        async move {
-            let _ = stopped.changed().await;
-        }
-    };
-    for listener in clients {
-        faces.spawn(quorate_api_etcd::serve(listener, face.clone(), stop()));
-    }
-    for listener in metrics {
-        faces.spawn(quorate_api_etcd::serve_metrics(listener, face.clone(), stop()));
     }
 }
 
@@ -674,24 +676,12 @@ fn maintenance(
     }
 }
 
-fn face_config(
-    config: &Config,
-    node_identity: &NodeIdentity,
-    auth_token: TokenKind,
-    connections_max: usize,
-) -> FaceConfig {
+fn face_config(config: &Config, node_identity: &NodeIdentity, auth_token: TokenKind) -> FaceConfig {
     FaceConfig {
         auth_token,
-        connections_max,
         bcrypt_cost: config.bcrypt_cost,
         audit: config.audit,
-        host_whitelist: config.host_whitelist.clone(),
-        cors: config.cors.clone(),
-        group: DEFAULT_GROUP,
         request_bytes_max: config.max_request_bytes,
-        calls_per_connection_max: config.calls_per_connection_max,
-        keep_alive_interval: config.keep_alive_interval,
-        keep_alive_timeout: config.keep_alive_timeout,
         progress_notify_interval: config.progress_notify_interval,
         election_timeout: config.election_timeout,
         ..FaceConfig::new(node_identity.identity.cluster_id, node_identity.node())

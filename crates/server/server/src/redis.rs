@@ -12,6 +12,7 @@ use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_api_redis::acl::Acl;
+use quorate_api_redis::admin::RedisView;
 use quorate_api_redis::keyspace::{
     Asking, DAMAGED, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, ShardHealth,
     Topology, Unavailable,
@@ -34,7 +35,6 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use crate::config::{Config, RedisConfig};
-use crate::console::RedisView;
 use crate::redis_leaderships::Leaderships;
 use crate::shard_log::ShardLog;
 use crate::standalone::Standalone;

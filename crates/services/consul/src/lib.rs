@@ -24,10 +24,12 @@ mod failure;
 mod json;
 mod members;
 mod metrics;
+mod mount;
 mod reply;
 mod select;
 mod service;
 mod span;
 
 pub use failure::Failure;
+pub use mount::registry_marker;
 pub use service::{BODY_BYTES_MAX, Config, Service};

@@ -3,12 +3,12 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use prost::Message;
 use quorate_api_etcd::proto::etcdserverpb as wire;
-use quorate_api_etcd::{Face, FaceConfig};
+use quorate_api_etcd::{FaceConfig, router_without_server};
 use quorate_core::NodeId;
 use quorate_runtime::Handle;
 
@@ -40,9 +40,9 @@ static FACE: LazyLock<SocketAddr> = LazyLock::new(|| {
             // The receiver of this handle is dropped, so each request is told immediately that the node has stopped.
             let (node, _) = Handle::channel();
             let config = FaceConfig::new(7, NodeId(1));
-            let face = Arc::new(Face::new(config, node.clone(), node, Arc::default()));
+            let router = router_without_server(config, Default::default(), node);
             let listener = tokio::net::TcpListener::from_std(listener).expect("it is a socket");
-            quorate_api_etcd::serve(listener, face, std::future::pending()).await
+            router.serve(listener, std::future::pending()).await
         })
     });
     address

@@ -1,38 +1,34 @@
-//! The calls of the [console](quorate_admin::console) on this port: identifies their users, and lists etcd's keys.
+//! The route of the console's calls: identifies their users, and checks the origins of their pages.
 //!
 //! | call | answer | other origins |
 //! |---|---|---|
-//! | `login` | as `/v3/auth/authenticate`; without a leader, a [local login](crate::local_login) | as `--cors` says |
-//! | `report`, `history` | what this node knows; they need what `/v3/maintenance/status` needs | as `--cors` says |
-//! | `etcd/keys` | a page of keys, as `/v3/kv/range` without its count | only if `--cors` names them |
-//! | `VIEW/CALL` | the data of another API | only if `--cors` names them, or the view allows it |
+//! | `login` | a token, from the [`ConsoleLogin`] | as `--cors` says |
+//! | `report`, `history` | what this node knows; any user may ask | as `--cors` says |
+//! | `VIEW/CALL` | the data of an API | only if `--cors` names them, or the view allows it |
 //!
 //! The page asks all members. So the user's certificate logs in if the page comes from a member's client URL, too.
 
+use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderValue, Method as Verb, Response, StatusCode, header};
-use hyper::body::Body;
-use quorate_admin::console::{self, Console, PAGE_ITEMS, Refusal, ViewRequest};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use quorate_duties::BoxFuture;
+use quorate_frontend::access::OpenTo;
 use quorate_frontend::plain_http::{TEXT, text};
-use quorate_kv::request::{KeyValue, Query, RangeRequest, Response as Answer};
-use quorate_root::error::Error as NodeError;
+use quorate_http::status::json_error;
+use quorate_http::{HttpRoute, ResponseBody, RouteRequest, RouteResponse, pages};
+use quorate_kv::auth::Principal;
+use quorate_root::error::Error;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tonic::Status;
 
-use crate::error::Error;
-use crate::face::Face;
-use crate::grpc::Payload;
-use crate::metadata::Metadata;
-use crate::method::Method;
-use crate::{convert, gateway, other_api, pages};
+use super::{Console, PREFIX, Refusal, ViewRequest, lock, parse, report};
+use crate::endpoints::{Endpoints, JSON};
 
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// How long a read of data may take.
@@ -50,121 +46,131 @@ struct HistoryRequest {
     seconds: u64,
 }
 
-/// The fields are in base64, and mean what they mean in `/v3/kv/range`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct KeysRequest {
-    key: String,
-    range_end: String,
+/// The logins of the API whose users may open the console.
+pub trait ConsoleLogin: Debug + Send + Sync {
+    /// Answers the call `login`.
+    fn log_in(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_>;
+
+    /// The user of a call's token or certificate. A token that was given without a leader is refused if the call `reads_data`.
+    fn identify(
+        self: Arc<Self>,
+        headers: &HeaderMap,
+        certified_user: Option<Arc<str>>,
+        reads_data: bool,
+    ) -> BoxFuture<'static, Result<Option<Principal>, Status>>;
+
+    /// The status that a user gets for an error of the node.
+    fn status_of(&self, user: Option<&Principal>, error: Error) -> Status;
 }
 
 /// One call that has arrived whole.
-struct Call<'a> {
-    face: &'a Arc<Face>,
-    metadata: Metadata,
+struct ConsoleCall<'a> {
+    console: &'a Console,
+    head: Parts,
     body: Bytes,
     caller: SocketAddr,
-    is_from_other_origin: bool,
-    /// See [`pages::rebindable_host`].
-    rebindable_host: Option<&'a str>,
+    certified_user: Option<Arc<str>>,
 }
 
-/// Answers a request whose path begins with [`console::PREFIX`].
-pub(crate) async fn respond<B>(
-    face: &Arc<Face>,
-    console: &Console,
-    head: &Parts,
-    body: B,
-    (caller, common_name): (SocketAddr, Option<Arc<str>>),
-) -> Response<Payload>
-where
-    B: Body<Data = Bytes> + Send + Unpin + 'static,
-{
-    let name = head.uri.path().strip_prefix(console::PREFIX).unwrap_or_default();
-    let is_from_other_origin = pages::is_from_unlisted_origin(&face.config, head);
-    let common_name = match common_name {
-        Some(_) if is_from_other_origin && !is_from_member(face, head).await => None,
-        name => name,
-    };
-    let metadata = Metadata::of(&head.headers, common_name);
-    let mut response = if head.method != Verb::POST {
+impl HttpRoute for Console {
+    fn takes(&self, head: &Parts) -> bool {
+        head.uri.path().starts_with(PREFIX)
+    }
+
+    fn handle(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {
+        Box::pin(async move {
+            let mut response = respond(&self, request).await;
+            let headers = response.headers_mut();
+            headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+            response
+        })
+    }
+}
+
+async fn respond(console: &Console, mut request: RouteRequest<'_>) -> Response<ResponseBody> {
+    if request.head.method != Method::POST {
         let mut refusal = text(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only POST is allowed\n");
         refusal.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
-        refusal
-    } else if name == "login" {
-        let metadata = Metadata { accepts_local_login: true, ..metadata };
-        gateway::respond(face, &head.method, "/v3/auth/authenticate", metadata, body).await
-    } else {
-        match other_api::read(face, body, BODY_BYTES_MAX).await {
-            Ok(body) => {
-                let rebindable_host = pages::rebindable_host(&face.config, head);
-                let call =
-                    Call { face, metadata, body, caller, is_from_other_origin, rebindable_host };
-                match call.answer(console, name).await {
-                    Ok(json) => text(StatusCode::OK, "application/json", json.to_string()),
-                    Err(status) => gateway::refusal(&status),
-                }
-            }
-            Err((status, why)) => text(status, TEXT, why),
-        }
+        return refusal;
+    }
+    let of_certificate = request.caller.certified_user();
+    if request.certified_user != of_certificate
+        && is_from_member(&console.endpoints, &request.head).await
+    {
+        request.certified_user = of_certificate;
+    }
+    if request.head.uri.path().strip_prefix(PREFIX) == Some("login") {
+        return console.login.clone().log_in(request).await;
+    }
+    let RouteRequest { head, body, caller, certified_user, .. } = request;
+    let call = match console.endpoints.port.read_body(body, BODY_BYTES_MAX).await {
+        Ok(body) => ConsoleCall { console, head, body, caller: caller.address, certified_user },
+        Err((status, why)) => return text(status, TEXT, why),
     };
-    let headers = response.headers_mut();
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
+    match call.answer().await {
+        Ok(json) => text(StatusCode::OK, JSON, json.to_string()),
+        Err(status) => json_error(&status),
+    }
 }
 
-impl Call<'_> {
-    async fn answer(&self, console: &Console, name: &str) -> Result<Value, Status> {
+impl ConsoleCall<'_> {
+    async fn answer(&self) -> Result<Value, Status> {
+        let Console { endpoints, login, history, .. } = self.console;
+        let name = self.head.uri.path().strip_prefix(PREFIX).unwrap_or_default();
         if let Some((view, call)) = name.split_once('/') {
-            let answer = tokio::time::timeout(DATA_WITHIN, self.read_data(console, view, call));
+            let answer = tokio::time::timeout(DATA_WITHIN, self.read_data(view, call));
             let late = |_| Status::unavailable("the data's shard has not answered in time");
             return answer.await.map_err(late)?;
         }
-        let face = self.face_of_user(Method::Status).await?;
-        face.admit(Method::Status.open_to()).await?;
+        let as_user = self.user(false).await?.map(|user| endpoints.node.on_behalf_of(user));
+        let node = as_user.as_ref().unwrap_or(&endpoints.node);
+        let failed = |error| login.status_of(node.user(), error);
+        OpenTo::Users.check(node).await.map_err(failed)?;
         match name {
             "report" => {
-                let ReportRequest { events_after } = console::parse(&self.body).map_err(status)?;
-                Ok(face.verdict(console.report(&face.node, events_after).await)?)
+                let ReportRequest { events_after } = parse(&self.body).map_err(status)?;
+                report::of(self.console, node, events_after).await.map_err(failed)
             }
             "history" => {
-                let HistoryRequest { seconds } = console::parse(&self.body).map_err(status)?;
-                Ok(console.history(seconds))
+                let HistoryRequest { seconds } = parse(&self.body).map_err(status)?;
+                Ok(lock(history).to_json(Duration::from_secs(seconds), Instant::now()))
             }
             _ => Err(status(Refusal::UnknownCall)),
         }
     }
 
-    async fn read_data(&self, console: &Console, name: &str, call: &str) -> Result<Value, Status> {
-        let view = console.view(name);
+    async fn read_data(&self, name: &str, call: &str) -> Result<Value, Status> {
+        let Console { endpoints, login, views, .. } = self.console;
+        let view = views.iter().find(|view| view.name() == name);
+        let is_open = view.is_some_and(|it| it.is_open_to_other_origins(call));
         // The JSON gateway is open to all pages by default, as etcd's is. The data of the other APIs must not be.
-        if self.is_from_other_origin && !view.is_some_and(|it| it.is_open_to_other_origins(call)) {
+        if !is_open && pages::is_from_unlisted_origin(&endpoints.port.config, &self.head) {
             let why = "a page of another origin has sent this request; --cors names those that may";
             return Err(Status::permission_denied(why));
         }
-        let face = self.face_of_user(Method::Range).await?;
-        if (name, call) == ("etcd", "keys") {
-            return keys(&face, console::parse(&self.body).map_err(status)?).await;
-        }
+        let user = self.user(true).await?;
         let view = view.ok_or_else(|| status(Refusal::UnknownCall))?;
-        if face.node.user().is_none() && !view.is_open_to_other_origins(call) {
+        if user.is_none() && !is_open && !view.is_built_in() {
             self.refuse_rebinding().await?;
         }
-        let (call, body, user) = (call.to_owned(), self.body.clone(), face.node.user().cloned());
+        let (call, body) = (call.to_owned(), self.body.clone());
         tokio::select! {
             answer = view.answer(ViewRequest { call, body, user, caller: self.caller }) => answer.map_err(status),
-            () = face.leaderless(), if view.needs_leader() => Err(Error::from(NodeError::NoLeader).into()),
+            () = endpoints.leaderless(), if view.needs_leader() => Err(login.status_of(None, Error::NoLeader)),
         }
     }
 
     /// With DNS rebinding, the page of another site has the origin of this node. It has no login, and calls the node by its
     /// own name.
     async fn refuse_rebinding(&self) -> Result<(), Status> {
-        let Some(host) = self.rebindable_host else { return Ok(()) };
+        let endpoints = &self.console.endpoints;
+        let Some(host) = pages::rebindable_host(&endpoints.port.config, &self.head) else {
+            return Ok(());
+        };
         let is_host =
             |url: &str| pages::plain_host(url).is_some_and(|it| it.eq_ignore_ascii_case(host));
-        if client_urls(self.face).await.iter().any(|url| is_host(url)) {
+        if client_urls(endpoints).await.iter().any(|url| is_host(url)) {
             return Ok(());
         }
         Err(Status::permission_denied(format!(
@@ -174,61 +180,30 @@ impl Call<'_> {
     }
 
     /// The check of a token waits for the leader, if the node has one. It begins again when that leader turns out to be gone.
-    async fn face_of_user(&self, method: Method) -> Result<Arc<Face>, Error> {
-        let identify = || self.face.on_behalf_of(method, &self.metadata);
+    async fn user(&self, reads_data: bool) -> Result<Option<Principal>, Status> {
+        let Console { endpoints, login, .. } = self.console;
+        let identify =
+            || login.clone().identify(&self.head.headers, self.certified_user.clone(), reads_data);
         tokio::select! {
             biased;
-            face = identify() => face,
-            () = self.face.leaderless() => identify().await,
+            user = identify() => user,
+            () = endpoints.leaderless() => identify().await,
         }
     }
 }
 
 /// Whether the page that has sent a request was served by a member, over TLS.
-async fn is_from_member(face: &Face, head: &Parts) -> bool {
+async fn is_from_member(endpoints: &Endpoints, head: &Parts) -> bool {
     let origin = head.headers.get(header::ORIGIN).and_then(|it| it.to_str().ok());
     let Some(origin) = origin.filter(|it| it.starts_with("https://")) else { return false };
-    client_urls(face).await.iter().any(|url| url.eq_ignore_ascii_case(origin))
+    client_urls(endpoints).await.iter().any(|url| url.eq_ignore_ascii_case(origin))
 }
 
 /// The client URLs of all members, as this node knows them.
-async fn client_urls(face: &Face) -> Vec<String> {
-    let members = face.node.members(false).await.map(|it| it.members).unwrap_or_default();
+async fn client_urls(endpoints: &Endpoints) -> Vec<String> {
+    let members = endpoints.node.members(false).await.map(|it| it.members).unwrap_or_default();
     let urls = members.iter().flat_map(|member| &member.info.client_urls);
     urls.map(|url| url.trim_end_matches('/').to_owned()).collect()
-}
-
-/// A node without a leader reads its own copy, and says so.
-async fn keys(face: &Face, request: KeysRequest) -> Result<Value, Status> {
-    let decode = |text: &str| {
-        let bytes = BASE64.decode(text).map(Bytes::from);
-        bytes.map_err(|_| Status::invalid_argument("a key is not in base64"))
-    };
-    let range = convert::key_range(decode(&request.key)?, decode(&request.range_end)?);
-    let (limit, keys_only, skips_count) = (PAGE_ITEMS, true, true);
-    let request = RangeRequest { limit, keys_only, skips_count, ..RangeRequest::of(range) };
-    let read = |serializable| {
-        face.query(Query::Range(RangeRequest { serializable, ..request.clone() }), serializable)
-    };
-    let (is_stale, answer) = tokio::select! {
-        biased;
-        () = face.leaderless() => (true, read(true).await),
-        answer = read(false) => (false, answer),
-    };
-    let page = match answer? {
-        (_, Answer::Range(page)) => page,
-        (_, other) => unreachable!("the node answered a read with {other:?}"),
-    };
-    let key = |kv: &KeyValue| {
-        json!({
-            "key": BASE64.encode(&kv.key),
-            "version": kv.version,
-            "mod_revision": kv.mod_revision.0,
-            "has_lease": kv.lease.0 != 0,
-        })
-    };
-    let keys: Vec<Value> = page.kvs.iter().map(key).collect();
-    Ok(json!({ "keys": keys, "more": page.more, "passed": page.count, "is_stale": is_stale }))
 }
 
 fn status(refusal: Refusal) -> Status {
@@ -238,5 +213,6 @@ fn status(refusal: Refusal) -> Status {
         Refusal::UnknownCall => Status::not_found(text),
         Refusal::Denied(_) => Status::permission_denied(text),
         Refusal::Unavailable(_) => Status::unavailable(text),
+        Refusal::Status(status) => status,
     }
 }

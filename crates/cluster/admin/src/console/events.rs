@@ -9,15 +9,14 @@ use std::time::{Duration, Instant};
 
 use quorate_core::NodeId;
 use quorate_duties::service::{Alarm, Member};
-use quorate_kafka_keyspace::Catalog;
-use quorate_kafka_keyspace::KafkaClient;
-use quorate_multiraft::directory::{Kind, TOPIC_PREFIX};
+use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::health::Health;
 use quorate_root::error::Error;
 use serde_json::{Value, json};
 
 use super::millis;
 use crate::endpoints::Endpoints;
+use crate::keyspace::PrivateNames;
 
 /// How many events are kept of each kind. So the changes of many shards do not push out the election that has caused them.
 const EVENTS_MAX: usize = 250;
@@ -35,7 +34,7 @@ pub(super) struct Look {
     applied_index: u64,
     members: Vec<Member>,
     health: Health,
-    catalog: Arc<Catalog>,
+    directory: Arc<Directory>,
     /// How many bytes each peer has ever sent.
     received: Vec<(NodeId, u64)>,
 }
@@ -95,7 +94,7 @@ impl Look {
     pub(super) async fn at(endpoints: &Endpoints) -> Result<Self, Error> {
         let Endpoints { node, vitals, runtime, .. } = endpoints;
         let (status, members) = (node.status().await?, node.members(false).await?.members);
-        let catalog = KafkaClient::new(node).catalog(false).await?;
+        let directory = node.cluster(false).await?.directory;
         let received = runtime
             .peers()
             .into_iter()
@@ -107,7 +106,7 @@ impl Look {
             applied_index: status.applied_index,
             members,
             health,
-            catalog,
+            directory,
             received: received.collect(),
         })
     }
@@ -156,21 +155,21 @@ impl Observer {
     }
 
     /// The events after the one with this number, oldest first.
-    pub(super) fn events(&self, after: u64, shows_topics: bool, now: Instant) -> Vec<Value> {
+    pub(super) fn events(&self, after: u64, hidden: &[PrivateNames], now: Instant) -> Vec<Value> {
         let all =
             self.log.events.iter().flat_map(|(topic, it)| it.iter().map(move |it| (topic, it)));
         let mut new: Vec<_> = all.filter(|(_, event)| event.number > after).collect();
         new.sort_by_key(|(_, event)| event.number);
         let to_json = |(topic, event): (&Topic, &Event)| {
             let keyspace = event.keyspace.as_deref();
-            let is_hidden =
-                !shows_topics && keyspace.is_some_and(|it| it.starts_with(TOPIC_PREFIX));
+            let private =
+                keyspace.and_then(|name| hidden.iter().find(|it| name.starts_with(it.prefix)));
             json!({
                 "number": event.number,
                 "age_ms": millis(now - event.at),
                 "kind": format!("{topic:?}").to_lowercase(),
                 "severity": format!("{:?}", event.severity).to_lowercase(),
-                "keyspace": if is_hidden { Some("a topic") } else { keyspace },
+                "keyspace": private.map(|it| it.placeholder).or(keyspace),
                 "text": event.text,
             })
         };
@@ -278,10 +277,10 @@ impl Log {
     }
 
     fn compare_shards(&mut self, before: &Look, now: &Look) {
-        if Arc::ptr_eq(&before.catalog, &now.catalog) {
+        if before.directory.version == now.directory.version {
             return;
         }
-        let (old, new) = (placement(&before.catalog), placement(&now.catalog));
+        let (old, new) = (placement(&before.directory), placement(&now.directory));
         let mut moves = BTreeMap::<_, Affected<'_>>::new();
         for (shard, (keyspace, nodes)) in &new {
             if old.get(shard).is_some_and(|(_, before)| before != nodes) {
@@ -312,7 +311,7 @@ impl Log {
         self.add_shards(Severity::Bad, "unavailable", unavailable);
         self.add_shards(Severity::Warning, "under-replicated", short);
         // A shard may also have left the lists because it was removed.
-        let (mut remaining, existing) = (old, placement(&now.catalog));
+        let (mut remaining, existing) = (old, placement(&now.directory));
         remaining.retain(|shard, _| existing.contains_key(shard));
         self.add_shards(Severity::Good, "healthy again", only_in(&remaining, &new));
     }
@@ -339,9 +338,9 @@ pub(super) fn alarm_text(alarm: Alarm) -> &'static str {
 }
 
 /// The keyspace and the nodes of each shard.
-fn placement(catalog: &Catalog) -> BTreeMap<u32, (&str, BTreeSet<NodeId>)> {
+fn placement(directory: &Directory) -> BTreeMap<u32, (&str, BTreeSet<NodeId>)> {
     let mut shards = BTreeMap::new();
-    for keyspace in catalog.directory().keyspaces() {
+    for keyspace in directory.keyspaces() {
         for shard in keyspace.shards {
             shards.insert(shard.group().0, (keyspace.name, shard.nodes().collect()));
         }
@@ -389,18 +388,18 @@ mod tests {
     }
 
     /// The events of node 1 after these looks, which are two seconds apart.
-    fn events(looks: impl IntoIterator<Item = Look>, shows_topics: bool) -> Vec<Value> {
+    fn events(looks: impl IntoIterator<Item = Look>, hidden: &[PrivateNames]) -> Vec<Value> {
         let mut now = Instant::now();
         let mut observer = Observer::new(NodeId(1), now);
         for look in looks {
             now += Duration::from_secs(2);
             observer.observe(look, now);
         }
-        observer.events(1, shows_topics, now)
+        observer.events(1, hidden, now)
     }
 
     fn texts(looks: impl IntoIterator<Item = Look>) -> Value {
-        events(looks, true).iter().map(|event| event["text"].clone()).collect()
+        events(looks, &[]).iter().map(|event| event["text"].clone()).collect()
     }
 
     #[test]
@@ -440,7 +439,7 @@ mod tests {
             let keyspaces = vec![KeyspaceHealth { name, unavailable, ..Default::default() }];
             Look { health: Health { keyspaces }, ..look(Some((2, 1)), 2) }
         });
-        let events = events(flapping, false);
+        let events = events(flapping, &[PrivateNames { prefix: "topic/", placeholder: "a topic" }]);
         assert_eq!(events.len(), 1 + EVENTS_MAX);
         assert_eq!(events[0]["kind"], "election");
         assert_eq!(events[EVENTS_MAX]["text"], "Shard 0 is unavailable");

@@ -12,14 +12,14 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::process_stats::ProcessStats;
 use quorate_frontend::version::Version;
 use quorate_frontend::vitals::Survey;
-use quorate_kafka_keyspace::KafkaClient;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::health::{KeyspaceHealth, ShardHealth};
 use quorate_root::error::Error;
 use serde_json::{Value, json};
 
 use super::{Console, events, lock, millis};
-use crate::topic_names;
+use crate::endpoints::Endpoints;
+use crate::private_names;
 
 pub(super) async fn of(
     console: &Console,
@@ -28,12 +28,13 @@ pub(super) async fn of(
 ) -> Result<Value, Error> {
     let endpoints = &console.endpoints;
     let (status, members) = (node.status().await?, node.members(false).await?.members);
-    let catalog = KafkaClient::new(node).catalog(false).await?;
+    let directory = node.cluster(false).await?.directory;
     let is_root = OpenTo::Root.check(node).await.is_ok();
     let Survey { is_pending, mut health, .. } = endpoints.vitals.survey.borrow().clone();
-    topic_names::hide(node, &mut health.keyspaces, |it| &mut it.name).await;
+    private_names::hide(endpoints, node, &mut health.keyspaces, |it| &mut it.name).await;
     let now = Instant::now();
-    let events = lock(&console.observer).events(events_after, is_root, now);
+    let hidden = if is_root { Vec::new() } else { private_names::of(endpoints) };
+    let events = lock(&console.observer).events(events_after, &hidden, now);
     let requests_per_second = lock(&console.history).newest_rate();
     Ok(json!({
         "id": id(endpoints.member),
@@ -41,7 +42,7 @@ pub(super) async fn of(
         "version": version(endpoints.vitals.version),
         "uptime_ms": millis(now - console.started),
         "user": node.user().map(|it| &it.user),
-        "views": Vec::from_iter(console.views.iter().map(|view| view.name())),
+        "views": Vec::from_iter(console.views.iter().filter(|view| !view.is_built_in()).map(|view| view.name())),
         "leader": status.leader.map(id),
         "term": status.term,
         "applied_index": status.applied_index,
@@ -51,8 +52,8 @@ pub(super) async fn of(
         "requests_per_second": requests_per_second,
         "troubles": troubles(console, &status),
         "members": Vec::from_iter(members.iter().map(|it| member(console, it, now))),
-        "keyspaces": (!is_pending).then(|| Vec::from_iter(health.keyspaces.iter().map(keyspace))),
-        "replica_sets": replica_sets(catalog.directory()),
+        "keyspaces": (!is_pending).then(|| Vec::from_iter(health.keyspaces.iter().map(|it| keyspace(endpoints, it)))),
+        "replica_sets": replica_sets(&directory),
         "events": events,
     }))
 }
@@ -98,16 +99,17 @@ fn member(console: &Console, member: &Member, now: Instant) -> Value {
     })
 }
 
-fn keyspace(keyspace: &KeyspaceHealth) -> Value {
+fn keyspace(endpoints: &Endpoints, keyspace: &KeyspaceHealth) -> Value {
     let ids = |nodes: &[u64]| Vec::from_iter(nodes.iter().map(u64::to_string));
     let shard = |shard: &ShardHealth| {
-        json!({
+        let mut report = json!({
             "id": shard.group.to_string(),
             "working": shard.working,
             "wanted": shard.wanted,
             "missing": ids(&shard.missing),
-            "without_kafka": ids(&shard.without_kafka),
-        })
+        });
+        endpoints.keyspaces.iter().for_each(|it| it.report_health(shard, &mut report));
+        report
     };
     json!({
         "name": keyspace.name,

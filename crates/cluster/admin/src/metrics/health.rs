@@ -8,6 +8,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_multiraft::health::{Health, KeyspaceHealth};
 
+use super::encode::gauge;
+
 /// The most shards of one keyspace and one state that have a series of their own.
 const SHOWN_MAX: usize = 256;
 
@@ -58,5 +60,16 @@ impl Collector for HealthMetrics {
             }
         }
         Ok(())
+    }
+}
+
+/// The number of zones that a majority depends on.
+#[derive(Debug)]
+pub(super) struct CriticalZones(pub(super) usize);
+
+impl Collector for CriticalZones {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let help = "Zones whose loss would leave the cluster or a shard without a majority";
+        gauge(&mut encoder, "quorate_zones_critical", help, self.0 as i64)
     }
 }

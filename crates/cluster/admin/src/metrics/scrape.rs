@@ -16,6 +16,7 @@ use quorate_runtime::metrics::PeerBytes;
 use super::encode::{Histogram, counter, gauge};
 use super::process;
 use crate::endpoints::Endpoints;
+use crate::keyspace::MetricsSection;
 
 /// The name, help text and value of a metric without labels.
 type Sample<T> = (&'static str, &'static str, T);
@@ -43,6 +44,9 @@ impl Collector for Scrape {
         self.encode_peers(&mut encoder)?;
         for api in &endpoints.api_metrics {
             api.encode(&mut encoder)?;
+        }
+        for keyspace in &endpoints.keyspaces {
+            keyspace.encode_metrics(endpoints, MetricsSection::Apis, &mut encoder)?;
         }
         process::encode(&ProcessStats::read(), &mut encoder)
     }
@@ -344,7 +348,7 @@ fn client_gauges(endpoints: &Endpoints) -> Vec<Sample<i64>> {
         (
             "quorate_client_connections",
             "Open connections on the ports of the etcd API",
-            counters.connections.load(Relaxed),
+            endpoints.port.connections(),
         ),
     ]
 }

@@ -1,4 +1,4 @@
-//! The metrics of a node's votes, of its eventual keys, and of the members' clocks.
+//! The metrics of a node's votes, and of the members' clocks.
 
 use std::fmt;
 
@@ -6,12 +6,13 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use quorate_frontend::vitals::Vitals;
 
 use super::encode::gauge;
+use crate::endpoints::Endpoints;
+use crate::keyspace::MetricsSection;
 
 #[derive(Debug)]
-pub(super) struct VitalsMetrics(pub(super) Vitals);
+pub(super) struct VitalsMetrics(pub(super) Endpoints);
 
 impl Collector for VitalsMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
@@ -20,12 +21,14 @@ impl Collector for VitalsMetrics {
             &mut encoder,
             "quorate_votes_missing",
             help,
-            self.0.missing_votes.borrow().len() as i64,
+            self.0.vitals.missing_votes.borrow().len() as i64,
         )?;
 
-        super::eventual::encode(self.0.eventual.borrow().clone(), &mut encoder)?;
+        for keyspace in &self.0.keyspaces {
+            keyspace.encode_metrics(&self.0, MetricsSection::Readiness, &mut encoder)?;
+        }
 
-        let clocks = self.0.clocks.borrow();
+        let clocks = self.0.vitals.clocks.borrow();
         let help = "Whether the clocks of a majority agree with cluster time";
         gauge(&mut encoder, "quorate_clock_is_agreed", help, clocks.is_agreed.into())?;
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use quorate_core::{GroupId, NodeId};
 use quorate_frontend::spans::Attribute::{Node, Number};
 use quorate_frontend::spans::{OpenSpan, SpanContext, Spans, Subject};
-use quorate_node::{Envelope, Record, Traced, TracedPart};
+use quorate_multiraft::{Envelope, Record, Traced, TracedPart};
 use quorate_raft::{self as raft, Append, Index, Message, Origin, Outcome};
 
 use super::tracer::{NO_ANSWER, PEER, SHARD, traced};
@@ -129,7 +129,8 @@ impl Entries {
     }
 
     pub(super) fn on_record(&mut self, Record { group, record }: &Record) {
-        let quorate_node::RecordBody::Raft(raft::Record::Appended { after, entries, .. }) = record
+        let quorate_multiraft::RecordBody::Raft(raft::Record::Appended { after, entries, .. }) =
+            record
         else {
             return;
         };

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_frontend::spans::{Attribute, OpenSpan, SpanContext, Spans, Subject};
-use quorate_node::{Envelope, Outcome, Relay, TracedPart};
+use quorate_multiraft::router::{Outcome, Relay};
+use quorate_multiraft::{Envelope, TracedPart};
 use quorate_raft::{Message, Ticket};
 
 use super::tracer::{NO_ANSWER, PEER, SHARD, traced};

@@ -6,10 +6,11 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use quorate_core::{NodeId, RequestId};
+use quorate_core::{GroupId, NodeId, Protocol, RequestId};
 use quorate_frontend::spans::{SpanContext, Spans, Subject};
-use quorate_multiraft::activity::Activity;
-use quorate_node::{Envelope, Node, Record, Traced, TracedPart};
+use quorate_multiraft::activity::{self, Activity};
+use quorate_multiraft::{Envelope, Record, Traced, TracedPart};
+use quorate_raft::Raft;
 use quorate_runtime::trace::Observer;
 
 use super::entries::Entries;
@@ -29,9 +30,12 @@ pub(super) const PEER: &str = "quorate.peer";
 /// The error of a span that is given up.
 pub(super) const NO_ANSWER: &str = "no answer";
 
-/// The runtime and the node each have a clone. Both are on the loop's thread, so the lock is never contended.
-#[derive(Clone)]
-struct Tracer(Arc<Mutex<Followed>>);
+struct Tracer<N> {
+    /// The runtime and the node share this state. Both are on the loop's thread, so the lock is never contended.
+    followed: Arc<Mutex<Followed>>,
+    set_observer: fn(&N, Option<activity::Observer>),
+    raft: fn(&N, GroupId) -> Option<&Raft>,
+}
 
 struct Followed {
     spans: Arc<Spans>,
@@ -40,14 +44,20 @@ struct Followed {
     swept: Instant,
 }
 
-/// An observer for one event loop of the node `me`.
-pub fn observer(spans: &Arc<Spans>, me: NodeId) -> Box<dyn Observer<Node>> {
-    Box::new(Tracer(Arc::new(Mutex::new(Followed {
+/// An observer for one event loop of the node `me`. `set_observer` and `raft` are the node's methods with those names.
+pub fn observer<N: Protocol<Message = Envelope, Record = Record> + 'static>(
+    spans: &Arc<Spans>,
+    me: NodeId,
+    set_observer: fn(&N, Option<activity::Observer>),
+    raft: fn(&N, GroupId) -> Option<&Raft>,
+) -> Box<dyn Observer<N>> {
+    let followed = Arc::new(Mutex::new(Followed {
         spans: spans.clone(),
         requests: Requests::new(spans.clone(), me),
         entries: Entries::new(spans.clone(), me),
         swept: Instant::now(),
-    }))))
+    }));
+    Box::new(Tracer { followed, set_observer, raft })
 }
 
 /// What a message says of the span that one of its parts belongs to.
@@ -55,10 +65,8 @@ pub(super) fn traced(part: TracedPart, SpanContext { trace, span }: SpanContext)
     Traced { part, trace, span }
 }
 
-impl Tracer {
-    fn lock(&self) -> MutexGuard<'_, Followed> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock(followed: &Mutex<Followed>) -> MutexGuard<'_, Followed> {
+    followed.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Followed {
@@ -88,22 +96,25 @@ impl Followed {
     }
 }
 
-impl Observer<Node> for Tracer {
-    fn activate(&mut self, node: &Node) {
-        let tracer = self.clone();
-        node.set_observer(Some(Box::new(move |activity| tracer.lock().on_activity(activity))));
+impl<N: Protocol<Message = Envelope, Record = Record>> Observer<N> for Tracer<N> {
+    fn activate(&mut self, node: &N) {
+        let followed = self.followed.clone();
+        (self.set_observer)(
+            node,
+            Some(Box::new(move |activity| lock(&followed).on_activity(activity))),
+        );
     }
 
     fn before_request(&mut self, id: RequestId, parent: SpanContext) {
-        self.lock().requests.enter_request(id, parent);
+        lock(&self.followed).requests.enter_request(id, parent);
     }
 
     fn after_request(&mut self) {
-        self.lock().requests.leave_request();
+        lock(&self.followed).requests.leave_request();
     }
 
     fn on_message(&mut self, from: NodeId, envelope: &Envelope, slow_sync: Option<Range<Instant>>) {
-        let Followed { spans, requests, entries, .. } = &mut *self.lock();
+        let Followed { spans, requests, entries, .. } = &mut *lock(&self.followed);
         // The loop reads no socket during a sync. Without this span, a disk that was stalled by another write would be a gap.
         let waited_for = slow_sync
             .filter(|sync| sync.end.elapsed() < (sync.end - sync.start) / READ_WITHIN_PART);
@@ -127,33 +138,33 @@ impl Observer<Node> for Tracer {
     }
 
     fn on_send(&mut self, to: NodeId, envelope: &mut Envelope) {
-        let Followed { requests, entries, .. } = &mut *self.lock();
+        let Followed { requests, entries, .. } = &mut *lock(&self.followed);
         requests.on_send(to, envelope);
         entries.on_send(to, envelope);
     }
 
     fn on_reply(&mut self, id: RequestId) {
-        self.lock().requests.on_reply(id);
+        lock(&self.followed).requests.on_reply(id);
     }
 
     fn on_record(&mut self, record: &Record) {
-        self.lock().entries.on_record(record);
+        lock(&self.followed).entries.on_record(record);
     }
 
     fn before_sync(&mut self) {
-        self.lock().entries.before_sync();
+        lock(&self.followed).entries.before_sync();
     }
 
-    fn after_sync(&mut self, node: &Node, records: u64) {
+    fn after_sync(&mut self, node: &N, records: u64) {
         let followers = |group| {
-            let raft = node.raft(group).filter(|raft| raft.is_leader())?;
+            let raft = (self.raft)(node, group).filter(|raft| raft.is_leader())?;
             Some(raft.membership().members.len().saturating_sub(1))
         };
-        self.lock().entries.after_sync(records, followers);
+        lock(&self.followed).entries.after_sync(records, followers);
     }
 
-    fn end_turn(&mut self, node: &Node) -> bool {
-        let mut followed = self.lock();
+    fn end_turn(&mut self, node: &N) -> bool {
+        let mut followed = lock(&self.followed);
         followed.requests.end_turn();
         if followed.swept.elapsed() >= SWEEP_EVERY {
             followed.swept = Instant::now();
@@ -168,7 +179,7 @@ impl Observer<Node> for Tracer {
         }
         let is_active = followed.len() > 0;
         if !is_active {
-            node.set_observer(None);
+            (self.set_observer)(node, None);
         }
         is_active
     }

@@ -10,14 +10,14 @@ use hyper::body::{Body, Frame};
 
 /// The body of a request. Any task may read it.
 #[derive(Debug)]
-pub(crate) struct RequestBody {
+pub struct StreamBody {
     link: Arc<Link>,
     is_over: bool,
 }
 
 /// The stream was closed before its request was read.
 #[derive(Debug)]
-pub(crate) struct Closed;
+pub struct Closed;
 
 /// Links a stream with its call.
 #[derive(Debug)]
@@ -42,10 +42,10 @@ pub(super) struct Woken(Mutex<(Vec<u32>, Option<Waker>)>);
 
 impl Link {
     /// The link of a new stream, which the connection polls without being woken.
-    pub(super) fn new(stream: u32, woken: Arc<Woken>) -> (Arc<Self>, RequestBody) {
+    pub(super) fn new(stream: u32, woken: Arc<Woken>) -> (Arc<Self>, StreamBody) {
         let is_woken = AtomicBool::new(true);
         let link = Arc::new(Link { stream, woken, is_woken, inbox: Mutex::default() });
-        (link.clone(), RequestBody { link, is_over: false })
+        (link.clone(), StreamBody { link, is_over: false })
     }
 
     /// Call this before the stream is polled: a wake from now on lists it again.
@@ -119,7 +119,7 @@ impl Woken {
     }
 }
 
-impl Body for RequestBody {
+impl Body for StreamBody {
     type Data = Bytes;
     type Error = Closed;
 
@@ -127,7 +127,7 @@ impl Body for RequestBody {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Closed>>> {
-        let RequestBody { link, is_over } = self.get_mut();
+        let StreamBody { link, is_over } = self.get_mut();
         let mut inbox = lock(&link.inbox);
         *is_over = matches!(inbox.end, Some(Ok(())));
         if !inbox.unread.is_empty() {

@@ -19,7 +19,7 @@ pub(super) struct Fields {
 
 /// The head of a request that is well formed.
 #[derive(Debug)]
-pub(crate) struct Head<'a> {
+pub struct Head<'a> {
     fields: &'a Fields,
     pseudo_fields: usize,
     pub(super) method: &'a [u8],
@@ -54,6 +54,7 @@ impl Fields {
     }
 
     /// The names and values, without the first `skipped`.
+    #[inline]
     pub(super) fn after(&self, skipped: usize) -> impl Iterator<Item = (&[u8], &[u8])> {
         let field =
             |&[name, value, end]: &[usize; 3]| (&self.text[name..value], &self.text[value..end]);
@@ -117,12 +118,14 @@ impl<'a> Head<'a> {
     }
 
     /// The path, without the query.
-    pub(crate) fn path(&self) -> &'a str {
+    #[inline]
+    pub fn path(&self) -> &'a str {
         self.target.split_once('?').map_or(self.target, |(path, _)| path)
     }
 
     /// The names and values of the headers.
-    pub(crate) fn headers(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+    #[inline]
+    pub fn headers(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         self.fields.after(self.pseudo_fields)
     }
 

@@ -13,8 +13,8 @@ use super::body::Link;
 use super::frame::{self, END_STREAM, PAYLOAD_BYTES_MAX, Reason};
 use super::head::Head;
 use super::output::{Output, ReceiveWindow};
-use super::{Reply, Replying};
-use crate::grpc::{Payload, is_grpc};
+use super::{Http2Reply, Replying};
+use crate::{ResponseBody, is_grpc};
 
 /// How many unread bytes a request may have.
 pub(super) const WINDOW_BYTES: u32 = 1 << 20;
@@ -46,8 +46,8 @@ pub(super) struct Stream {
 enum State {
     Replying(Replying),
     /// The headers are not sent yet.
-    Replied(Reply),
-    Sending(Payload),
+    Replied(Http2Reply),
+    Sending(ResponseBody),
     /// The reply is complete, and the request is not.
     Discarding,
 }
@@ -228,16 +228,16 @@ impl Stream {
     /// Sends the headers, unless that is done. Returns their flags.
     fn send_head(&mut self, output: &mut Output) -> u8 {
         let State::Replied(reply) = &mut self.state else { return 0 };
-        let flags_for = |payload: &Payload| match self.wants_body && !payload.is_end_stream() {
+        let flags_for = |payload: &ResponseBody| match self.wants_body && !payload.is_end_stream() {
             true => 0,
             false => END_STREAM,
         };
         let payload = match reply {
-            Reply::Call(payload) => {
+            Http2Reply::Call(payload) => {
                 output.put_call_head(self.id, flags_for(payload));
                 std::mem::take(payload)
             }
-            Reply::Other(response) => {
+            Http2Reply::Other(response) => {
                 let (mut head, payload) = Response::into_parts(std::mem::take(&mut **response));
                 if let Some(bytes) = payload.size_hint().exact().filter(|bytes| *bytes > 0) {
                     head.headers.entry(header::CONTENT_LENGTH).or_insert(bytes.into());
@@ -263,11 +263,11 @@ impl Drop for Stream {
 /// The next bytes of a payload. If there are no more, this ends the stream.
 fn next_piece(
     stream: u32,
-    payload: &mut Payload,
+    payload: &mut ResponseBody,
     waker: &Waker,
     output: &mut Output,
 ) -> Poll<Option<Bytes>> {
-    if let Payload::Whole { data, has_status: true } = payload
+    if let ResponseBody::Whole { data, has_status: true } = payload
         && data.is_empty()
     {
         // The payload would make a map of its one trailer.

@@ -12,7 +12,7 @@ use super::head::Fields;
 use super::hpack::{Decoder, put_field};
 use super::stream::WINDOW_BYTES;
 use super::*;
-use crate::grpc::next_piece;
+use crate::next_piece;
 
 const STREAMS_MAX: u32 = 100;
 const WHOLE: u8 = END_HEADERS | END_STREAM;
@@ -71,13 +71,15 @@ fn service(calls: Arc<()>) -> Service {
             let _call = call;
             match (path.as_str(), head) {
                 ("/echo", Ok(head)) => {
-                    let mut response = Response::new(Payload::plain(read_all(body).await));
+                    let mut response = Response::new(ResponseBody::plain(read_all(body).await));
                     *response.headers_mut() = head.headers;
-                    Reply::Other(Box::new(response))
+                    Http2Reply::Other(Box::new(response))
                 }
                 ("/wait", _) => std::future::pending().await,
                 ("/panic", _) => std::panic::resume_unwind(Box::new(())),
-                _ => Reply::Call(Payload::unary(vec![7; path[1..].parse().unwrap_or(0)].into())),
+                _ => Http2Reply::Call(ResponseBody::unary(
+                    vec![7; path[1..].parse().unwrap_or(0)].into(),
+                )),
             }
         })
     })
@@ -413,7 +415,8 @@ async fn another_implementation_gets_its_headers_and_bodies_back() {
         let body = format!("{number:08}").repeat(bytes / 8).into_bytes();
         requests.spawn(async move {
             let request = Request::post("http://node/echo").header("said", &value);
-            let response = sender.send_request(request.body(Payload::plain(body.clone())).unwrap());
+            let response =
+                sender.send_request(request.body(ResponseBody::plain(body.clone())).unwrap());
             let (head, echo) = response.await.unwrap().into_parts();
             assert!(head.headers["said"] == value && read_all(echo).await == body, "{number}");
         });

@@ -1,6 +1,9 @@
 //! How one message is cut out of whatever pieces it arrives in.
 
 use std::collections::VecDeque;
+use std::task::{Context, Poll};
+
+use hyper::body::Frame;
 
 use super::*;
 use quorate_frontend::memory_budget::MemoryBudget;
@@ -101,7 +104,7 @@ fn a_refusal_is_sent_in_plain_words_and_read_as_it_was() {
         ("50% \"a\"\n\u{e9}", "50%25 \"a\"%0A%C3%A9"),
     ] {
         let trailers = trailers(&Status::new(Code::Unknown, message));
-        assert_eq!(trailers[GRPC_MESSAGE], sent);
+        assert_eq!(trailers["grpc-message"], sent);
         let read = Status::from_header_map(&trailers).expect("it is a verdict");
         assert_eq!((read.code(), read.message()), (Code::Unknown, message));
     }

@@ -13,11 +13,11 @@ mod stock_client;
 mod unfinished;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use quorate_api_etcd::proto::etcdserverpb::kv_client::KvClient;
-use quorate_api_etcd::{Error, Face, FaceConfig};
+use quorate_api_etcd::{FaceConfig, router_without_server};
 use quorate_core::NodeId;
+use quorate_http::HttpConfig;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -29,7 +29,7 @@ use fake_node::Node;
 struct Served {
     address: SocketAddr,
     stop: oneshot::Sender<()>,
-    ended: JoinHandle<Result<(), Error>>,
+    ended: JoinHandle<std::io::Result<()>>,
 }
 
 impl Served {
@@ -44,11 +44,19 @@ impl Served {
     }
 
     async fn start_with(config: FaceConfig, node: Node) -> Served {
+        Served::listen(config, http_config(), node).await
+    }
+
+    async fn start_with_http(http: HttpConfig, node: Node) -> Served {
+        Served::listen(config(NodeId(1)), http, node).await
+    }
+
+    async fn listen(config: FaceConfig, http: HttpConfig, node: Node) -> Served {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
         let address = listener.local_addr().expect("the listener is bound");
-        let face = Arc::new(Face::new(config, node.clone(), node, Arc::default()));
+        let router = router_without_server(config, http, node);
         let (stop, stopped) = oneshot::channel();
-        let ended = tokio::spawn(quorate_api_etcd::serve(listener, face, async {
+        let ended = tokio::spawn(router.serve(listener, async {
             // A test that ends without stopping the face stops it by dropping the sender.
             let _ = stopped.await;
         }));
@@ -73,9 +81,13 @@ impl Served {
 const UNFINISHED_BYTES_MAX: usize = 4 << 20;
 
 fn config(member: NodeId) -> FaceConfig {
-    FaceConfig {
+    FaceConfig::new(99, member)
+}
+
+fn http_config() -> HttpConfig {
+    HttpConfig {
         drain_timeout_ms: 50,
         unfinished_bytes_max: UNFINISHED_BYTES_MAX,
-        ..FaceConfig::new(99, member)
+        ..HttpConfig::default()
     }
 }

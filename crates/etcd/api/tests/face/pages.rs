@@ -1,13 +1,12 @@
 //! What pages in browsers may ask, over a real port.
 
-use quorate_api_etcd::FaceConfig;
 use quorate_api_etcd::proto::etcdserverpb::PutRequest;
-use quorate_core::NodeId;
+use quorate_http::HttpConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::fake_node::FakeNode;
-use crate::{Served, config};
+use crate::{Served, http_config};
 
 const PUT: &str = r#"{"key":"Zm9v","value":"YmFy"}"#;
 
@@ -29,8 +28,8 @@ async fn send(served: &Served, line: &str, headers: &[&str], body: &str) -> Stri
 async fn a_page_of_another_origin_writes_nothing_unless_cors_allows_it() {
     let node = FakeNode::default();
     let cors = vec!["https://app.example".to_string()];
-    let config = FaceConfig { cors, ..config(NodeId(1)) };
-    let served = Served::start_with(config, node.clone().start()).await;
+    let config = HttpConfig { cors, ..http_config() };
+    let served = Served::start_with_http(config, node.clone().start()).await;
     let host = format!("host: {}", served.address);
     let put = async |origin: &str| {
         let origin = format!("origin: {origin}");
@@ -57,8 +56,8 @@ async fn a_page_of_another_origin_writes_nothing_unless_cors_allows_it() {
 #[tokio::test]
 async fn who_calls_the_node_by_a_host_that_is_not_listed_is_told_how_to_list_it() {
     let node = FakeNode::default();
-    let config = FaceConfig { host_whitelist: vec!["127.0.0.1".into()], ..config(NodeId(1)) };
-    let served = Served::start_with(config, node.clone().start()).await;
+    let config = HttpConfig { host_whitelist: vec!["127.0.0.1".into()], ..http_config() };
+    let served = Served::start_with_http(config, node.clone().start()).await;
     let grpc = "content-type: application/grpc";
     for (line, more) in [
         ("GET /health", "accept: */*"),

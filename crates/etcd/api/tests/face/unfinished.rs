@@ -4,9 +4,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use quorate_api_etcd::FaceConfig;
 use quorate_api_etcd::proto::etcdserverpb::{PutRequest, PutResponse};
-use quorate_core::NodeId;
+use quorate_http::HttpConfig;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tonic::codegen::tokio_stream::Stream;
@@ -14,7 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::fake_node::FakeNode;
-use crate::{Served, UNFINISHED_BYTES_MAX, config};
+use crate::{Served, UNFINISHED_BYTES_MAX, http_config};
 
 const VALUE_BYTES: usize = 1 << 20;
 /// Twice as many as there is room for.
@@ -71,8 +70,8 @@ async fn what_is_begun_and_not_ended_takes_no_more_room_than_there_is_and_gives_
 
 #[tokio::test]
 async fn long_heads_over_http_2_need_room_and_a_long_path_is_not_repeated() {
-    let config = FaceConfig { unfinished_bytes_max: 20_000, ..config(NodeId(1)) };
-    let served = Served::start_with(config, FakeNode::default().start()).await;
+    let config = HttpConfig { unfinished_bytes_max: 20_000, ..http_config() };
+    let served = Served::start_with_http(config, FakeNode::default().start()).await;
     let socket = TcpStream::connect(served.address).await.expect("the face is there");
     let handshake =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(socket));

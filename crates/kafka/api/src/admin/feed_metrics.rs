@@ -5,10 +5,9 @@ use std::fmt;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use quorate_feed::{Lag, Status, Survey};
+use quorate_feed::{Lag, Status};
 
-use super::ApiMetrics;
-use crate::feeds::keyspace_of;
+use super::feeds::keyspace_of;
 
 /// A family's name, its help, and its value for a feed.
 type Family = (&'static str, &'static str, fn(&Status) -> Option<f64>);
@@ -28,19 +27,16 @@ const FAMILIES: [Family; 3] = [
     }),
 ];
 
-impl ApiMetrics for Survey {
-    fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let feeds = self.feeds();
-        for (name, help, value) in FAMILIES.into_iter().filter(|_| !feeds.is_empty()) {
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            for (status, value) in feeds.iter().filter_map(|it| Some((it, value(it)?))) {
-                let id = status.feed.id.to_string();
-                let labels = [("feed", id.as_str()), ("keyspace", keyspace_of(status))];
-                ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
-            }
+pub(super) fn encode(feeds: &[Status], encoder: &mut DescriptorEncoder) -> fmt::Result {
+    for (name, help, value) in FAMILIES.into_iter().filter(|_| !feeds.is_empty()) {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (status, value) in feeds.iter().filter_map(|it| Some((it, value(it)?))) {
+            let id = status.feed.id.to_string();
+            let labels = [("feed", id.as_str()), ("keyspace", keyspace_of(status))];
+            ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
         }
-        Ok(())
     }
+    Ok(())
 }
 
 fn lag(status: &Status) -> Option<&Lag> {

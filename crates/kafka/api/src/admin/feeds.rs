@@ -1,25 +1,18 @@
 //! The handlers of the commands on change feeds.
 
-use bytes::Bytes;
-use prost::Message as _;
-use quorate_etcd_proto::shards as wire;
+use quorate_admin::command::CommandError;
+use quorate_admin::wire;
 use quorate_feed::{FeedError, NewFeed, Status};
 use quorate_frontend::node_client::NodeClient;
 use quorate_multiraft::directory::{RANGE_KEYSPACE, SLOT_KEYSPACE};
 
-/// The prefix of the Redis keys that a request to create a feed would read.
-pub(crate) fn redis_prefix(message: Bytes) -> Option<Bytes> {
-    let request = wire::CreateFeedRequest::decode(message).ok()?;
-    (request.keyspace == SLOT_KEYSPACE).then_some(request.prefix)
-}
-
-pub(crate) async fn create(
+pub(super) async fn create(
     node: &NodeClient,
     redis_user: Option<&str>,
     request: wire::CreateFeedRequest,
-) -> Result<wire::CreateFeedResponse, FeedError> {
+) -> Result<wire::CreateFeedResponse, CommandError> {
     if ![RANGE_KEYSPACE, SLOT_KEYSPACE].contains(&request.keyspace.as_str()) {
-        return Err(FeedError::Invalid("the keyspace of a feed is etcd or redis".into()));
+        return Err(CommandError::Invalid("the keyspace of a feed is etcd or redis".into()));
     }
     let new = NewFeed {
         topic: request.topic,
@@ -30,27 +23,30 @@ pub(crate) async fn create(
         has_contents: request.has_contents,
         backlog_max: Some(request.backlog_max).filter(|it| *it > 0),
     };
-    Ok(wire::CreateFeedResponse { id: quorate_feed::create(node, new).await? })
+    Ok(wire::CreateFeedResponse {
+        id: quorate_feed::create(node, new).await.map_err(command_error)?,
+    })
 }
 
-pub(crate) async fn delete(
+pub(super) async fn delete(
     node: &NodeClient,
     request: wire::DeleteFeedRequest,
-) -> Result<wire::DeleteFeedResponse, FeedError> {
-    quorate_feed::delete(node, &request.topic).await.map(|()| wire::DeleteFeedResponse {})
+) -> Result<wire::DeleteFeedResponse, CommandError> {
+    quorate_feed::delete(node, &request.topic).await.map_err(command_error)?;
+    Ok(wire::DeleteFeedResponse {})
 }
 
-pub(crate) async fn list(
+pub(super) async fn list(
     node: &NodeClient,
     request: wire::FeedsRequest,
-) -> Result<wire::FeedsResponse, FeedError> {
+) -> Result<wire::FeedsResponse, CommandError> {
     let topic = Some(request.topic.as_str()).filter(|it| !it.is_empty());
-    let feeds = quorate_feed::list(node, topic).await?;
+    let feeds = quorate_feed::list(node, topic).await.map_err(command_error)?;
     Ok(wire::FeedsResponse { feeds: feeds.into_iter().map(feed).collect() })
 }
 
 /// The name of a feed's keyspace.
-pub(crate) fn keyspace_of(status: &Status) -> &'static str {
+pub(super) fn keyspace_of(status: &Status) -> &'static str {
     if status.feed.is_redis { SLOT_KEYSPACE } else { RANGE_KEYSPACE }
 }
 
@@ -71,5 +67,14 @@ fn feed(status: Status) -> wire::Feed {
         backlog: if feed.is_redis { known.bytes } else { known.changes },
         backlog_max: feed.backlog_max,
         error,
+    }
+}
+
+fn command_error(error: FeedError) -> CommandError {
+    match error {
+        FeedError::Invalid(why) => CommandError::Invalid(why),
+        FeedError::Refused(why) => CommandError::Refused(why),
+        FeedError::Denied(_) => CommandError::Denied(error.to_string()),
+        FeedError::Node(error) => error.into(),
     }
 }

@@ -4,10 +4,9 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 use prometheus_client::encoding::DescriptorEncoder;
+use quorate_admin::metrics::ApiMetrics;
+use quorate_admin::metrics::encode::{counter, gauge};
 use quorate_kafka_groups::transactions::Census;
-
-use super::ApiMetrics;
-use super::encode::{counter, gauge};
 
 /// The families `quorate_kafka_transaction…`.
 #[derive(Debug, Default)]

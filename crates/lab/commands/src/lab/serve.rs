@@ -29,7 +29,7 @@ use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
-use quorate_api_etcd::is_cross_origin;
+use quorate_http::pages::is_cross_origin;
 use quorate_lab::plot::{points, svg};
 use quorate_lab::{Limits, Refusal, Row, Setup, catalogue};
 use quorate_sim::Counters;

@@ -1,15 +1,18 @@
-//! The metrics of a node's eventual keys. They are at rest until a prefix is declared.
+//! The metrics and the probe of a node's eventual keys. The metrics are at rest until a prefix is declared.
 
 use std::fmt;
 
+use percent_encoding::percent_decode_str;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::metrics::encode::{counter, gauge};
 use quorate_eventual::Stats;
+use quorate_multiraft::directory::EventualPrefix;
 
-use super::encode::{counter, gauge};
-
-pub(super) fn encode(stats: Option<Stats>, encoder: &mut DescriptorEncoder) -> fmt::Result {
+pub(super) fn encode(endpoints: &Endpoints, encoder: &mut DescriptorEncoder) -> fmt::Result {
+    let stats = endpoints.vitals.eventual.borrow().clone();
     let stats = stats.unwrap_or(Stats { is_complete: true, ..Stats::default() });
     for (name, help, value) in [
         (
@@ -72,4 +75,26 @@ pub(super) fn encode(stats: Option<Stats>, encoder: &mut DescriptorEncoder) -> f
         counter(encoder, name, help, value)?;
     }
     Ok(())
+}
+
+/// Says why the node cannot both read and write each prefix that the query names, or else any prefix. It needs no majority.
+pub(super) fn why_unserved(endpoints: &Endpoints, query: &str) -> Option<String> {
+    if !*endpoints.vitals.admits_redis_clients.borrow() {
+        return Some("this node admits no Redis clients".into());
+    }
+    let prefixes = endpoints.vitals.eventual_prefixes.borrow();
+    let mut named = Vec::new();
+    for name in query.split('&').filter_map(|pair| pair.strip_prefix("prefix=")) {
+        let name = Vec::from_iter(percent_decode_str(name));
+        let Some(prefix) = prefixes.iter().find(|it| it.prefix == name) else {
+            return Some(format!("\"{}\" is no eventual prefix", name.escape_ascii()));
+        };
+        named.push(prefix);
+    }
+    let needs = |it: &&EventualPrefix| u64::from(it.r.max(it.w));
+    let prefix = named.into_iter().max_by_key(needs).or(prefixes.iter().min_by_key(needs));
+    let Some(prefix) = prefix else { return Some("this node knows no eventual prefix".into()) };
+    let up = endpoints.vitals.eventual.borrow().as_ref().map_or(0, |it| it.ring_members_up);
+    let (name, needed) = (prefix.prefix.escape_ascii(), needs(&prefix));
+    (up < needed).then(|| format!("\"{name}\" needs {needed} members, and this node reaches {up}"))
 }

@@ -1,4 +1,4 @@
-//! The metrics of shards: totals, and in the Redis keyspace some for each replica that this node has.
+//! The metrics of Redis shards: totals, and some for each replica that this node has.
 
 use std::fmt;
 
@@ -7,23 +7,21 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use quorate_admin::metrics::encode::gauge;
 use quorate_core::NodeId;
-use quorate_etcd_keyspace::{Contention, RangeStatus};
 use quorate_redis_duties::ShardStatus;
-
-use super::encode::{counter, gauge};
 
 /// The most shards that have metrics of their own: the first that have a replica here, in the order of their slots.
 const SHOWN_MAX: usize = 256;
 
 /// The shards, as one member knows them.
 #[derive(Debug)]
-pub(super) struct Shards {
+pub(super) struct SlotMetrics {
     pub(super) member: NodeId,
     pub(super) shards: Vec<ShardStatus>,
 }
 
-impl Collector for Shards {
+impl Collector for SlotMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         if self.shards.is_empty() {
             return Ok(());
@@ -82,68 +80,5 @@ impl Collector for Shards {
             ConstCounter::new(shard.commands).encode(family.encode_family(&labels)?)?;
         }
         Ok(())
-    }
-}
-
-/// The shards of etcd's keyspace.
-#[derive(Debug)]
-pub(super) struct Ranges(pub(super) Vec<RangeStatus>, pub(super) Option<Contention>);
-
-impl Collector for Ranges {
-    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        // A node that is overloaded cannot list its shards.
-        if let Some(counts) = self.1.filter(|it| !self.0.is_empty() || it.conflicts > 0) {
-            for (name, help, count) in [
-                (
-                    "quorate_etcd_write_conflicts",
-                    "Attempts of writes to etcd shards that met a conflict",
-                    counts.conflicts,
-                ),
-                (
-                    "quorate_etcd_write_reservations",
-                    "Writes to etcd shards that reserved their keys",
-                    counts.reservations,
-                ),
-                (
-                    "quorate_etcd_writes_given_up",
-                    "Writes to etcd shards that were refused after conflicts",
-                    counts.given_up,
-                ),
-            ] {
-                counter(&mut encoder, name, help, count)?;
-            }
-        }
-        if self.0.is_empty() {
-            return Ok(());
-        }
-        let changing = self.0.iter().filter(|shard| shard.is_moving || shard.is_beginning);
-        let leaderless = self.0.iter().filter(|shard| shard.leader.is_none());
-        for (name, help, count) in [
-            ("quorate_etcd_shards", "Shards of etcd's keyspace", self.0.len()),
-            (
-                "quorate_etcd_shards_changing",
-                "etcd shards that begin, or change a replica",
-                changing.count(),
-            ),
-            (
-                "quorate_etcd_shards_leaderless",
-                "etcd shards that are unavailable or name no leader",
-                leaderless.count(),
-            ),
-        ] {
-            gauge(&mut encoder, name, help, count as i64)?;
-        }
-        Ok(())
-    }
-}
-
-/// The number of zones that a majority depends on.
-#[derive(Debug)]
-pub(super) struct CriticalZones(pub(super) usize);
-
-impl Collector for CriticalZones {
-    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let help = "Zones whose loss would leave the cluster or a shard without a majority";
-        gauge(&mut encoder, "quorate_zones_critical", help, self.0 as i64)
     }
 }

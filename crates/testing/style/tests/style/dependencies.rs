@@ -55,7 +55,7 @@ fn administration_depends_on_no_client_api() {
 #[test]
 fn the_client_depends_on_nothing_of_the_server() {
     let found = Vec::from_iter(folders("--package quorate-client --all-features"));
-    assert_eq!(found, ["base/tls", "client", "etcd/proto"]);
+    assert_eq!(found, ["base/admin-proto", "base/tls", "client", "etcd/proto"]);
 }
 
 #[test]

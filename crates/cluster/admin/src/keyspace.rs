@@ -1,0 +1,104 @@
+//! A keyspace's part in the administration of a node.
+
+use std::fmt;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use quorate_core::GroupId;
+use quorate_duties::{BoxFuture, LocalNode};
+use quorate_kv::request::Level;
+use quorate_multiraft::directory::{Directory, Kind};
+use quorate_multiraft::health::ShardHealth;
+use quorate_multiraft::recovery::Finding;
+use quorate_root::error::Error;
+use serde_json::Value;
+
+use crate::command::{CommandCall, Executing};
+use crate::endpoints::Endpoints;
+use crate::wire;
+
+/// The commands, metrics, probes and reports of a keyspace. A node registers all keyspaces in [`Endpoints::keyspaces`], also
+/// those whose API it does not serve.
+pub trait KeyspaceAdmin: fmt::Debug + Send + Sync {
+    /// The name of a kind of shards, if the kind is this keyspace's.
+    fn kind_name(&self, kind: Kind) -> Option<&'static str>;
+
+    /// Executes a command, if the command is this keyspace's.
+    fn execute<'a>(&self, call: &'a CommandCall<'_>) -> Option<Executing<'a>>;
+
+    /// Asks the node about this keyspace's shards for one scrape, if the cluster's feature level has such shards.
+    fn shard_metrics<'a>(&self, _: &'a Endpoints, _: Level) -> Option<Collecting<'a>> {
+        None
+    }
+
+    /// Encodes the metrics that this keyspace's background tasks keep. Only the encoder can fail.
+    fn encode_metrics(
+        &self,
+        _: &Endpoints,
+        _: MetricsSection,
+        _: &mut DescriptorEncoder,
+    ) -> fmt::Result {
+        Ok(())
+    }
+
+    /// A check below `/readyz/` that `/readyz` itself does not run.
+    fn probe(&self) -> Option<KeyspaceProbe> {
+        None
+    }
+
+    /// The text of `/readyz` while the node waits only for this group, if the group is this keyspace's and is no shard.
+    fn why_not_ready(&self, _: GroupId) -> Option<&'static str> {
+        None
+    }
+
+    /// The names in the directory that only root may see in listings, metrics and events.
+    fn private_names(&self) -> Option<PrivateNames> {
+        None
+    }
+
+    /// Adds this keyspace's fields to an unhealthy shard in the reply to a command.
+    fn describe_health(&self, _: &ShardHealth, _: &mut wire::ShardHealth) {}
+
+    /// Adds this keyspace's fields to an unhealthy shard in the console's report.
+    fn report_health(&self, _: &ShardHealth, _: &mut Value) {}
+
+    /// Adds this keyspace's fields to the shards of a planned recovery. An error stops the recovery before it changes anything.
+    fn describe_recovery<'a>(
+        &self,
+        _: &'a LocalNode,
+        _: &'a Directory,
+        _: &'a mut [(Finding, wire::ShardRecovery)],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+/// The future of [`KeyspaceAdmin::shard_metrics`].
+pub type Collecting<'a> = BoxFuture<'a, Box<dyn Collector>>;
+
+/// A place in `/metrics`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MetricsSection {
+    /// After the metrics of the client APIs.
+    Apis,
+    /// After the number of missing votes.
+    Readiness,
+}
+
+/// A keyspace's own readiness check.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyspaceProbe {
+    /// The last part of the check's path.
+    pub name: &'static str,
+    /// Takes the URL's query, and says why the check fails, if it does. It runs only if the node's event loop answers.
+    pub failure: fn(&Endpoints, &str) -> Option<String>,
+}
+
+/// Keyspace names that users have chosen.
+#[derive(Clone, Copy, Debug)]
+pub struct PrivateNames {
+    /// The beginning of the names.
+    pub prefix: &'static str,
+    /// The text that replaces such a name in an event.
+    pub placeholder: &'static str,
+}

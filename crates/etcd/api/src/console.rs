@@ -1,0 +1,120 @@
+//! etcd's part in the [console](quorate_admin::console): its logins, and the list of its keys.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use http::HeaderMap;
+use quorate_admin::console::{
+    self, Answering, ConsoleLogin, DataView, PAGE_ITEMS, Refusal, ViewRequest,
+};
+use quorate_duties::BoxFuture;
+use quorate_http::{RouteRequest, RouteResponse};
+use quorate_kv::auth::Principal;
+use quorate_kv::request::{KeyValue, Query, RangeRequest, Response as Answer};
+use quorate_root::error::Error as NodeError;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tonic::Status;
+
+use crate::face::Face;
+use crate::grpc::Payload;
+use crate::metadata::Metadata;
+use crate::method::Method;
+use crate::{convert, gateway};
+
+/// The fields are in base64, and mean what they mean in `/v3/kv/range`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct KeysRequest {
+    key: String,
+    range_end: String,
+}
+
+impl ConsoleLogin for Face {
+    /// Works as `/v3/auth/authenticate` does. A node without a leader gives a local login.
+    fn log_in(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {
+        let RouteRequest { head, body, certified_user, .. } = request;
+        let metadata =
+            Metadata { accepts_local_login: true, ..Metadata::of(&head.headers, certified_user) };
+        Box::pin(async move {
+            let path = "/v3/auth/authenticate";
+            gateway::respond(&self, &head.method, path, metadata, body).await.map(Payload::erase)
+        })
+    }
+
+    fn identify(
+        self: Arc<Self>,
+        headers: &HeaderMap,
+        certified_user: Option<Arc<str>>,
+        reads_data: bool,
+    ) -> BoxFuture<'static, Result<Option<Principal>, Status>> {
+        let metadata = Metadata::of(headers, certified_user);
+        let method = if reads_data { Method::Range } else { Method::Status };
+        Box::pin(
+            async move { Ok(self.on_behalf_of(method, &metadata).await?.node.user().cloned()) },
+        )
+    }
+
+    fn status_of(&self, user: Option<&Principal>, error: NodeError) -> Status {
+        self.error_for(user, error).into()
+    }
+}
+
+impl DataView for Face {
+    fn name(&self) -> &'static str {
+        "etcd"
+    }
+
+    fn needs_leader(&self) -> bool {
+        false
+    }
+
+    fn is_built_in(&self) -> bool {
+        true
+    }
+
+    fn answer(&self, request: ViewRequest) -> Answering<'_> {
+        Box::pin(async move {
+            if request.call != "keys" {
+                return Err(Refusal::UnknownCall);
+            }
+            let as_user = request.user.map(|user| self.asked_by(user));
+            Ok(keys(as_user.as_deref().unwrap_or(self), console::parse(&request.body)?).await?)
+        })
+    }
+}
+
+/// A node without a leader reads its own copy, and says so.
+async fn keys(face: &Face, request: KeysRequest) -> Result<Value, Status> {
+    let decode = |text: &str| {
+        let bytes = BASE64.decode(text).map(Bytes::from);
+        bytes.map_err(|_| Status::invalid_argument("a key is not in base64"))
+    };
+    let range = convert::key_range(decode(&request.key)?, decode(&request.range_end)?);
+    let (limit, keys_only, skips_count) = (PAGE_ITEMS, true, true);
+    let request = RangeRequest { limit, keys_only, skips_count, ..RangeRequest::of(range) };
+    let read = |serializable| {
+        face.query(Query::Range(RangeRequest { serializable, ..request.clone() }), serializable)
+    };
+    let (is_stale, answer) = tokio::select! {
+        biased;
+        () = face.admin.leaderless() => (true, read(true).await),
+        answer = read(false) => (false, answer),
+    };
+    let page = match answer? {
+        (_, Answer::Range(page)) => page,
+        (_, other) => unreachable!("the node answered a read with {other:?}"),
+    };
+    let key = |kv: &KeyValue| {
+        json!({
+            "key": BASE64.encode(&kv.key),
+            "version": kv.version,
+            "mod_revision": kv.mod_revision.0,
+            "has_lease": kv.lease.0 != 0,
+        })
+    };
+    let keys: Vec<Value> = page.kvs.iter().map(key).collect();
+    Ok(json!({ "keys": keys, "more": page.more, "passed": page.count, "is_stale": is_stale }))
+}

@@ -1,0 +1,105 @@
+//! The commands and metrics of topics, transactions and change feeds, and Kafka's view in the console.
+
+mod console;
+mod feed_metrics;
+mod feeds;
+mod transactions;
+
+use std::fmt;
+
+use prometheus_client::encoding::DescriptorEncoder;
+use quorate_admin::command::{Command, CommandCall, Executing};
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::keyspace::{KeyspaceAdmin, MetricsSection, PrivateNames};
+use quorate_admin::{private_names, wire};
+use quorate_feed::Survey;
+use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_keyspace::KafkaClient;
+use quorate_multiraft::directory::{Kind, TOPIC_PREFIX};
+use quorate_multiraft::health::ShardHealth;
+use quorate_root::error::Error;
+use serde_json::Value;
+
+pub use console::KafkaView;
+pub use transactions::TransactionMetrics;
+
+/// The administration of topics and change feeds.
+#[derive(Debug)]
+pub struct KafkaAdmin {
+    /// The feeds as this node last found them.
+    pub feeds: Survey,
+}
+
+impl KeyspaceAdmin for KafkaAdmin {
+    fn kind_name(&self, kind: Kind) -> Option<&'static str> {
+        match kind {
+            Kind::TOPIC => Some("topic"),
+            Kind::COORDINATORS => Some("coordinators"),
+            _ => None,
+        }
+    }
+
+    fn execute<'a>(&self, call: &'a CommandCall<'_>) -> Option<Executing<'a>> {
+        Some(match call.command {
+            Command::PartitionList => call.run(|it| partition_list(call.endpoints, call.node, it)),
+            Command::FeedCreate => call.run(|it| feeds::create(call.node, call.redis_user, it)),
+            Command::FeedList => call.run(|it| feeds::list(call.node, it)),
+            Command::FeedDelete => call.run(|it| feeds::delete(call.node, it)),
+            _ => return None,
+        })
+    }
+
+    fn encode_metrics(
+        &self,
+        _: &Endpoints,
+        section: MetricsSection,
+        encoder: &mut DescriptorEncoder,
+    ) -> fmt::Result {
+        match section {
+            MetricsSection::Apis => feed_metrics::encode(&self.feeds.feeds(), encoder),
+            MetricsSection::Readiness => Ok(()),
+        }
+    }
+
+    fn private_names(&self) -> Option<PrivateNames> {
+        Some(PrivateNames { prefix: TOPIC_PREFIX, placeholder: "a topic" })
+    }
+
+    fn describe_health(&self, shard: &ShardHealth, message: &mut wire::ShardHealth) {
+        message.without_kafka.clone_from(&shard.without_kafka);
+    }
+
+    fn report_health(&self, shard: &ShardHealth, report: &mut Value) {
+        report["without_kafka"] = shard.without_kafka.iter().map(u64::to_string).collect();
+    }
+}
+
+async fn partition_list(
+    endpoints: &Endpoints,
+    node: &NodeClient,
+    _: wire::PartitionsRequest,
+) -> Result<wire::PartitionsResponse, Error> {
+    let catalog = KafkaClient::new(node).catalog(false).await?;
+    let of_topics = catalog.topics.values().flat_map(|topic| &topic.partitions);
+    let leaders = KafkaClient::new(node)
+        .leaders(of_topics.chain(&catalog.coordinators).collect::<Vec<_>>())
+        .await;
+    let keyspaces = catalog.directory().keyspaces();
+    let mut partitions = Vec::new();
+    for keyspace in keyspaces.filter(|it| [Kind::COORDINATORS, Kind::TOPIC].contains(&it.kind)) {
+        partitions.extend(keyspace.shards.iter().zip(0..).map(|(shard, number)| wire::Partition {
+            id: shard.group().0,
+            keyspace: keyspace.name.to_owned(),
+            number,
+            leader: leaders.get(&shard.group()).map_or(0, |leader| leader.node.0),
+            members: shard.nodes().map(|node| node.0).collect(),
+            leaving: shard.leaving().map(|node| node.0).collect(),
+            is_moving: shard.is_moving(),
+            is_pinned: shard.is_pinned(),
+            preferred_leader: shard.preferred_leader().map_or(0, |node| node.0),
+        }));
+    }
+    partitions.sort_by(|one, other| one.keyspace.cmp(&other.keyspace));
+    private_names::hide(endpoints, node, &mut partitions, |it| &mut it.keyspace).await;
+    Ok(wire::PartitionsResponse { partitions })
+}

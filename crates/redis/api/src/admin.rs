@@ -1,0 +1,120 @@
+//! The commands, metrics and probe of the Redis keyspace, and its view in the console.
+
+mod console;
+mod eventual;
+mod metrics;
+
+use std::fmt;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use quorate_admin::command::{Command, CommandCall, Executing};
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::keyspace::{Collecting, KeyspaceAdmin, KeyspaceProbe, MetricsSection};
+use quorate_admin::wire;
+use quorate_core::GroupId;
+use quorate_frontend::node_client::NodeClient;
+use quorate_kv::request::Level;
+use quorate_multiraft::EVENTUAL;
+use quorate_multiraft::directory::Kind;
+use quorate_redis::Slot;
+use quorate_redis_duties::{ShardStatus, SlotsClient};
+use quorate_root::error::Error;
+
+pub use console::RedisView;
+
+/// The administration of the Redis keyspace and of eventual keys.
+#[derive(Debug)]
+pub struct RedisAdmin;
+
+impl KeyspaceAdmin for RedisAdmin {
+    fn kind_name(&self, kind: Kind) -> Option<&'static str> {
+        (kind == Kind::SLOTS).then_some("slots")
+    }
+
+    fn execute<'a>(&self, call: &'a CommandCall<'_>) -> Option<Executing<'a>> {
+        Some(match call.command {
+            Command::ShardList => call.run(|it| shard_list(call.node, it)),
+            Command::KeyspaceCreate => call.run(|it| keyspace_create(call.node, it)),
+            Command::ShardSplit => call.run(|it| shard_split(call.node, it)),
+            _ => return None,
+        })
+    }
+
+    fn shard_metrics<'a>(&self, endpoints: &'a Endpoints, level: Level) -> Option<Collecting<'a>> {
+        if level == Level(0) {
+            return None;
+        }
+        Some(Box::pin(async move {
+            let shards = SlotsClient(&endpoints.node).shards().await.unwrap_or_default();
+            Box::new(metrics::SlotMetrics { member: endpoints.member, shards })
+                as Box<dyn Collector>
+        }))
+    }
+
+    fn encode_metrics(
+        &self,
+        endpoints: &Endpoints,
+        section: MetricsSection,
+        encoder: &mut DescriptorEncoder,
+    ) -> fmt::Result {
+        match section {
+            MetricsSection::Readiness => eventual::encode(endpoints, encoder),
+            MetricsSection::Apis => Ok(()),
+        }
+    }
+
+    fn probe(&self) -> Option<KeyspaceProbe> {
+        Some(KeyspaceProbe { name: "eventual_keys", failure: eventual::why_unserved })
+    }
+
+    fn why_not_ready(&self, group: GroupId) -> Option<&'static str> {
+        let text = "this node has yet to be sent its eventual keys; that needs all members, so start or remove those that are down";
+        (group == EVENTUAL).then_some(text)
+    }
+}
+
+async fn shard_list(node: &NodeClient, _: wire::ListRequest) -> Result<wire::ListResponse, Error> {
+    let shards = SlotsClient(node).shards().await?;
+    Ok(wire::ListResponse { shards: shards.iter().map(shard).collect() })
+}
+
+async fn keyspace_create(
+    node: &NodeClient,
+    request: wire::CreateRequest,
+) -> Result<wire::CreateResponse, Error> {
+    SlotsClient(node).create(request.shards, request.replicas).await?;
+    Ok(wire::CreateResponse {})
+}
+
+async fn shard_split(
+    node: &NodeClient,
+    request: wire::SplitRequest,
+) -> Result<wire::SplitResponse, Error> {
+    let slot = |at| u16::try_from(at).ok().and_then(Slot::new);
+    let at = match request.at {
+        0 => None,
+        at => Some(slot(at).ok_or(Error::Refused("a slot above 16,383"))?),
+    };
+    SlotsClient(node).split(GroupId(request.id), at).await?;
+    Ok(wire::SplitResponse {})
+}
+
+fn shard(status: &ShardStatus) -> wire::Shard {
+    wire::Shard {
+        id: status.group.0,
+        first_slot: status.slots.first.number().into(),
+        last_slot: status.slots.last.number().into(),
+        leader: status.leader.map_or(0, |node| node.0),
+        members: status.nodes.iter().map(|node| node.0).collect(),
+        keys: status.keys,
+        bytes: status.bytes,
+        commands: status.commands,
+        is_being_split: status.is_being_split,
+        is_moving: status.is_moving,
+        leaving: status.leaving.iter().map(|node| node.0).collect(),
+        is_catching_up: status.is_catching_up,
+        is_pinned: status.is_pinned,
+        preferred_leader: status.preferred_leader.map_or(0, |node| node.0),
+    }
+}
