@@ -22,7 +22,7 @@ use quorate_node::directory::Directory;
 use quorate_node::error::Error as NodeError;
 use quorate_node::event_loops::{EventLoop, Follow, GetCluster, RootState, TELL_EVERY};
 use quorate_node::service::NodeRequest;
-use quorate_node::{self as node, DEFAULT_GROUP, Envelope};
+use quorate_node::{self as node, DEFAULT_GROUP, Envelope, Node};
 
 use quorate_runtime::{Driver, Metrics, PeerPort};
 use quorate_storage::data_dir::{self, DataDir, Identity};
