@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_access::password::{BCRYPT_COST, Passwords};
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::grpc::GrpcMetrics;
 use quorate_core::NodeId;
 use quorate_frontend::access::{RedisGuard, RedisPasswords};
 use quorate_frontend::backups::Backups;
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::password::{BCRYPT_COST, Passwords};
 use quorate_frontend::store_readers::{LONG_ANSWERS_MAX, READERS_MAX, StoreReaders};
 use quorate_frontend::watch_server::WatchServer;
 use quorate_http::HttpPort;
@@ -154,7 +154,7 @@ pub struct Face {
     pub(crate) auth_barrier: Option<AuthBarrier>,
     pub(crate) redis_passwords: Option<RedisPasswords>,
     pub(crate) reserved: Option<Reserved>,
-    pub(crate) serves_kafka: bool,
+    pub(crate) offers_scram: bool,
     by_user: UserFaces,
 }
 
@@ -194,7 +194,7 @@ impl Face {
             auth_barrier: None,
             redis_passwords: None,
             reserved: None,
-            serves_kafka: false,
+            offers_scram: false,
             by_user: UserFaces::default(),
         }
     }
@@ -235,9 +235,9 @@ impl Face {
         Face { reserved: Some(Reserved { marker }), ..self }
     }
 
-    /// The same, for a node that may also serve Kafka's clients. New passwords then get SCRAM verifiers.
-    pub fn with_kafka(self, serves_kafka: bool) -> Self {
-        Face { serves_kafka, ..self }
+    /// The same, for a node that may offer SCRAM logins on another API. New passwords then get SCRAM verifiers.
+    pub fn with_scram(self, offers_scram: bool) -> Self {
+        Face { offers_scram, ..self }
     }
 
     /// Reads the clock of another node; none if the answer takes too long.

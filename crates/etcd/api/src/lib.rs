@@ -58,8 +58,8 @@ pub use error::Error;
 pub use face::{
     AuthBarrier, Clocks, ETCD_VERSION, Face, FaceConfig, MESSAGE_OVERHEAD_BYTES, REQUEST_BYTES_MAX,
 };
+pub use quorate_access::password::PASSWORD_BYTES_MAX;
 pub use quorate_etcd_proto as proto;
 pub use quorate_frontend::listener::ClientListener;
-pub use quorate_frontend::password::PASSWORD_BYTES_MAX;
 pub use routes::router_without_server;
 pub use token::{ClockReading, JwtConfig, JwtError, RunClock, TokenKind};

@@ -1,6 +1,8 @@
 //! Eventual keys in a node: their calls, and a client that knows their prefixes.
 
+mod backup_part;
 mod client;
+mod removal;
 
 use std::sync::Arc;
 
@@ -11,7 +13,9 @@ use quorate_eventual::{Request, Response, Space, Stats};
 pub use quorate_multiraft::directory::{Directory, EventualPrefix, EventualRefusal, PrefixState};
 pub use quorate_root::error::Error;
 
+pub use backup_part::EventualBackup;
 pub use client::{ChangeError, EventualClient};
+pub use removal::{RingRemovalCheck, with_ring_memory};
 
 calls!(impl EventualRequest -> EventualResponse);
 

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use quorate_access::users::{Credential, Login};
 use quorate_admin::console::{self, Answering, DataView, PAGE_ITEMS, Refusal, ViewRequest};
 use quorate_core::NodeId;
-use quorate_frontend::users::{Credential, Login};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -1,28 +1,21 @@
 //! The metrics of Kafka's transactions. Each node counts those of the coordinators that it leads, so they add up.
 
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Arc;
 
 use prometheus_client::encoding::DescriptorEncoder;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::encode::{counter, gauge};
-use quorate_kafka_groups::transactions::Census;
+use quorate_kafka_keyspace::verdicts::TransactionCounts;
 
 /// The families `quorate_kafka_transaction…`.
-#[derive(Debug, Default)]
-pub struct TransactionMetrics(Mutex<Census>);
-
-impl TransactionMetrics {
-    /// Replaces the values.
-    pub fn set(&self, census: Census) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = census;
-    }
-}
+#[derive(Debug)]
+pub struct TransactionMetrics(pub Arc<TransactionCounts>);
 
 impl ApiMetrics for TransactionMetrics {
     #[rustfmt::skip]
     fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
-        let it = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let it = self.0.get();
         for (name, value, help) in [
             ("quorate_kafka_transactional_ids", it.ids, "Transactional ids of the coordinators that this node leads"),
             ("quorate_kafka_transactions_ongoing", it.ongoing, "Transactions that are not decided"),

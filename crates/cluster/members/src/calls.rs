@@ -1,0 +1,266 @@
+//! The peer calls that list and change the members, and the call that reads a node's clock.
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_core::NodeId;
+use quorate_duties::LocalNode;
+use quorate_duties::peers::{PeerCall, PeerError, check_head};
+use quorate_duties::service::{Alarm, Member, MemberChange, Members};
+use quorate_kv::request::Level;
+use quorate_root::members::MemberInfo;
+
+/// Lists the members linearizably. A node that knows no cluster yet sends an empty question, and uses [`read_member_list`].
+#[derive(Message)]
+pub struct ListMembers {}
+
+/// [`Members`] on the peer port.
+#[derive(Message)]
+pub struct MemberList {
+    #[prost(uint64, tag = "3")]
+    term: u64,
+    #[prost(message, repeated, tag = "4")]
+    members: Vec<WireMember>,
+}
+
+/// Reads the clock by which a node's tokens expire. The call needs no event loop, so it also measures round trips.
+#[derive(Message)]
+pub struct ReadClock {
+    #[prost(bool, tag = "7")]
+    mark: bool,
+}
+
+/// The reply to [`ReadClock`].
+#[derive(Message)]
+pub struct ClockReply {
+    /// None from an earlier version.
+    #[prost(message, optional, tag = "7")]
+    pub clock: Option<RunTime>,
+}
+
+/// A time in one run of a node.
+#[derive(Message)]
+pub struct RunTime {
+    /// A random number that identifies the run.
+    #[prost(fixed64, tag = "1")]
+    pub run: u64,
+    /// The time since the run began.
+    #[prost(uint64, tag = "2")]
+    pub ms: u64,
+}
+
+/// Has root's leader change the members.
+#[derive(Message)]
+pub(crate) struct ForwardChange {
+    #[prost(message, required, tag = "2")]
+    pub(crate) change: WireChange,
+    /// The member that asks.
+    #[prost(uint64, tag = "4")]
+    pub(crate) from: u64,
+    /// The number of that member's ticket; 0 from an earlier version.
+    #[prost(fixed64, tag = "5")]
+    pub(crate) ticket: u64,
+}
+
+#[derive(Message)]
+struct WireMember {
+    #[prost(uint64, tag = "1")]
+    node: u64,
+    #[prost(bool, tag = "2")]
+    is_learner: bool,
+    #[prost(message, required, tag = "3")]
+    info: MemberInfo,
+}
+
+/// A change: its kind, and the fields that this kind has.
+#[derive(Message)]
+pub(crate) struct WireChange {
+    #[prost(uint32, tag = "1")]
+    kind: u32,
+    #[prost(uint64, tag = "2")]
+    node: u64,
+    #[prost(string, repeated, tag = "3")]
+    urls: Vec<String>,
+    #[prost(string, tag = "4")]
+    name: String,
+    /// Whether an added member stays a learner, or whether an alarm is raised.
+    #[prost(bool, tag = "5")]
+    flag: bool,
+    #[prost(int32, tag = "6")]
+    alarm: i32,
+    #[prost(uint32, tag = "7")]
+    level: u32,
+    #[prost(uint64, tag = "8")]
+    run: u64,
+    #[prost(string, tag = "9")]
+    zone: String,
+}
+
+impl PeerCall for ListMembers {
+    const FIELD: u32 = 0;
+    type Reply = MemberList;
+}
+
+impl PeerCall for ForwardChange {
+    const FIELD: u32 = 2;
+    type Reply = MemberList;
+}
+
+impl PeerCall for ReadClock {
+    const FIELD: u32 = 7;
+    type Reply = ClockReply;
+}
+
+impl ReadClock {
+    /// The call, which has no arguments.
+    pub const CALL: Self = ReadClock { mark: true };
+}
+
+impl From<Members> for MemberList {
+    fn from(Members { term, members }: Members) -> Self {
+        let wire =
+            |Member { node, is_learner, info }| WireMember { node: node.0, is_learner, info };
+        MemberList { term, members: members.into_iter().map(wire).collect() }
+    }
+}
+
+impl From<MemberList> for Members {
+    fn from(MemberList { term, members }: MemberList) -> Self {
+        let member =
+            |WireMember { node, is_learner, info }| Member { node: NodeId(node), is_learner, info };
+        Members { term, members: members.into_iter().map(member).collect() }
+    }
+}
+
+impl From<&MemberChange> for WireChange {
+    fn from(change: &MemberChange) -> Self {
+        let of = |kind, node: &NodeId| WireChange { kind, node: node.0, ..Default::default() };
+        match change {
+            MemberChange::Add { node, peer_urls, is_learner } => {
+                WireChange { urls: peer_urls.clone(), flag: *is_learner, ..of(1, node) }
+            }
+            MemberChange::AddDataNode { node, peer_urls } => {
+                WireChange { urls: peer_urls.clone(), ..of(8, node) }
+            }
+            MemberChange::Remove { node } => of(2, node),
+            MemberChange::Update { node, peer_urls } => {
+                WireChange { urls: peer_urls.clone(), ..of(3, node) }
+            }
+            MemberChange::Promote { node } => of(4, node),
+            MemberChange::Introduce { node, name, client_urls, zone } => WireChange {
+                urls: client_urls.clone(),
+                name: name.clone(),
+                zone: zone.clone(),
+                ..of(5, node)
+            },
+            MemberChange::SetAlarm { node, alarm, is_raised } => {
+                WireChange { alarm: alarm.number(), flag: *is_raised, ..of(6, node) }
+            }
+            MemberChange::Announce { node, level, run } => {
+                WireChange { level: level.0, run: *run, ..of(7, node) }
+            }
+        }
+    }
+}
+
+/// A change of a kind, or of an alarm, that only a later version knows.
+pub(crate) struct UnknownChange;
+
+impl TryFrom<WireChange> for MemberChange {
+    type Error = UnknownChange;
+
+    fn try_from(change: WireChange) -> Result<Self, UnknownChange> {
+        let WireChange { kind, node, urls, name, flag, alarm, level, run, zone } = change;
+        let node = NodeId(node);
+        Ok(match kind {
+            1 => MemberChange::Add { node, peer_urls: urls, is_learner: flag },
+            2 => MemberChange::Remove { node },
+            3 => MemberChange::Update { node, peer_urls: urls },
+            4 => MemberChange::Promote { node },
+            5 => MemberChange::Introduce { node, name, client_urls: urls, zone },
+            6 => {
+                let alarm = Alarm::from_number(alarm).ok_or(UnknownChange)?;
+                MemberChange::SetAlarm { node, alarm, is_raised: flag }
+            }
+            7 => MemberChange::Announce { node, level: Level(level), run },
+            8 => MemberChange::AddDataNode { node, peer_urls: urls },
+            _ => return Err(UnknownChange),
+        })
+    }
+}
+
+/// Reads the answer to an empty question: the id of the peer's cluster, and its members.
+///
+/// # Errors
+/// If the answer is invalid, or has an error.
+pub fn read_member_list(answer: Bytes) -> Result<(u64, Members), PeerError> {
+    let cluster = check_head(None, &answer)?;
+    Ok((cluster, MemberList::decode(answer).map_err(|_| PeerError::invalid_answer())?.into()))
+}
+
+/// Calls a member at each of its addresses in turn, until one gives a reply or a final error.
+pub(crate) async fn call_until<C: PeerCall>(
+    node: &LocalNode,
+    member: &Member,
+    call: &C,
+    is_final: fn(&PeerError) -> bool,
+) -> Result<C::Reply, PeerError> {
+    let mut last = PeerError::Unreachable("the member has no peer URL".into());
+    for address in node.peer_addresses(member) {
+        match node.call_address(&address, call).await {
+            Err(error) if !is_final(&error) => last = error,
+            outcome => return outcome.map(|(reply, _)| reply),
+        }
+    }
+    Err(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use futures_util::FutureExt;
+    use quorate_duties::peers::PeerServices;
+    use quorate_root::error::Error;
+
+    use super::*;
+
+    #[test]
+    fn a_change_arrives_as_it_was_sent() {
+        let (node, urls) = (NodeId(7), vec!["http://a:1".to_owned()]);
+        let changes = [
+            MemberChange::Add { node, peer_urls: urls.clone(), is_learner: true },
+            MemberChange::Remove { node },
+            MemberChange::Update { node, peer_urls: urls.clone() },
+            MemberChange::Promote { node },
+            MemberChange::AddDataNode { node, peer_urls: urls.clone() },
+            MemberChange::Introduce { node, name: "n".into(), client_urls: urls, zone: "a".into() },
+            MemberChange::SetAlarm { node, alarm: Alarm::Corrupt, is_raised: true },
+            MemberChange::Announce { node, level: Level(2), run: 3 },
+        ];
+        for change in changes {
+            let sent = WireChange::from(&change).encode_to_vec();
+            assert_eq!(
+                MemberChange::try_from(WireChange::decode(&*sent).unwrap()).ok(),
+                Some(change)
+            );
+        }
+    }
+
+    #[test]
+    fn a_question_without_the_cluster_gets_only_the_members() {
+        let mut services = PeerServices::default();
+        services.add(|_: ListMembers| ready(Ok(MemberList::default())));
+        services.add(|_: ForwardChange| ready(Err(Error::NotLeader)));
+        let ask = |question: &'static [u8]| {
+            let answer = services.answer(5, question.into())?.now_or_never()?;
+            Some(read_member_list(answer).map(|(cluster, _)| cluster))
+        };
+        // 0x08 precedes the cluster, and 0x12 the length of a change.
+        assert_eq!(ask(&[]), Some(Ok(5)));
+        assert_eq!(ask(&[0x08, 5]), Some(Ok(5)));
+        assert_eq!(ask(&[0x08, 6]), None);
+        assert_eq!(ask(&[0x08, 5, 0x12, 0]), Some(Err(PeerError::Refused(Error::NotLeader))));
+        assert_eq!(ask(&[0x08, 6, 0x12, 0]), None);
+        assert_eq!(ask(&[0x12, 0]), None);
+    }
+}

@@ -1,0 +1,108 @@
+//! Keeps a node within the quotas of its keyspaces.
+//!
+//! *Under pressure*, that is with a full disk or above a quota, replicas free even small amounts of garbage without being asked.
+
+use std::time::Duration;
+
+use quorate_duties::replicas::{self, LocalReplica};
+use quorate_duties::service::Alarm;
+use quorate_engine::Effort;
+use quorate_multiraft::directory::Kind;
+use quorate_root::error::Error;
+use tracing::{info, warn};
+
+use crate::LocalMember;
+use crate::recent_lines::is_news;
+use crate::vitals::KeyspaceSize;
+
+/// A quota is exceeded by what is written in this time.
+const CHECK_QUOTA_EVERY: Duration = Duration::from_millis(50);
+/// How often a keyspace without a quota is measured, and the least pause between two reclaims.
+const REST: Duration = Duration::from_secs(1);
+/// How many times as long as a reclaim the pause after it is.
+const PAUSE_PER_RECLAIM: u32 = 4;
+
+/// The quota of one data model. That of etcd's keyspace is root's own, and has etcd's alarm.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyspaceQuota {
+    /// The keyspace's name in metrics and logs.
+    pub keyspace: &'static str,
+    /// The kind of the replicas that count.
+    pub kind: Kind,
+    /// The flag that sets the quota.
+    pub flag: &'static str,
+    /// The limit on this node, if there is one.
+    pub bytes: Option<u64>,
+    /// The start of a sentence that tells an operator how to free space.
+    pub remedy: &'static str,
+}
+
+/// Starts the duties. `quotas` must also have the keyspaces that the node does not serve, because it may hold their replicas.
+pub fn start(local: &LocalMember, quotas: Vec<KeyspaceQuota>) {
+    for &quota in &quotas {
+        local.node.spawn("quota", local.clone().keep_quota(quota));
+    }
+    local.node.spawn("reclaim", local.clone().reclaim_under_pressure(quotas));
+}
+
+impl KeyspaceQuota {
+    fn used_bytes(&self, replicas: &[LocalReplica]) -> u64 {
+        let own = replicas.iter().filter(|replica| replica.info.kind == Some(self.kind));
+        own.map(|it| it.info.size.disk_bytes + it.info.size.unflushed_bytes).sum()
+    }
+
+    fn is_exceeded_by(&self, used_bytes: u64) -> bool {
+        self.bytes.is_some_and(|bytes| used_bytes > bytes)
+    }
+}
+
+impl LocalMember {
+    /// Without a quota it still runs, to clear the alarm of an earlier start.
+    async fn keep_quota(self, quota: KeyspaceQuota) -> Result<(), Error> {
+        let KeyspaceQuota { keyspace, flag, remedy, bytes: quota_bytes, .. } = quota;
+        let alarm = Alarm::OverQuota(quota.kind);
+        loop {
+            // In this order, so that an alarm that was cleared after a defragmentation is not raised by an older size.
+            let is_raised = self.has_alarm(alarm).await;
+            let used_bytes = quota.used_bytes(&self.node.replicas().await?);
+            self.vitals.keyspaces.send_modify(|all| {
+                all.insert(keyspace, KeyspaceSize { used_bytes, quota_bytes });
+            });
+            let is_exceeded = quota.is_exceeded_by(used_bytes);
+            if is_raised == Some(!is_exceeded) && self.set_alarm(alarm, is_exceeded).await {
+                match is_exceeded {
+                    true => warn!(
+                        keyspace,
+                        used_bytes,
+                        "a keyspace is larger than its quota: all members refuse writes that grow it. {remedy}, or start the \
+                         members with a larger {flag}"
+                    ),
+                    false => info!(keyspace, used_bytes, "a keyspace is within its quota again"),
+                }
+            }
+            self.node.sleep(if quota_bytes.is_some() { CHECK_QUOTA_EVERY } else { REST }).await;
+        }
+    }
+
+    async fn reclaim_under_pressure(self, quotas: Vec<KeyspaceQuota>) -> Result<(), Error> {
+        loop {
+            let began = self.node.uptime();
+            let mut replicas = self.node.replicas().await?;
+            if !self.node.is_disk_full() {
+                let exceeded =
+                    quotas.iter().filter(|it| it.is_exceeded_by(it.used_bytes(&replicas)));
+                let mut kinds: Vec<_> = exceeded.map(|quota| Some(quota.kind)).collect();
+                if self.node.status().await?.is_over_quota {
+                    kinds.extend([None, Some(Kind::RANGES)]);
+                }
+                replicas.retain(|replica| kinds.contains(&replica.info.kind));
+            }
+            if let Some(error) = replicas::reclaim(replicas, Effort::IfWorthwhile).await
+                && is_news(&self.node, "not reclaimed")
+            {
+                warn!(%error, "cannot free the space of deleted data yet");
+            }
+            self.node.sleep(REST.max((self.node.uptime() - began) * PAUSE_PER_RECLAIM)).await;
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The relay of one feed. Any number of relays may run for a feed, and each may be dropped at any moment.
+
+use std::time::Duration;
+
+use quorate_kafka_keyspace::KafkaClient;
+use quorate_multiraft::Failure;
+use quorate_multiraft::directory::Feed;
+use quorate_root::error::Error;
+use quorate_tls::LogThrottle;
+
+use crate::{RedisCheck, etcd, redis};
+
+/// The pause after a failure.
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Why a relay does not go on.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Interruption {
+    /// It begins again after a pause.
+    #[error("{0}")]
+    Retry(String),
+    /// The feed stops for good, because it would skip changes, or has lost a permission.
+    #[error("{0}")]
+    Stop(String),
+    /// The feed was stopped or deleted.
+    #[error("the feed has ended")]
+    Ended,
+}
+
+impl From<Error> for Interruption {
+    fn from(error: Error) -> Self {
+        Interruption::Retry(error.to_string())
+    }
+}
+
+impl From<Failure> for Interruption {
+    fn from(failure: Failure) -> Self {
+        Error::from(failure).into()
+    }
+}
+
+/// Delivers the changes of a feed that has started, until the feed ends.
+pub(crate) async fn run(node: KafkaClient, feed: Feed, redis_check: RedisCheck) {
+    let (node, feed, throttle) = (&node, &feed, LogThrottle::default());
+    loop {
+        let Err(interruption) = match feed.is_redis {
+            true => redis::run(node, feed, &redis_check, &throttle).await,
+            false => etcd::run(node, feed).await,
+        };
+        match interruption {
+            Interruption::Ended => return,
+            Interruption::Retry(why) => report_retry(&throttle, feed.id, &why),
+            Interruption::Stop(why) => {
+                // The next relay may not find the reason again.
+                while stop(node, feed.id, &why).await.is_err() {
+                    node.sleep(RETRY_AFTER).await;
+                }
+                return;
+            }
+        }
+        node.sleep(RETRY_AFTER).await;
+    }
+}
+
+/// Tells the operator why a relay tries again.
+pub(crate) fn report_retry(throttle: &LogThrottle, feed: u64, why: &str) {
+    if throttle.is_news(why) {
+        tracing::warn!(feed, why, "a change feed is held up; it tries again");
+    }
+}
+
+/// Stops a feed for good, unless it has ended.
+pub(crate) async fn stop(node: &KafkaClient, feed: u64, why: &str) -> Result<(), Error> {
+    if node.change_feeds(|directory| directory.stop_feed(feed, why)).await? {
+        tracing::error!(
+            feed,
+            why,
+            "a change feed has stopped; delete it, and create it again with --contents"
+        );
+    }
+    Ok(())
+}

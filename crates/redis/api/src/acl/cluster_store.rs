@@ -1,0 +1,215 @@
+//! The cluster's users as the Redis API's ACLs ask for them, and the storing of the users that the node was started with.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_access::password::Passwords;
+use quorate_access::users::{LoggingIn, Login, Users, Waiting};
+use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
+use quorate_frontend::access::RedisPasswords;
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::tasks;
+use quorate_kv::auth::AuthCommand;
+use quorate_kv::auth::redis::RedisChange;
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::Command;
+use quorate_kv::store::AuthTable;
+use quorate_redis_eventual::EventualClient;
+use quorate_root::error::Error;
+use quorate_root::levels::REDIS_USERS;
+use quorate_tls::LogThrottle;
+use tokio::time::{Instant, sleep};
+
+use super::{Acl, ChangeError, Changing, Configured, UserStore};
+use crate::keyspace::{Asking, Unavailable};
+
+/// How long a change waits for the feature level, which a new cluster gets a moment after its start.
+const LEVEL_WITHIN: Duration = Duration::from_secs(3);
+const RETRY_EVERY: Duration = Duration::from_millis(50);
+/// After how long the log says why the Redis ports are not open.
+const WARN_AFTER: Duration = Duration::from_secs(3);
+
+struct ClusterStore {
+    users: NodeUsers,
+    node: NodeClient,
+    barrier: UsersBarrier,
+    eventual: Arc<EventualClient>,
+}
+
+/// The ACLs of a node. A node without Redis ports has no `configured` users, and needs the ACLs for backups.
+pub fn acl(
+    configured: Option<Configured>,
+    bcrypt_cost: u32,
+    (node, eventual): (NodeClient, Arc<EventualClient>),
+    (cache, barrier): (Arc<AuthCache>, UsersBarrier),
+) -> Arc<Acl> {
+    let users = NodeUsers { cache, passwords: Passwords::new(bcrypt_cost).with_cheap_refusals() };
+    let (serves_redis, configured) = (configured.is_some(), configured.unwrap_or_default());
+    let acl =
+        Arc::new(Acl::new(Arc::new(ClusterStore { users, node, barrier, eventual }), configured));
+    if serves_redis && acl.is_ready() {
+        tasks::spawn("earlier Redis users", log_earlier_users(acl.clone()));
+    }
+    acl
+}
+
+/// Tells the [`UsersBarrier`] whether nodes admit clients without a majority, which they do if there are eventual keys.
+pub fn admits_alone(eventual: Arc<EventualClient>) -> Arc<dyn Fn() -> bool + Send + Sync> {
+    Arc::new(move || eventual.active_count() > 0)
+}
+
+/// Begins to answer the etcd API's requests to end passwords. It ends when all handles are dropped.
+pub fn serve_passwords(acl: Arc<Acl>) -> RedisPasswords {
+    let (handle, mut asked) = RedisPasswords::channel();
+    tasks::spawn("Redis passwords", async move {
+        while let Some(question) = asked.recv().await {
+            let ended = acl.end_own_passwords(&question.request).await;
+            // The send fails if the client has left.
+            drop(question.answer.send(ended.map_err(|error| error.to_string())));
+        }
+    });
+    handle
+}
+
+/// Redis would not have these users after such a start, so its operator is told.
+async fn log_earlier_users(acl: Arc<Acl>) {
+    acl.changed(0).await;
+    if acl.has_earlier_users() {
+        tracing::info!(
+            "the Redis users and passwords of an earlier configuration stay in force; see ACL LIST"
+        );
+    }
+}
+
+/// Returns when clients can be admitted. A node with eventual keys needs no majority for that, unless its configuration is new.
+pub async fn await_ready(acl: &Arc<Acl>, eventual: &EventualClient) {
+    acl.changed(0).await;
+    if acl.is_ready() {
+        return;
+    }
+    let alone = async {
+        eventual
+            .await_directory(|it| it.eventual().is_some_and(|keys| keys.active().next().is_some()))
+            .await;
+        acl.admit_if_stored().await;
+        if !acl.is_ready() {
+            std::future::pending().await
+        }
+    };
+    tokio::select! {
+        _ = tasks::spawn("configured Redis users", store_configured(acl.clone())) => {}
+        () = alone => {}
+    }
+}
+
+/// Tries until the configured users are stored.
+async fn store_configured(acl: Arc<Acl>) {
+    let (began, throttle) = (Instant::now(), LogThrottle::default());
+    while let Err(error) = acl.store_configured().await {
+        if began.elapsed() >= WARN_AFTER && throttle.is_news(&error.to_string()) {
+            tracing::warn!(%error, "Redis clients wait until the configured users are stored");
+        }
+        sleep(RETRY_EVERY).await;
+    }
+    log_earlier_users(acl).await;
+}
+
+impl ClusterStore {
+    async fn commit(&self, change: RedisChange) -> Result<(), Error> {
+        let deadline = Instant::now() + LEVEL_WITHIN;
+        while self.node.status().await?.level < REDIS_USERS && Instant::now() < deadline {
+            sleep(RETRY_EVERY).await;
+        }
+        let propose =
+            |change| self.node.command(Command::Auth(AuthCommand::Redis(Box::new(change))));
+        let outdated = RedisChange { version: change.version, ..RedisChange::default() };
+        propose(change).await?;
+        // A log learns only with its next entry that this one is committed. Without one, a node that restarts alone after a
+        // crash would not know the password, and would give a backup to any client. The store refuses this entry.
+        drop(propose(outdated).await);
+        Ok(())
+    }
+}
+
+impl UserStore for ClusterStore {
+    fn table(&self) -> Option<Arc<AuthTable>> {
+        self.users.cache.table()
+    }
+
+    fn refresh(&self) -> Asking<'_, ()> {
+        Box::pin(async { self.users.cache.refresh().await.map_err(not_done) })
+    }
+
+    fn check_password<'a>(
+        &'a self,
+        name: &'a str,
+        password: &'a str,
+        source: &'a str,
+    ) -> Asking<'a, Option<Login>> {
+        Box::pin(async {
+            if let Some(login) = self.users.recall(name, password) {
+                return Ok(Some(login));
+            }
+            let (name, password) = (name.to_owned(), password.to_owned());
+            if !self.has_lease() && self.admits_alone() {
+                return self.users.check_alone(name, password, source).await.map_err(not_done);
+            }
+            self.users.check(name, password, source).await.map_err(not_done)
+        })
+    }
+
+    fn admits_alone(&self) -> bool {
+        self.eventual.active_count() > 0
+    }
+
+    fn is_only_member(&self) -> Asking<'_, bool> {
+        Box::pin(async { Ok(self.node.members(false).await.map_err(not_done)?.members.len() == 1) })
+    }
+
+    fn change(&self, change: RedisChange) -> Changing<'_> {
+        Box::pin(async {
+            self.commit(change).await.map_err(|error| match error {
+                Error::Store(StoreError::AuthOldRevision) => ChangeError::Outdated,
+                Error::Unsupported(what) | Error::Store(StoreError::Unsupported(what)) => {
+                    ChangeError::Refused(format!("ERR not supported: {what}"))
+                }
+                error => Unavailable::from(error).into(),
+            })
+        })
+    }
+
+    fn await_all_nodes(&self) -> Asking<'_, ()> {
+        Box::pin(async { Ok(self.barrier.pass().await?) })
+    }
+}
+
+impl Users for ClusterStore {
+    fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
+        self.users.log_in(name, password)
+    }
+
+    fn permits(&self, login: Option<&Login>) -> bool {
+        self.users.permits(login)
+    }
+
+    fn version(&self) -> u64 {
+        self.users.version()
+    }
+
+    fn changed(&self, version: u64) -> Waiting<'_> {
+        self.users.changed(version)
+    }
+
+    fn has_lease(&self) -> bool {
+        self.users.has_lease()
+    }
+
+    fn leased(&self) -> Waiting<'_> {
+        self.users.leased()
+    }
+}
+
+/// The error of a read, which has changed nothing even if it has timed out.
+fn not_done(error: Error) -> Unavailable {
+    Unavailable::NotDone(error.to_string())
+}
