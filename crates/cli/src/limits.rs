@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_api_etcd::{FaceConfig, MESSAGE_OVERHEAD_BYTES, PASSWORD_BYTES_MAX};
+use quorate_api_etcd::{EtcdConfig, MESSAGE_OVERHEAD_BYTES, PASSWORD_BYTES_MAX};
 use quorate_core::NodeId;
 use quorate_frontend::node_client::LONG_WRITE_TRIES;
 use quorate_http::{HttpConfig, METRICS_CONNECTIONS_MAX};
@@ -78,7 +78,7 @@ fn requests() -> Vec<Row> {
 }
 
 fn node() -> Vec<Row> {
-    let (face, http) = (FaceConfig::new(0, NodeId(1)), HttpConfig::default());
+    let (face, http) = (EtcdConfig::new(0, NodeId(1)), HttpConfig::default());
     let raft = raft::Config::new(NodeId(1), Vec::new());
     let files = 1 << 16;
     let reserve = files - open_files::for_clients(files, 0);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quorate_api_etcd::{FaceConfig, router_without_server};
+use quorate_api_etcd::{EtcdConfig, router_without_server};
 use quorate_client::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
@@ -162,7 +162,7 @@ impl Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string().parse().unwrap();
         let (handle, mut questions) = Handle::channel();
-        let router = router_without_server(FaceConfig::new(1, OWN), Default::default(), handle);
+        let router = router_without_server(EtcdConfig::new(1, OWN), Default::default(), handle);
         tokio::spawn(router.serve(listener, std::future::pending()));
         let node = self.clone();
         tokio::spawn(async move {

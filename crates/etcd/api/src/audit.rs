@@ -11,7 +11,7 @@ use prost::Message;
 use quorate_admin::audit::{Change, Outcome, member, part};
 
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::grpc::{PREFIX_BYTES, Payload};
 use crate::method::Method;
 use crate::proto::etcdserverpb::{self as wire, request_op::Request};
@@ -23,7 +23,12 @@ pub(crate) fn subject(method: Method, message: &Bytes) -> Option<String> {
 }
 
 /// Logs a request that was executed or refused.
-pub(crate) fn log(face: &Face, method: Method, subject: &str, answer: Result<&Payload, &Error>) {
+pub(crate) fn log(
+    face: &EtcdService,
+    method: Method,
+    subject: &str,
+    answer: Result<&Payload, &Error>,
+) {
     let user = face.node.user().map_or("", |principal| &principal.user);
     let change = Change { method: method.name(), user, subject };
     match answer {

@@ -1,10 +1,10 @@
 //! The Auth service, and the identification of users.
 //!
-//! *Life of a login.* A client sends its password ([`Face::authenticate`]). It is compared here with the hash that the node
+//! *Life of a login.* A client sends its password ([`EtcdService::authenticate`]). It is compared here with the hash that the node
 //! returns. The client gets a token that has the revision of the users and roles at that time. Each later call has the
-//! token, and its requests go to the node on behalf of that user ([`Face::on_behalf_of`]). The node checks permissions for
+//! token, and its requests go to the node on behalf of that user ([`EtcdService::on_behalf_of`]). The node checks permissions for
 //! commands and queries. For other calls (maintenance, members), this module asks the node and decides, as in etcd
-//! ([`Face::admit`]).
+//! ([`EtcdService::admit`]).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::convert;
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::metadata::Metadata;
 use crate::method::{Method, Shape};
 use crate::proto::{authpb, etcdserverpb as wire};
@@ -36,15 +36,15 @@ const TOKEN_KEY_BYTES: usize = 32;
 const LEVEL_WITHIN: Duration = Duration::from_secs(2);
 const LEVEL_EVERY: Duration = Duration::from_millis(20);
 
-impl Face {
+impl EtcdService {
     /// The face for one call, which acts as the user that sent the call.
     pub(crate) async fn on_behalf_of(
         self: &Arc<Self>,
         method: Method,
         metadata: &Metadata,
-    ) -> Result<Arc<Face>, Error> {
+    ) -> Result<Arc<EtcdService>, Error> {
         if method == Method::Authenticate && metadata.accepts_local_login {
-            let mut face = Face::clone(self);
+            let mut face = EtcdService::clone(self);
             face.accepts_local_login = true;
             return Ok(Arc::new(face));
         }

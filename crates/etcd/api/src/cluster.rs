@@ -9,10 +9,10 @@ use quorate_duties::service::{Member, MemberChange, Members};
 use quorate_kv::request::Revision;
 
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::proto::etcdserverpb as wire;
 
-impl Face {
+impl EtcdService {
     pub(crate) async fn member_list(
         &self,
         request: wire::MemberListRequest,

@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tonic::Status;
 
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::grpc::Payload;
 use crate::metadata::Metadata;
 use crate::method::Method;
@@ -32,7 +32,7 @@ struct KeysRequest {
     range_end: String,
 }
 
-impl ConsoleLogin for Face {
+impl ConsoleLogin for EtcdService {
     /// Works as `/v3/auth/authenticate` does. A node without a leader gives a local login.
     fn log_in(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {
         let RouteRequest { head, body, certified_user, .. } = request;
@@ -62,7 +62,7 @@ impl ConsoleLogin for Face {
     }
 }
 
-impl DataView for Face {
+impl DataView for EtcdService {
     fn name(&self) -> &'static str {
         "etcd"
     }
@@ -87,7 +87,7 @@ impl DataView for Face {
 }
 
 /// A node without a leader reads its own copy, and says so.
-async fn keys(face: &Face, request: KeysRequest) -> Result<Value, Status> {
+async fn keys(face: &EtcdService, request: KeysRequest) -> Result<Value, Status> {
     let decode = |text: &str| {
         let bytes = BASE64.decode(text).map(Bytes::from);
         bytes.map_err(|_| Status::invalid_argument("a key is not in base64"))

@@ -9,7 +9,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::convert;
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::grpc;
 use crate::lock_queue::HeldLock;
 use crate::proto::etcdserverpb::ResponseHeader;
@@ -20,7 +20,7 @@ use quorate_frontend::subscription::Subscription;
 /// How many answers may wait for the connection.
 const QUEUED_MAX: usize = 4;
 
-impl Face {
+impl EtcdService {
     pub(crate) async fn campaign(
         self: &Arc<Self>,
         request: wire::CampaignRequest,
@@ -86,7 +86,7 @@ impl Face {
 
 /// A call that is told of each leader, and of what it proclaims.
 struct Observing<'a> {
-    face: &'a Face,
+    face: &'a EtcdService,
     prefix: Bytes,
     messages: Sender<Result<Bytes, Error>>,
 }

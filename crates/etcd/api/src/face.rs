@@ -47,9 +47,9 @@ pub const REQUEST_BYTES_MAX: usize = 1536 * 1024;
 /// refused by name rather than by the framing.
 pub const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
 
-/// What a face has to be told. [`FaceConfig::new`] has etcd's defaults for what can be left open.
+/// What a face has to be told. [`EtcdConfig::new`] has etcd's defaults for what can be left open.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FaceConfig {
+pub struct EtcdConfig {
     /// The cluster that the node belongs to.
     pub cluster_id: u64,
     /// The node.
@@ -76,10 +76,10 @@ pub struct FaceConfig {
     pub audit: bool,
 }
 
-impl FaceConfig {
+impl EtcdConfig {
     /// A face of a node, with the defaults.
     pub fn new(cluster_id: u64, member_id: NodeId) -> Self {
-        FaceConfig {
+        EtcdConfig {
             cluster_id,
             member_id,
             request_bytes_max: REQUEST_BYTES_MAX,
@@ -131,8 +131,8 @@ pub type AuthBarrier = Handle<(), ()>;
 /// One node's face to clients of etcd: all its connections share one, and each call of a client that has said who it is
 /// has a clone that knows.
 #[derive(Clone, Debug)]
-pub struct Face {
-    pub(crate) config: Arc<FaceConfig>,
+pub struct EtcdService {
+    pub(crate) config: Arc<EtcdConfig>,
     pub(crate) admin: Arc<Endpoints>,
     pub(crate) grpc_metrics: Arc<GrpcMetrics>,
     pub(crate) watch_server: Arc<WatchServer>,
@@ -161,7 +161,7 @@ pub struct Face {
 /// The clones of a face for the users that have called lately, by their names. A clone for each call would count up and down
 /// some twenty references.
 #[derive(Debug, Default)]
-struct UserFaces(Mutex<BTreeMap<String, Arc<Face>>>);
+struct UserFaces(Mutex<BTreeMap<String, Arc<EtcdService>>>);
 
 /// The faces are those of the original, which the clone may come to differ from.
 impl Clone for UserFaces {
@@ -170,12 +170,12 @@ impl Clone for UserFaces {
     }
 }
 
-impl Face {
+impl EtcdService {
     /// The etcd API of the node that `admin` reports on. `leading_node` passes changes of members on to root's leader.
-    pub fn new(config: FaceConfig, admin: Arc<Endpoints>, leading_node: NodeClient) -> Self {
+    pub fn new(config: EtcdConfig, admin: Arc<Endpoints>, leading_node: NodeClient) -> Self {
         let node = admin.node.clone();
         let leader_monitor = LeaderMonitor::new(node.clone(), config.election_timeout);
-        Face {
+        EtcdService {
             grpc_metrics: admin.grpc_metrics.clone(),
             watch_server: admin.watch_server.clone(),
             admin,
@@ -201,43 +201,43 @@ impl Face {
 
     /// The same, but tokens expire by the clock of the node that issued them: `own`, or one of the `others`.
     pub fn with_clocks(self, own: RunClock, others: Clocks) -> Self {
-        Face { tokens: tokens(&self.config, own), clocks: Some(others), ..self }
+        EtcdService { tokens: tokens(&self.config, own), clocks: Some(others), ..self }
     }
 
     /// The same, but backups can have all keyspaces.
     pub fn with_backups(self, backups: Backups) -> Self {
-        Face { backups: Some(backups), ..self }
+        EtcdService { backups: Some(backups), ..self }
     }
 
     /// The same, but a change of members or shards may need a Redis password.
     pub fn with_redis_guard(self, guard: RedisGuard) -> Self {
-        Face { redis_guard: Some(guard), ..self }
+        EtcdService { redis_guard: Some(guard), ..self }
     }
 
     /// The same, for one call that the guard has admitted as a Redis user.
     pub(crate) fn as_redis_user(&self, name: String) -> Arc<Self> {
-        Arc::new(Face { redis_user: Some(name), ..self.clone() })
+        Arc::new(EtcdService { redis_user: Some(name), ..self.clone() })
     }
 
     /// The same, but a change of users that affects open connections is answered only after the barrier.
     pub fn with_auth_barrier(self, barrier: AuthBarrier) -> Self {
-        Face { auth_barrier: Some(barrier), ..self }
+        EtcdService { auth_barrier: Some(barrier), ..self }
     }
 
     /// The same, but a change that takes access from a user also ends the passwords of the Redis user with that name.
     pub fn with_redis_passwords(self, passwords: RedisPasswords) -> Self {
-        Face { redis_passwords: Some(passwords), ..self }
+        EtcdService { redis_passwords: Some(passwords), ..self }
     }
 
     /// The same, but a deletion that does not name the [reserved prefix](quorate_kv::reserved) leaves its keys alone.
     /// With a `marker`, that holds only while this key exists.
     pub fn with_reserved_prefix(self, marker: Option<bytes::Bytes>) -> Self {
-        Face { reserved: Some(Reserved { marker }), ..self }
+        EtcdService { reserved: Some(Reserved { marker }), ..self }
     }
 
     /// The same, for a node that may offer SCRAM logins on another API. New passwords then get SCRAM verifiers.
     pub fn with_scram(self, offers_scram: bool) -> Self {
-        Face { offers_scram, ..self }
+        EtcdService { offers_scram, ..self }
     }
 
     /// Reads the clock of another node; none if the answer takes too long.
@@ -249,7 +249,7 @@ impl Face {
     /// The face for the calls of one user.
     pub(crate) fn asked_by(&self, principal: Principal) -> Arc<Self> {
         let mut faces = self.by_user.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_current = |face: &&Arc<Face>| face.node.user() == Some(&principal);
+        let is_current = |face: &&Arc<EtcdService>| face.node.user() == Some(&principal);
         if let Some(face) = faces.get(&principal.user).filter(is_current) {
             return face.clone();
         }
@@ -257,7 +257,8 @@ impl Face {
             faces.clear();
         }
         let name = principal.user.clone();
-        let face = Arc::new(Face { node: self.node.on_behalf_of(principal), ..self.clone() });
+        let face =
+            Arc::new(EtcdService { node: self.node.on_behalf_of(principal), ..self.clone() });
         faces.insert(name, face.clone());
         face
     }
@@ -298,6 +299,6 @@ impl Face {
     }
 }
 
-fn tokens(config: &FaceConfig, clock: RunClock) -> Arc<Tokens> {
+fn tokens(config: &EtcdConfig, clock: RunClock) -> Arc<Tokens> {
     Arc::new(Tokens::new(config.auth_token.clone(), config.member_id, clock))
 }

@@ -27,7 +27,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tonic::Status;
 
 use crate::error::Error;
-use crate::face::{Face, MESSAGE_OVERHEAD_BYTES};
+use crate::face::{EtcdService, MESSAGE_OVERHEAD_BYTES};
 use crate::grpc::{self, PREFIX_BYTES, Payload};
 use crate::metadata::Metadata;
 use crate::method::{Method, Shape};
@@ -98,7 +98,7 @@ const PATHS: &[(&str, Method)] = &[
 
 /// Answers one request to a path below one of the [`PREFIXES`].
 pub(crate) async fn respond<B>(
-    face: &Arc<Face>,
+    face: &Arc<EtcdService>,
     verb: &Verb,
     path: &str,
     metadata: Metadata,
@@ -141,7 +141,7 @@ pub(crate) fn has(path: &str) -> bool {
 }
 
 async fn carry_out<B>(
-    face: &Arc<Face>,
+    face: &Arc<EtcdService>,
     method: Method,
     metadata: Metadata,
     body: B,

@@ -27,7 +27,7 @@ use tonic::{Code, Status};
 use crate::audit;
 use crate::compression::{self, Encoding};
 use crate::error::Error;
-use crate::face::{Face, MESSAGE_OVERHEAD_BYTES};
+use crate::face::{EtcdService, MESSAGE_OVERHEAD_BYTES};
 use crate::inbound::Inbound;
 use crate::metadata::Metadata;
 use crate::method::{Method, Shape};
@@ -49,7 +49,7 @@ const COMPRESSED: u8 = 1;
 pub(crate) type Payload = ResponseBodyOf<Outbound>;
 
 /// The method at a path. A call of an unknown one is counted.
-pub(crate) fn method_at(face: &Face, path: &str) -> Result<Method, Error> {
+pub(crate) fn method_at(face: &EtcdService, path: &str) -> Result<Method, Error> {
     Method::at(path).ok_or_else(|| {
         face.grpc_metrics.count_unknown_call();
         Method::absence(path)
@@ -58,7 +58,7 @@ pub(crate) fn method_at(face: &Face, path: &str) -> Result<Method, Error> {
 
 /// Carries out one call.
 pub(crate) async fn call<B>(
-    face: &Arc<Face>,
+    face: &Arc<EtcdService>,
     method: Method,
     metadata: Metadata,
     body: B,
@@ -104,7 +104,7 @@ where
 
 /// Begins to answer a call. A call that requires a leader ends with an error when there is none.
 async fn begin<B>(
-    face: &Arc<Face>,
+    face: &Arc<EtcdService>,
     method: Method,
     metadata: &Metadata,
     body: B,
@@ -135,7 +135,7 @@ where
 
 /// Answers a call as the user that sent it.
 async fn attend_to<B>(
-    face: &Arc<Face>,
+    face: &Arc<EtcdService>,
     method: Method,
     metadata: &Metadata,
     body: B,
@@ -194,7 +194,7 @@ where
 
 /// Counts a long request in the memory budget until its call is answered. The node itself limits the writes under way.
 fn reserve_long_request(
-    face: &Face,
+    face: &EtcdService,
     method: Method,
     bytes: usize,
 ) -> Result<Option<Reservation>, Error> {
@@ -208,7 +208,11 @@ fn reserve_long_request(
     Ok(Some(reservation))
 }
 
-async fn carry_out(face: &Arc<Face>, method: Method, message: Bytes) -> Result<Payload, Error> {
+async fn carry_out(
+    face: &Arc<EtcdService>,
+    method: Method,
+    message: Bytes,
+) -> Result<Payload, Error> {
     if method.is_logged() && message.len() > face.config.request_bytes_max {
         return Err(Error::RequestTooLarge);
     }
@@ -227,7 +231,7 @@ async fn carry_out(face: &Arc<Face>, method: Method, message: Bytes) -> Result<P
 
 /// Carries out a call that may need a Redis password.
 async fn carry_out_guarded(
-    face: &Arc<Face>,
+    face: &Arc<EtcdService>,
     method: Method,
     metadata: &Metadata,
     message: Bytes,
@@ -246,7 +250,7 @@ async fn carry_out_guarded(
 
 /// Carries out what is called less often than reads and writes.
 async fn carry_out_rare(
-    face: &Arc<Face>,
+    face: &Arc<EtcdService>,
     method: Method,
     message: Bytes,
 ) -> Result<Payload, Error> {
@@ -349,7 +353,7 @@ async fn carry_out_rare(
 
 /// Refuses a user that may not call a method. A node that can't read its users answers `Status` without this check: operators
 /// call it to see what is wrong.
-async fn admit(face: &Face, method: Method) -> Result<(), Error> {
+async fn admit(face: &EtcdService, method: Method) -> Result<(), Error> {
     match face.admit(method.open_to()).await {
         Err(Error::Store(StoreError::Storage(_)) | Error::Node(NodeError::NoLeader))
             if method == Method::Status =>

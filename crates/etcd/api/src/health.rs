@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::grpc;
 use crate::proto::health::{
     HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus,
@@ -17,7 +17,7 @@ use crate::proto::health::{
 /// How often a watch checks the status.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-impl Face {
+impl EtcdService {
     /// As in etcd, the only known service is the server as a whole.
     pub(crate) async fn health_check(
         &self,

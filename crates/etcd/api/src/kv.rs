@@ -8,13 +8,13 @@ use quorate_kv::request::{Command, Operation, Query, Response, TxnRequest, TxnRe
 
 use crate::convert;
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::grpc::{self, Payload};
 use crate::long_read::Form;
 use crate::proto::etcdserverpb as wire;
 use crate::reserved::Reserved;
 
-impl Face {
+impl EtcdService {
     /// The payload of the answer: whole if it is short, and else in pieces as they are read.
     pub(crate) async fn range(&self, request: wire::RangeRequest) -> Result<Payload, Error> {
         match self.verdict(self.node.read(convert::range_request(request)?).await)? {
@@ -27,7 +27,7 @@ impl Face {
         }
     }
 
-    /// As [`Face::range`], but a long answer is split into several messages.
+    /// As [`EtcdService::range`], but a long answer is split into several messages.
     pub(crate) async fn range_stream(&self, request: wire::RangeRequest) -> Result<Payload, Error> {
         match self.verdict(self.node.read(convert::range_request(request)?).await)? {
             Ranged::Answer { term, range } => {

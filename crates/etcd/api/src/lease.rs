@@ -17,7 +17,7 @@ use quorate_root::error::Error as NodeError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::grpc;
 use crate::inbound::Inbound;
 use crate::proto::etcdserverpb as wire;
@@ -29,7 +29,7 @@ const RENEWALS_MAX: usize = 1024;
 /// The time to live of a lease that is not there.
 const NO_LEASE: i64 = -1;
 
-impl Face {
+impl EtcdService {
     pub(crate) async fn lease_grant(
         &self,
         request: wire::LeaseGrantRequest,
@@ -140,7 +140,7 @@ impl Face {
 
 /// Answers each renewal in its turn. Those that have arrived together are under way together.
 async fn renew_all<B>(
-    face: &Face,
+    face: &EtcdService,
     mut inbound: Inbound<B>,
     messages: &Sender<Result<Bytes, Error>>,
 ) -> Result<(), Error>
@@ -176,7 +176,7 @@ where
 }
 
 async fn renewed(
-    face: &Face,
+    face: &EtcdService,
     id: i64,
     term: u64,
     outcome: Result<Response, NodeError>,

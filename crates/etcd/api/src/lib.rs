@@ -56,7 +56,8 @@ mod websocket;
 pub use admin::EtcdAdmin;
 pub use error::Error;
 pub use face::{
-    AuthBarrier, Clocks, ETCD_VERSION, Face, FaceConfig, MESSAGE_OVERHEAD_BYTES, REQUEST_BYTES_MAX,
+    AuthBarrier, Clocks, ETCD_VERSION, EtcdConfig, EtcdService, MESSAGE_OVERHEAD_BYTES,
+    REQUEST_BYTES_MAX,
 };
 pub use quorate_access::password::PASSWORD_BYTES_MAX;
 pub use quorate_etcd_proto as proto;

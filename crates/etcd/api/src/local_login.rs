@@ -18,7 +18,7 @@ use quorate_root::error::Error as NodeError;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::token::signing;
@@ -87,13 +87,13 @@ impl Metadata {
     }
 }
 
-impl Face {
+impl EtcdService {
     /// The face for a call with the token of a local login.
     pub(crate) async fn for_local_login(
         &self,
         method: Method,
         token: &str,
-    ) -> Result<Arc<Face>, Error> {
+    ) -> Result<Arc<EtcdService>, Error> {
         let has_leader = self.node.status().await?.leader.is_some();
         match self.local_tokens.owner(token).filter(|_| !has_leader) {
             None => Err(StoreError::InvalidAuthToken.into()),

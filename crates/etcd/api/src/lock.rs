@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::proto::etcdserverpb::DeleteRangeRequest;
 use crate::proto::v3lockpb as wire;
 
-impl Face {
+impl EtcdService {
     pub(crate) async fn lock(
         self: &Arc<Self>,
         request: wire::LockRequest,

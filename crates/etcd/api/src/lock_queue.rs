@@ -10,7 +10,7 @@ use quorate_root::error::Error as NodeError;
 use tokio::sync::oneshot;
 
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::proto::etcdserverpb as wire;
 use quorate_frontend::subscription::Subscription;
 
@@ -29,7 +29,7 @@ pub(crate) struct HeldLock {
     has_waited: bool,
 }
 
-impl Face {
+impl EtcdService {
     /// Takes a place in a queue, with a value, and waits until it is the first. Dropping the future gives the place up.
     pub(crate) async fn line_up(
         self: &Arc<Self>,

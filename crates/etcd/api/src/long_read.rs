@@ -22,7 +22,7 @@ use tokio::sync::mpsc::{Sender, channel};
 
 use crate::convert;
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::grpc::{self, Payload};
 use crate::proto::etcdserverpb as wire;
 
@@ -35,7 +35,7 @@ const KVS_TAG: u32 = 2;
 /// The number of the field that holds a part of an answer.
 const PART_TAG: u32 = 1;
 
-impl Face {
+impl EtcdService {
     /// Carries a read out, and gives the answer's payload once its length is known. What cannot be answered is refused
     /// before anything is sent.
     pub(crate) async fn stream(&self, read: LongRead, form: Form) -> Result<Payload, Error> {

@@ -11,7 +11,7 @@ use quorate_root::error::Error as NodeError;
 use quorate_root::members::NO_MEMBER;
 
 use crate::error::Error;
-use crate::face::{ETCD_RELEASE, ETCD_VERSION, Face};
+use crate::face::{ETCD_RELEASE, ETCD_VERSION, EtcdService};
 use crate::proto::etcdserverpb::{
     self as wire, alarm_request::AlarmAction, downgrade_request::DowngradeAction,
 };
@@ -21,7 +21,7 @@ const TRANSFERRED_WITHIN: Duration = Duration::from_secs(5);
 /// How often it is asked whether it has.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-impl Face {
+impl EtcdService {
     pub(crate) async fn alarm(
         &self,
         request: wire::AlarmRequest,

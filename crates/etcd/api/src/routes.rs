@@ -15,12 +15,12 @@ use quorate_http::{
 };
 use quorate_runtime::{Handle, Metrics};
 
-use crate::face::{Face, FaceConfig};
+use crate::face::{EtcdConfig, EtcdService};
 use crate::grpc::{self, Payload};
 use crate::metadata::Metadata;
 use crate::{gateway, websocket};
 
-impl GrpcService for Face {
+impl GrpcService for EtcdService {
     fn call(self: Arc<Self>, head: &Head<'_>, caller: &Caller, body: HttpBody) -> Replying {
         let refusal = |error| Http2Reply::Other(Box::new(grpc::refusal(error).map(Payload::erase)));
         let method = match grpc::method_at(&self, head.path()) {
@@ -37,7 +37,7 @@ impl GrpcService for Face {
     }
 }
 
-impl HttpRoute for Face {
+impl HttpRoute for EtcdService {
     fn takes(&self, head: &Parts) -> bool {
         is_grpc(head) || gateway::below_prefix(head.uri.path()).is_some()
     }
@@ -65,7 +65,7 @@ impl HttpRoute for Face {
 
 /// A port with only the etcd API, probes and metrics. Tests and fuzzers answer the requests of `node` themselves.
 pub fn router_without_server(
-    config: FaceConfig,
+    config: EtcdConfig,
     http: HttpConfig,
     node: Handle<NodeRequest, NodeResponse>,
 ) -> HttpRouter {
@@ -73,7 +73,7 @@ pub fn router_without_server(
     let node = NodeClient::new(node, GroupId(0), StoreReaders::default(), runtime.clone());
     node.set_key_shards(&quorate_etcd_keyspace::client::RangeReader);
     let endpoints = Arc::new(config.endpoints(node.clone(), port.clone(), runtime));
-    let etcd = Arc::new(Face::new(config, endpoints.clone(), node));
+    let etcd = Arc::new(EtcdService::new(config, endpoints.clone(), node));
     HttpRouter {
         port,
         grpc: etcd.clone(),

@@ -20,7 +20,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::backend::{BackendWriter, Written, mark};
 use crate::error::Error;
-use crate::face::{ETCD_RELEASE, Face};
+use crate::face::{ETCD_RELEASE, EtcdService};
 use crate::grpc;
 use crate::proto::backup::SaveRequest;
 use crate::proto::etcdserverpb as wire;
@@ -44,7 +44,7 @@ const TURNS_MAX: u32 = 2;
 
 type Messages = Sender<Result<Bytes, Error>>;
 
-impl Face {
+impl EtcdService {
     pub(crate) async fn snapshot(
         &self,
         order: Order,

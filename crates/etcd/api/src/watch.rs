@@ -19,7 +19,7 @@ use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver, channel};
 
 use crate::convert;
 use crate::error::Error;
-use crate::face::{Face, MESSAGE_OVERHEAD_BYTES};
+use crate::face::{EtcdService, MESSAGE_OVERHEAD_BYTES};
 use crate::grpc;
 use crate::inbound::Inbound;
 use crate::metadata::Metadata;
@@ -31,7 +31,7 @@ const QUEUED_MAX: usize = 4;
 /// The id in what concerns no watch, or all of them.
 const NO_WATCH: i64 = -1;
 
-impl Face {
+impl EtcdService {
     /// Begins a call, and returns what its client is sent.
     pub(crate) fn watch<B>(
         self: &Arc<Self>,
@@ -51,7 +51,7 @@ impl Face {
 
 /// One call. Its stream ends with it.
 struct Call {
-    face: Arc<Face>,
+    face: Arc<EtcdService>,
     /// Has the client's token. It is checked again for each watch, since it may expire while the call goes on.
     metadata: Metadata,
     stream: StreamId,

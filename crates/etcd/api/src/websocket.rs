@@ -31,7 +31,7 @@ use tokio_tungstenite::tungstenite::Utf8Bytes;
 use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
 
 use crate::error::Error;
-use crate::face::{Face, MESSAGE_OVERHEAD_BYTES};
+use crate::face::{EtcdService, MESSAGE_OVERHEAD_BYTES};
 use crate::gateway;
 use crate::grpc::{Payload, next_piece};
 use crate::metadata::Metadata;
@@ -109,7 +109,7 @@ impl AsyncWrite for Counted {
 
 /// Opens a WebSocket for calls of the method at the request's path.
 pub(crate) fn open(
-    face: &Arc<Face>,
+    face: &Arc<EtcdService>,
     head: &Parts,
     common_name: Option<Arc<str>>,
     upgrade: OnUpgrade,
@@ -175,7 +175,7 @@ fn metadata(headers: &HeaderMap, common_name: Option<Arc<str>>) -> (Metadata, Op
     }
 }
 
-async fn converse(face: &Arc<Face>, path: &str, metadata: Metadata, upgraded: Upgraded) {
+async fn converse(face: &Arc<EtcdService>, path: &str, metadata: Metadata, upgraded: Upgraded) {
     // Base64 makes four bytes of three.
     let bytes_max = (face.config.request_bytes_max + MESSAGE_OVERHEAD_BYTES) / 3 * 4;
     let config = WebSocketConfig::default()

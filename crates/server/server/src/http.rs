@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_admin::console::Console;
 use quorate_admin::endpoints::{Endpoints, Mounts};
-use quorate_api_etcd::{ClientListener, Error, Face};
+use quorate_api_etcd::{ClientListener, Error, EtcdService};
 use quorate_http::{HttpConfig, HttpPort, HttpRouter};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -27,7 +27,7 @@ pub(crate) fn port(config: &Config, connections_max: usize) -> Arc<HttpPort> {
 pub(crate) fn router(
     mut endpoints: Endpoints,
     Mounts { apis, metrics, mut views }: Mounts,
-    etcd: impl FnOnce(Arc<Endpoints>) -> Face,
+    etcd: impl FnOnce(Arc<Endpoints>) -> EtcdService,
 ) -> HttpRouter {
     endpoints.api_metrics.extend(metrics);
     let (port, endpoints) = (endpoints.port.clone(), Arc::new(endpoints));

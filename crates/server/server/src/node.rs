@@ -11,7 +11,7 @@ use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
 use quorate_admin::endpoints::Mounts;
 use quorate_admin::spans::{Exporter, observer};
 use quorate_agent::Agent;
-use quorate_api_etcd::{EtcdAdmin, Face, FaceConfig, TokenKind};
+use quorate_api_etcd::{EtcdAdmin, EtcdConfig, EtcdService, TokenKind};
 use quorate_api_kafka::admin::{KafkaAdmin, TransactionMetrics};
 use quorate_api_redis::acl::cluster_store;
 use quorate_api_redis::admin::RedisAdmin;
@@ -169,7 +169,7 @@ pub enum ServerError {
     Exporter(io::Error),
     /// The client port was lost.
     #[error(transparent)]
-    Face(#[from] quorate_api_etcd::Error),
+    Port(#[from] quorate_api_etcd::Error),
 }
 
 impl From<FindError> for ServerError {
@@ -425,7 +425,7 @@ async fn run(
             .mount(&mut mounts);
     }
     let router = crate::http::router(endpoints, mounts, |endpoints| {
-        Face::new(face_config, endpoints, leader)
+        EtcdService::new(face_config, endpoints, leader)
             .with_clocks(clock, clocks)
             .with_auth_barrier(auth_barrier::serve(barrier))
             .with_redis_passwords(redis_passwords)
@@ -659,15 +659,15 @@ fn maintenance(config: &Config, local: LocalMember, metrics: Arc<Metrics>) -> Me
     }
 }
 
-fn face_config(config: &Config, node_identity: &NodeIdentity, auth_token: TokenKind) -> FaceConfig {
-    FaceConfig {
+fn face_config(config: &Config, node_identity: &NodeIdentity, auth_token: TokenKind) -> EtcdConfig {
+    EtcdConfig {
         auth_token,
         bcrypt_cost: config.bcrypt_cost,
         audit: config.audit,
         request_bytes_max: config.max_request_bytes,
         progress_notify_interval: config.progress_notify_interval,
         election_timeout: config.election_timeout,
-        ..FaceConfig::new(node_identity.identity.cluster_id, node_identity.node())
+        ..EtcdConfig::new(node_identity.identity.cluster_id, node_identity.node())
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use prost::Message;
 use quorate_api_etcd::proto::etcdserverpb as wire;
-use quorate_api_etcd::{FaceConfig, router_without_server};
+use quorate_api_etcd::{EtcdConfig, router_without_server};
 use quorate_core::NodeId;
 use quorate_runtime::Handle;
 
@@ -39,7 +39,7 @@ static FACE: LazyLock<SocketAddr> = LazyLock::new(|| {
         runtime.expect("there is room for a runtime").block_on(async {
             // The receiver of this handle is dropped, so each request is told immediately that the node has stopped.
             let (node, _) = Handle::channel();
-            let config = FaceConfig::new(7, NodeId(1));
+            let config = EtcdConfig::new(7, NodeId(1));
             let router = router_without_server(config, Default::default(), node);
             let listener = tokio::net::TcpListener::from_std(listener).expect("it is a socket");
             router.serve(listener, std::future::pending()).await

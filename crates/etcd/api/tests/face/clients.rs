@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use quorate_api_etcd::FaceConfig;
+use quorate_api_etcd::EtcdConfig;
 use quorate_api_etcd::proto::etcdserverpb::{
     LeaseKeepAliveRequest, RangeRequest, WatchRequest, lease_client::LeaseClient,
     watch_client::WatchClient,
@@ -38,7 +38,7 @@ fn assert_no_leader(refused: &Status) {
 #[tokio::test]
 async fn who_requires_a_leader_is_refused_where_there_is_none() {
     let node = FakeNode { is_leaderless: true, ..FakeNode::default() };
-    let config = FaceConfig { election_timeout: Duration::from_millis(20), ..config(NodeId(1)) };
+    let config = EtcdConfig { election_timeout: Duration::from_millis(20), ..config(NodeId(1)) };
     let served = Served::start_with(config, node.start()).await;
     let get = || RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
     served.kv().await.range(get()).await.expect("it is content with this node");
@@ -74,7 +74,7 @@ async fn a_node_that_has_just_started_waits_for_its_first_leader_and_for_no_late
 async fn a_stream_that_requires_a_leader_ends_when_there_is_none_for_long_and_another_goes_on() {
     let node = FakeNode::default();
     let is_lost = node.has_lost_leader.clone();
-    let config = FaceConfig { election_timeout: Duration::from_millis(20), ..config(NodeId(1)) };
+    let config = EtcdConfig { election_timeout: Duration::from_millis(20), ..config(NodeId(1)) };
     let served = Served::start_with(config, node.start()).await;
     let mut client = LeaseClient::new(served.channel().await);
     let renewals = || tonic::codegen::tokio_stream::pending::<LeaseKeepAliveRequest>();

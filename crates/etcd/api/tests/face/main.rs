@@ -15,7 +15,7 @@ mod unfinished;
 use std::net::SocketAddr;
 
 use quorate_api_etcd::proto::etcdserverpb::kv_client::KvClient;
-use quorate_api_etcd::{FaceConfig, router_without_server};
+use quorate_api_etcd::{EtcdConfig, router_without_server};
 use quorate_core::NodeId;
 use quorate_http::HttpConfig;
 use tokio::net::TcpListener;
@@ -43,7 +43,7 @@ impl Served {
         Served::start_with(config(member), node).await
     }
 
-    async fn start_with(config: FaceConfig, node: Node) -> Served {
+    async fn start_with(config: EtcdConfig, node: Node) -> Served {
         Served::listen(config, http_config(), node).await
     }
 
@@ -51,7 +51,7 @@ impl Served {
         Served::listen(config(NodeId(1)), http, node).await
     }
 
-    async fn listen(config: FaceConfig, http: HttpConfig, node: Node) -> Served {
+    async fn listen(config: EtcdConfig, http: HttpConfig, node: Node) -> Served {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
         let address = listener.local_addr().expect("the listener is bound");
         let router = router_without_server(config, http, node);
@@ -80,8 +80,8 @@ impl Served {
 /// How much the face takes of requests that are not whole: a few of the longest.
 const UNFINISHED_BYTES_MAX: usize = 4 << 20;
 
-fn config(member: NodeId) -> FaceConfig {
-    FaceConfig::new(99, member)
+fn config(member: NodeId) -> EtcdConfig {
+    EtcdConfig::new(99, member)
 }
 
 fn http_config() -> HttpConfig {
