@@ -1,9 +1,9 @@
 //! The Auth service, and the identification of users.
 //!
-//! *Life of a login.* A client sends its password ([`EtcdService::authenticate`]). It is compared here with the hash that the node
-//! returns. The client gets a token that has the revision of the users and roles at that time. Each later call has the
-//! token, and its requests go to the node on behalf of that user ([`EtcdService::on_behalf_of`]). The node checks permissions for
-//! commands and queries. For other calls (maintenance, members), this module asks the node and decides, as in etcd
+//! *Life of a login.* A client sends its password ([`EtcdService::authenticate`]). It is compared here with the hash that the
+//! node returns. The client gets a token that has the revision of the users and roles at that time. Each later call has the
+//! token, and its requests go to the node on behalf of that user ([`EtcdService::on_behalf_of`]). The node checks permissions
+//! for commands and queries. For other calls (maintenance, members), this module asks the node and decides, as in etcd
 //! ([`EtcdService::admit`]).
 
 use std::sync::Arc;
