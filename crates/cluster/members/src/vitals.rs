@@ -29,10 +29,6 @@ pub struct Vitals {
     pub keyspaces: watch::Sender<BTreeMap<&'static str, KeyspaceSize>>,
     /// The disk of the data directory.
     pub disk: watch::Sender<Disk>,
-    /// The state of the node's eventual keys; none until a prefix is declared.
-    pub eventual: watch::Sender<Option<quorate_eventual::Stats>>,
-    /// The eventual prefixes that the node serves.
-    pub eventual_prefixes: watch::Sender<Vec<quorate_catalog::eventual::EventualPrefix>>,
     /// Whether the node has Redis ports, and they have begun to admit clients.
     pub admits_redis_clients: watch::Sender<bool>,
     /// What is known of damage on this node.

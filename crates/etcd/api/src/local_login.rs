@@ -18,7 +18,7 @@ use quorate_root::error::Error as NodeError;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::metadata::Metadata;
 use crate::method::Method;
 use crate::token::signing;
@@ -27,8 +27,6 @@ use crate::token::signing;
 const PREFIX: &str = "local.";
 /// A token is for one run of a command.
 const TTL: Duration = Duration::from_secs(60);
-/// How often a login that waits for the leader checks that there still is one.
-const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// Gives the tokens of local logins, and finds out whose they are.
 pub(crate) struct LocalTokens {
@@ -89,25 +87,18 @@ impl Metadata {
     }
 }
 
-impl Face {
+impl EtcdService {
     /// The face for a call with the token of a local login.
     pub(crate) async fn for_local_login(
         &self,
         method: Method,
         token: &str,
-    ) -> Result<Arc<Face>, Error> {
+    ) -> Result<Arc<EtcdService>, Error> {
         let has_leader = self.node.status().await?.leader.is_some();
         match self.local_tokens.owner(token).filter(|_| !has_leader) {
             None => Err(StoreError::InvalidAuthToken.into()),
             Some(principal) if method.needs_no_majority() => Ok(self.asked_by(principal)),
             Some(_) => Err(NodeError::NoLeader.into()),
-        }
-    }
-
-    /// Ends when the node has no leader, or has stopped.
-    pub(crate) async fn leaderless(&self) {
-        while self.node.status().await.is_ok_and(|status| status.leader.is_some()) {
-            tokio::time::sleep(CHECK_EVERY).await;
         }
     }
 }

@@ -5,14 +5,24 @@ use std::time::Duration;
 
 use quorate_access::AuthCache;
 use quorate_duties::LocalNode;
-use quorate_eventual::Space;
+use quorate_eventual::{Space, Stats};
 use quorate_members::vitals::{KeyspaceSize, Vitals};
 use quorate_multiraft::directory::SLOT_KEYSPACE;
+use tokio::sync::watch;
 
 use crate::removal::with_ring_memory;
-use crate::{Error, EventualClient, PrefixDirectory};
+use crate::{Error, EventualClient, EventualPrefix, PrefixDirectory};
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// What the duties have last found, for probes and metrics. It is a [`LocalNode::state`].
+#[derive(Debug, Default)]
+pub struct EventualStatus {
+    /// The state of the node's machine; none until a prefix is declared.
+    pub stats: watch::Sender<Option<Stats>>,
+    /// The prefixes that the node serves.
+    pub prefixes: watch::Sender<Vec<EventualPrefix>>,
+}
 
 /// Starts the duties. They also run without the Redis API, because the node may be a home of keys.
 pub fn start(node: &LocalNode, users: &Arc<AuthCache>, vitals: &Vitals) -> Arc<EventualClient> {
@@ -44,6 +54,7 @@ async fn follow(
 
 /// Each node goes by its own disk and quota: an alarm would need a majority. Ends when the node has stopped.
 async fn check(node: LocalNode, client: Arc<EventualClient>, vitals: Vitals) -> Result<(), Error> {
+    let status = node.state::<EventualStatus>();
     client.await_directory(|it| it.eventual().is_some()).await;
     loop {
         let is_exceeded =
@@ -58,11 +69,11 @@ async fn check(node: LocalNode, client: Arc<EventualClient>, vitals: Vitals) -> 
         let directory = client.directory();
         let stats = client.stats(space).await?;
         if let Some(keys) = directory.eventual() {
-            vitals.eventual_prefixes.send_replace(keys.active().cloned().collect());
+            status.prefixes.send_replace(keys.active().cloned().collect());
             let is_complete = stats.as_ref().is_some_and(|it| it.is_complete);
             with_ring_memory(&node, |memory| memory.note_ring(keys, is_complete));
         }
-        vitals.eventual.send_replace(stats);
+        status.stats.send_replace(stats);
         node.sleep(CHECK_EVERY).await;
     }
 }

@@ -28,7 +28,7 @@ pub use quorate_root::error::Error;
 
 pub use backup_part::EventualBackup;
 pub use client::{ChangeError, EventualClient};
-pub use duties::start;
+pub use duties::{EventualStatus, start};
 pub use host::EventualHost;
 pub use host::backup::{count_keys, restore};
 pub use host::calls::{AskMachine, AwaitDirectory, Change, GetMachineStats};

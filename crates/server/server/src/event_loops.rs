@@ -19,7 +19,7 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::spans::Spans;
 use quorate_node::event_loops::{EventLoop, Follow, RootState, TELL_EVERY};
 use quorate_node::service::NodeRequest;
-use quorate_node::{self as node, DEFAULT_GROUP, Envelope};
+use quorate_node::{self as node, DEFAULT_GROUP, Envelope, Node};
 
 use quorate_runtime::{Driver, Metrics, PeerPort};
 use quorate_storage::data_dir::{self, DataDir, Identity};
@@ -199,7 +199,8 @@ fn serve(
     mut stopped: watch::Receiver<()>,
 ) -> Result<(), ServerError> {
     let Setup { config, port, metrics, resources, spans, .. } = setup;
-    let observer = spans.map(|spans| observer(&spans, config.raft.me));
+    let observer =
+        spans.map(|spans| observer(&spans, config.raft.me, Node::set_observer, Node::raft));
     let config = node::Config { groups: Vec::new(), event_loop, ..config };
     let is_alone = |_: &DataDir<DiskVfs>| Ok(root.has_only_copy(config.raft.me, event_loop));
     let recovered =

@@ -9,6 +9,7 @@ use quorate_admin::audit::{self, part};
 use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
+use quorate_api_kafka::admin::KafkaView;
 use quorate_api_kafka::audit::Audited;
 use quorate_api_kafka::{Config as ApiConfig, Service, Syncing, UserTable};
 use quorate_core::NodeId;
@@ -22,7 +23,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::config::{Config, HttpUrl};
-use crate::console::KafkaView;
 
 /// How often a node that starts looks whether it is a broker.
 const LOOK_EVERY: Duration = Duration::from_millis(20);

@@ -6,12 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use quorate_access::{AuthCache, UsersBarrier};
-use quorate_admin::metrics::ApiMetrics;
+use quorate_access::password::Passwords;
+use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
+use quorate_admin::endpoints::Mounts;
 use quorate_admin::spans::{Exporter, observer};
 use quorate_agent::Agent;
-use quorate_api_etcd::{ClientListener, Face, FaceConfig, TokenKind};
+use quorate_api_etcd::{EtcdAdmin, EtcdConfig, EtcdService, TokenKind};
+use quorate_api_kafka::admin::{KafkaAdmin, TransactionMetrics};
 use quorate_api_redis::acl::cluster_store;
+use quorate_api_redis::admin::RedisAdmin;
 use quorate_core::NodeId;
 use quorate_duties::peers::PeerServices;
 use quorate_frontend::event_loops::EventLoops;
@@ -166,7 +169,7 @@ pub enum ServerError {
     Exporter(io::Error),
     /// The client port was lost.
     #[error(transparent)]
-    Face(#[from] quorate_api_etcd::Error),
+    Port(#[from] quorate_api_etcd::Error),
 }
 
 impl From<FindError> for ServerError {
@@ -289,7 +292,9 @@ async fn run(
     };
     let (driver, handle) =
         Driver::<_, NodeCodec, _>::start(node_config.clone(), recovered, options);
-    let driver = driver.with_observer(spans.as_ref().map(|it| observer(it, node_identity.node())));
+    let driver = driver.with_observer(
+        spans.as_ref().map(|it| observer(it, node_identity.node(), Node::set_observer, Node::raft)),
+    );
     check_state(&config, driver.node())?;
     log_start(&config, &node_identity);
     let connections_max = connections_max(&config, files_max, driver.node(), &node_identity);
@@ -375,25 +380,26 @@ async fn run(
     let removed = maintenance(&config, member, metrics.clone()).run();
 
     let (stop, stopped) = watch::channel(());
-    let face_config = face_config(&config, &node_identity, auth_token, connections_max);
-    let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
-    let face = face.with_event_loops(loops.clone()).with_auth_barrier(auth_barrier::serve(barrier));
-    let face = face.with_redis_passwords(cluster_store::serve_passwords(acl.clone()));
-    let face = face.with_scram(config.kafka.is_some()).with_spans(spans);
-    let face = face.with_vitals(vitals.clone()).with_backups(backups).with_redis_guard(redis_guard);
+    let face_config = face_config(&config, &node_identity, auth_token);
+    let port = crate::http::port(&config, connections_max);
+    let mut endpoints = face_config.endpoints(client.clone(), port, metrics.clone());
+    endpoints.vitals = vitals.clone();
+    let leader = NodeClient::new(leader, DEFAULT_GROUP, StoreReaders::default(), metrics);
+    let redis_passwords = cluster_store::serve_passwords(acl.clone());
     tasks::spawn(
         "etcd shards",
         ranges::keep(client.clone(), config.shards, config.event_loops, !config.zone.is_empty()),
     );
     tasks::spawn("zone risks", zones::log_risks(client.local(), !config.zone.is_empty()));
-    let feeds: Arc<dyn ApiMetrics> = Arc::new(quorate_feed::start(&client, of_feeds));
+    let feeds = quorate_feed::start(&client, of_feeds);
+    endpoints.keyspaces =
+        vec![Arc::new(RedisAdmin), Arc::new(EtcdAdmin), Arc::new(KafkaAdmin { feeds })];
     let agent = Agent::start(&client, me, config.consul);
-    let (face, services) =
-        crate::consul::attach(face, &config, (agent.clone(), cluster), &auth, &stopped);
     let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, vitals.clone()));
-    let transactions =
-        Some(client.state::<quorate_kafka_keyspace::verdicts::TransactionCounts>() as _);
-    let face = face.with_api_metrics(transactions.filter(|_| config.kafka.is_some()));
+    let mut mounts = Mounts::default();
+    if config.kafka.is_some() {
+        mounts.metrics.push(Arc::new(TransactionMetrics(client.state())));
+    }
     let kafka =
         kafka::serve(ports.kafka, &config, connections_max, node, users, &stopped, &mut faces);
     let node = (client, me, is_restart, acl, vitals, eventual);
@@ -407,10 +413,29 @@ async fn run(
     );
     let discovery =
         discovery::serve(ports.dns, &config, connections_max, &agent, &stopped, &mut faces);
-    let (api_metrics, views): (Vec<_>, Vec<_>) = redis.into_iter().chain(kafka).unzip();
-    let face = face.with_api_metrics(api_metrics.into_iter().chain(discovery).chain([feeds]));
-    let face = face.with_console(views.into_iter().chain(services));
-    serve_clients(ports.clients, ports.metrics, face, &stopped, &mut faces);
+    for (metrics, view) in redis.into_iter().chain(kafka) {
+        mounts.metrics.push(metrics);
+        mounts.views.push(view);
+    }
+    mounts.metrics.extend(discovery);
+    if let Some(settings) = discovery::consul_config(&config, cluster) {
+        let passwords = Passwords::new(config.bcrypt_cost);
+        let users = Arc::new(NodeUsers { cache: auth.clone(), passwords });
+        quorate_api_consul::Service::new(agent.clone(), users, settings, stopped.clone())
+            .mount(&mut mounts);
+    }
+    let router = crate::http::router(endpoints, mounts, |endpoints| {
+        EtcdService::new(face_config, endpoints, leader)
+            .with_clocks(clock, clocks)
+            .with_auth_barrier(auth_barrier::serve(barrier))
+            .with_redis_passwords(redis_passwords)
+            .with_scram(config.kafka.is_some())
+            .with_backups(backups)
+            .with_redis_guard(redis_guard)
+            // Other members may serve the registry, or this one did earlier.
+            .with_reserved_prefix((!config.consul).then(quorate_api_consul::registry_marker))
+    });
+    crate::http::serve(ports.clients, ports.metrics, &router, &stopped, &mut faces);
     let mut end = End::Asked;
     let run = driver.run(async {
         tokio::select! {
@@ -499,29 +524,6 @@ fn check_state(config: &Config, node: &Node) -> Result<(), ServerError> {
             data_dir: config.data_dir.display().to_string(),
         }),
         None => Ok(()),
-    }
-}
-
-/// Serves clients at all listeners, until `stopped` changes or its sender is gone.
-fn serve_clients(
-    clients: Vec<ClientListener>,
-    metrics: Vec<ClientListener>,
-    face: Face,
-    stopped: &watch::Receiver<()>,
-    faces: &mut JoinSet<FaceOutcome>,
-) {
-    let face = Arc::new(face);
-    let stop = || {
-        let mut stopped = stopped.clone();
-        async move {
-            let _ = stopped.changed().await;
-        }
-    };
-    for listener in clients {
-        faces.spawn(quorate_api_etcd::serve(listener, face.clone(), stop()));
-    }
-    for listener in metrics {
-        faces.spawn(quorate_api_etcd::serve_metrics(listener, face.clone(), stop()));
     }
 }
 
@@ -657,27 +659,15 @@ fn maintenance(config: &Config, local: LocalMember, metrics: Arc<Metrics>) -> Me
     }
 }
 
-fn face_config(
-    config: &Config,
-    node_identity: &NodeIdentity,
-    auth_token: TokenKind,
-    connections_max: usize,
-) -> FaceConfig {
-    FaceConfig {
+fn face_config(config: &Config, node_identity: &NodeIdentity, auth_token: TokenKind) -> EtcdConfig {
+    EtcdConfig {
         auth_token,
-        connections_max,
         bcrypt_cost: config.bcrypt_cost,
         audit: config.audit,
-        host_whitelist: config.host_whitelist.clone(),
-        cors: config.cors.clone(),
-        group: DEFAULT_GROUP,
         request_bytes_max: config.max_request_bytes,
-        calls_per_connection_max: config.calls_per_connection_max,
-        keep_alive_interval: config.keep_alive_interval,
-        keep_alive_timeout: config.keep_alive_timeout,
         progress_notify_interval: config.progress_notify_interval,
         election_timeout: config.election_timeout,
-        ..FaceConfig::new(node_identity.identity.cluster_id, node_identity.node())
+        ..EtcdConfig::new(node_identity.identity.cluster_id, node_identity.node())
     }
 }
 
