@@ -1,7 +1,7 @@
 //! Change feeds. A topic has at most one, and takes it along when it is deleted. All of it belongs to feature level 12.
 //!
-//! A feed is added before it [starts](FeedDirectory::start_feed). In between, the Redis shards begin their outboxes, and no history
-//! of etcd's keyspace is compacted. `docs/internals/feeds.md` has the design.
+//! A feed is added before it [starts](FeedDirectory::start_feed). In between, the Redis shards begin their outboxes, and no
+//! history of etcd's keyspace is compacted. `docs/internals/feeds.md` has the design.
 
 use std::collections::BTreeMap;
 
