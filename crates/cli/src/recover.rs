@@ -43,10 +43,10 @@ pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
     } else if rebuild::is_unfinished(&args.data_dir) {
         vec!["a recovery of this directory was interrupted; add --yes to finish it".into()]
     } else {
-        let remains = rebuild::inspect(&args.data_dir, &args.with)?;
+        let remains = rebuild::inspect(&args.data_dir, &args.with).map_err(CliError::not_done)?;
         let mut lines = describe(&remains);
         let advice = "if the data directory of another member is left, add it with --with DIR";
-        lines.extend(remains.manifest.missing().next().map(|_| advice.into()));
+        lines.extend(remains.summary.manifest.missing().next().map(|_| advice.into()));
         lines.push("nothing was changed; add --yes to make this node a new cluster".into());
         lines
     };
@@ -56,13 +56,19 @@ pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
 /// Recovers a node before it starts, unless it is new or the only member. So a flag that is left in place does no harm then.
 pub(crate) fn force_new_cluster(data_dir: &Path) -> Result<(), CliError> {
     if rebuild::is_superseded(data_dir) {
-        return Err(ServerError::Superseded(data_dir.display().to_string()).into());
+        return Err(CliError::not_done(ServerError::Superseded(data_dir.display().to_string())));
     }
     let is_due = rebuild::is_unfinished(data_dir)
-        || (rebuild::has_data(data_dir)? && rebuild::has_other_members(data_dir)?);
+        || (rebuild::has_data(data_dir).map_err(CliError::not_done)?
+            && rebuild::has_other_members(data_dir).map_err(CliError::not_done)?);
     if is_due {
         if !rebuild::is_unfinished(data_dir)
-            && let Some(what) = rebuild::inspect(data_dir, &[])?.manifest.missing().next()
+            && let Some(what) = rebuild::inspect(data_dir, &[])
+                .map_err(CliError::not_done)?
+                .summary
+                .manifest
+                .missing()
+                .next()
         {
             return Err(CliError::NotDone(format!(
                 "--force-new-cluster: this node has no usable replica of {}; nothing was changed. See what it has with quorate \
@@ -86,7 +92,8 @@ fn recover(
     with: &[PathBuf],
     peer_url: Option<String>,
 ) -> Result<Vec<String>, CliError> {
-    let Some((remains, Restored { config, info })) = rebuild::rebuild(data_dir, with, peer_url)?
+    let Some((remains, Restored { config, info })) =
+        rebuild::rebuild(data_dir, with, peer_url).map_err(CliError::not_done)?
     else {
         return Ok(vec!["the interrupted recovery is finished; start the node".into()]);
     };
@@ -104,12 +111,12 @@ fn recover(
 }
 
 fn describe(remains: &Remains) -> Vec<String> {
-    let Remains { me, others, revision, manifest, eventual_keys, uncommitted } = remains;
+    let Remains { me, others, revision, summary, uncommitted } = remains;
     let mut names: Vec<String> = others.iter().map(|it| printable(&it.name).to_string()).collect();
     names.sort();
     let mut lines =
         vec![format!("{} has the etcd keys up to revision {}", printable(&me.name), revision.0)];
-    lines.extend(contents::keyspaces(manifest, *eventual_keys));
+    lines.extend(contents::keyspaces(summary));
     if *uncommitted > 0 {
         lines.push(format!(
             "log entries that are not counted above, and that --yes applies too: {uncommitted}"
@@ -118,6 +125,6 @@ fn describe(remains: &Remains) -> Vec<String> {
     lines.extend(
         (!names.is_empty()).then(|| format!("members that are left out: {}", names.join(", "))),
     );
-    lines.extend(contents::warnings(manifest));
+    lines.extend(contents::warnings(summary));
     lines
 }

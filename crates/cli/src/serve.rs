@@ -6,7 +6,6 @@ pub(crate) mod flags;
 pub(crate) mod foreign;
 mod kafka;
 mod logging;
-pub(crate) mod numbers;
 #[cfg(test)]
 mod page;
 mod redis;
@@ -331,7 +330,7 @@ impl ServeArgs {
     fn config(&self, settings: Settings) -> Result<Config, CliError> {
         let mut config = Config::for_start(settings).map_err(|error| {
             let blamed = self.sources.blame(&error.to_string());
-            blamed.map_or_else(|| error.into(), CliError::Misuse)
+            blamed.map_or_else(|| CliError::misuse(error), CliError::Misuse)
         })?;
         config.version = crate::version::own();
         if let Some(name) = &self.mutant {
@@ -438,7 +437,7 @@ pub(crate) fn run(args: ServeArgs) -> Result<ExitCode, CliError> {
             crate::recover::force_new_cluster(&config.data_dir)?;
         }
         let told_to_stop = told_to_stop(exit_with_stdin).map_err(CliError::Runtime)?;
-        quorate_server::serve(config, told_to_stop).await.map_err(CliError::from)
+        quorate_server::serve(config, told_to_stop).await.map_err(CliError::not_done)
     });
     // Whatever is still running holds nothing that must be kept: what was acknowledged is on the disk.
     runtime.shutdown_background();

@@ -43,7 +43,7 @@ See docs/redis/operators.md.
 
 /// The name of Redis or Valkey that this program was started under.
 pub(crate) fn called_as() -> Option<&'static str> {
-    ["redis-server", "valkey-server"].into_iter().find(|name| crate::arguments::is_called(name))
+    ["redis-server", "valkey-server"].into_iter().find(|name| crate::is_called(name))
 }
 
 /// Runs the server until it stops. `words` are the command line without the program.
@@ -139,7 +139,7 @@ fn serve(node: Node, force_new_cluster: bool, parent: Option<Parent>) -> Result<
         };
         let served = standalone.serve(node.config, shutdown).await;
         pid_file.remove();
-        Ok(served?)
+        served.map_err(CliError::not_done)
     });
     // What was acknowledged is on the disk.
     runtime.shutdown_background();

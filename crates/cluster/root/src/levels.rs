@@ -55,10 +55,10 @@ use crate::{Config, Root};
 pub const LEVEL: Level = Level(16);
 
 /// The level from which on there may be a Redis keyspace.
-pub(crate) const HASH_KEYSPACE: Level = Level(1);
+pub const HASH_KEYSPACE: Level = Level(1);
 
 /// The level from which on the directory says how shards are placed, and root's leader runs the balancer.
-pub(crate) const PLACEMENT: Level = Level(3);
+pub const PLACEMENT: Level = Level(3);
 
 /// The level from which on etcd's keyspace may have shards.
 pub const RANGES: Level = Level(5);
@@ -80,7 +80,7 @@ pub const REDIS: Level = Level(13);
 pub const REDIS_LOCKS: Level = Level(9);
 
 /// The level from which on there may be topics, coordinators, brokers, producer ids, ACLs and SCRAM verifiers.
-pub const KAFKA: Level = quorate_kv::auth::kafka::LEVEL;
+pub const KAFKA: Level = quorate_kv::auth::acl::LEVEL;
 
 /// The level from which on there may be Kafka transactions, change feeds and followed topics.
 pub const KAFKA_TRANSACTIONS: Level = Level(12);
@@ -117,7 +117,7 @@ impl Root {
                 let needs = [
                     (!directory.is_empty(), REDIS),
                     (!directory.ranges().is_empty(), RESERVATIONS),
-                    (!directory.coordinators().is_empty(), REPLICA_COUNTS),
+                    (directory.has_internal_keyspace(), REPLICA_COUNTS),
                 ];
                 let needed = needs.into_iter().filter_map(|(has, level)| has.then_some(level));
                 needed.fold(KEYSPACES, Level::max)

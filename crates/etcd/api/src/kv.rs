@@ -4,18 +4,17 @@ use std::time::Duration;
 
 use quorate_frontend::boxed;
 use quorate_frontend::node_client::Ranged;
-use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::request::{Command, Operation, Query, Response, TxnRequest, TxnResponse};
 
 use crate::convert;
 use crate::error::Error;
-use crate::face::Face;
+use crate::face::EtcdService;
 use crate::grpc::{self, Payload};
 use crate::long_read::Form;
 use crate::proto::etcdserverpb as wire;
 use crate::reserved::Reserved;
 
-impl Face {
+impl EtcdService {
     /// The payload of the answer: whole if it is short, and else in pieces as they are read.
     pub(crate) async fn range(&self, request: wire::RangeRequest) -> Result<Payload, Error> {
         match self.verdict(self.node.read(convert::range_request(request)?).await)? {
@@ -28,7 +27,7 @@ impl Face {
         }
     }
 
-    /// As [`Face::range`], but a long answer is split into several messages.
+    /// As [`EtcdService::range`], but a long answer is split into several messages.
     pub(crate) async fn range_stream(&self, request: wire::RangeRequest) -> Result<Payload, Error> {
         match self.verdict(self.node.read(convert::range_request(request)?).await)? {
             Ranged::Answer { term, range } => {
@@ -131,11 +130,11 @@ impl Face {
         let (revision, is_physical) = (request.revision, request.physical);
         match self.command(Command::Compact(request)).await? {
             (term, Response::Compact(compact)) => {
-                if !KafkaClient::new(&self.node).follow_compaction(revision, FEEDS_WITHIN).await? {
+                if !self.node.follow_compaction(revision, FEEDS_WITHIN).await? {
                     return Err(Error::CompactionDeferred);
                 }
                 if is_physical {
-                    KafkaClient::new(&self.node).finish_physical_compaction().await?;
+                    self.node.finish_physical_compaction().await?;
                 }
                 Ok(wire::CompactionResponse { header: self.header(compact.revision, term) })
             }

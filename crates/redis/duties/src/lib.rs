@@ -5,8 +5,13 @@
 //! Open first: `client.rs`, `orphans.rs`, `key_counts.rs`.
 
 mod client;
+mod creation;
+mod freeze;
 pub mod key_counts;
+mod member;
 pub mod orphans;
 
 pub use client::{CreateSlots, ListSlotShards, SlotCommand, SlotsClient, SplitSlots};
+pub use freeze::RedisBackup;
+pub use member::{SlotsRemovalCheck, quota};
 pub use quorate_redis_keyspace::ShardStatus;

@@ -10,9 +10,7 @@
 mod care_requests;
 mod config;
 mod durable;
-pub mod eventual;
 pub mod exports;
-pub mod kafka;
 mod node;
 mod requests;
 
@@ -22,8 +20,8 @@ pub use quorate_etcd_keyspace as ranges;
 pub use quorate_multiraft::host::{drain, readiness};
 pub use quorate_multiraft::router::{Forward, Outcome, Relay};
 pub use quorate_multiraft::{
-    Envelope, Failure, Fill, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody, Timer, Traced,
-    TracedPart, VolumeFactory, activity, care, clock, directory, health, recovery, wire,
+    Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody, Timer,
+    Traced, TracedPart, VolumeFactory, activity, care, clock, directory, health, recovery, wire,
 };
 pub use quorate_redis_keyspace::{
     CLOCK_MUTANTS, EVENT_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS,
@@ -37,3 +35,10 @@ pub use quorate_root::{
 pub use config::Config;
 pub use durable::{Durable, membership_in};
 pub use node::{MUTANTS, Node};
+
+/// The checks of all keyspaces before a member is removed.
+pub const REMOVAL_CHECKS: &[&dyn quorate_members::removal_check::RemovalCheck] = &[
+    &quorate_redis_duties::SlotsRemovalCheck,
+    &ranges::client::RangeReader,
+    &quorate_redis_eventual::RingRemovalCheck,
+];

@@ -17,8 +17,8 @@ use quorate_core::GroupId;
 use quorate_engine::{
     AnyEngine, Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine,
 };
+use quorate_kafka_keyspace::log::{Folders, Volume};
 use quorate_node::directory::{Kind, RANGE_GROUPS};
-use quorate_node::kafka::log::{Folders, Volume};
 use quorate_node::{DEFAULT_GROUP, Fill, Node, VolumeFactory};
 use quorate_runtime::Metrics;
 use quorate_runtime::tasks;
@@ -92,7 +92,7 @@ impl EngineResources {
         match group {
             DEFAULT_GROUP => self.root.clone(),
             // Engines are opened before the directory is known. The options only tune them.
-            _ if RANGE_GROUPS.contains(&group.0) || group == quorate_node::eventual::EVENTUAL => {
+            _ if RANGE_GROUPS.contains(&group.0) || group == quorate_node::GUEST => {
                 self.ranges.clone()
             }
             _ => self.slots.clone(),

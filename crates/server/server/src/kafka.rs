@@ -3,35 +3,33 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_access::password::Passwords;
+use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
 use quorate_admin::audit::{self, part};
 use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
-use quorate_api_etcd::AuthBarrier;
+use quorate_api_kafka::admin::KafkaView;
 use quorate_api_kafka::audit::Audited;
 use quorate_api_kafka::{Config as ApiConfig, Service, Syncing, UserTable};
 use quorate_core::NodeId;
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::password::Passwords;
 use quorate_frontend::vitals::Vitals;
-use quorate_kafka_keyspace::KafkaClient;
+use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
+use quorate_kafka_keyspace::{KafkaClient, verdicts};
 use quorate_kv::store::AuthTable;
-use quorate_node::error::Error;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::auth_cache::AuthCache;
-use crate::config::Config;
-use crate::console::KafkaView;
-use crate::node_users::NodeUsers;
+use crate::config::{Config, HttpUrl};
 
 /// How often a node that starts looks whether it is a broker.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 struct NodeUserTable {
     cache: Arc<AuthCache>,
-    barrier: AuthBarrier,
+    barrier: UsersBarrier,
 }
 
 impl UserTable for NodeUserTable {
@@ -44,7 +42,7 @@ impl UserTable for NodeUserTable {
     }
 
     fn await_all_nodes(&self) -> Syncing<'_> {
-        Box::pin(async { self.barrier.ask(()).await.map_err(|_| Error::Stopped) })
+        self.barrier.pass()
     }
 }
 
@@ -55,7 +53,7 @@ pub(crate) fn serve(
     config: &Config,
     connections_max: usize,
     (client, me, cluster, vitals): (NodeClient, NodeId, u64, Vitals),
-    (auth, barrier): (Arc<AuthCache>, AuthBarrier),
+    (auth, barrier): (Arc<AuthCache>, UsersBarrier),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
 ) -> Option<(Arc<dyn ApiMetrics>, Arc<dyn DataView>)> {
@@ -108,4 +106,15 @@ fn log(Audited { method, user, object, outcome }: &Audited) {
         Some(_) => change.log_executed(audit::Outcome::default()),
         None => change.log_refused("UNCERTAIN", &"the change may have happened"),
     }
+}
+
+/// Starts the duties that every node has for Kafka. The result says whether the node has yet to register as a broker.
+pub(crate) fn start_duties(config: &Config, node: &NodeClient) -> impl Fn() -> bool + use<> {
+    let address =
+        config.kafka.as_ref().and_then(|it| format!("http://{}", it.advertised).parse().ok());
+    let (event_loops, has_zone) = (config.event_loops, !config.zone.is_empty());
+    let settings =
+        |HttpUrl { host, port, .. }| BrokerSettings { host, port, event_loops, has_zone };
+    verdicts::start(node);
+    brokers::start(node, address.map(settings))
 }

@@ -13,11 +13,10 @@
 //! 6. Serve peers and clients until a shutdown is requested, or the node was removed from its cluster. If the log fails, the
 //!    process must end, because the state of the disk is unknown.
 //!
-//! [`backup`] saves a running cluster. [`restore`] and [`rebuild`] make the data directories of a new one.
+//! [`quorate_backup`] saves a running cluster. [`restore`] and [`rebuild`] make the data directories of a new one.
 //!
 //! Open first: [`config`], [`node`].
 
-pub mod backup;
 pub mod config;
 pub mod node;
 pub mod node_identity;
@@ -27,60 +26,39 @@ pub mod standalone;
 
 mod address_check;
 mod auth_barrier;
-mod auth_cache;
-mod brokers;
+mod backup;
 mod cache_size;
 mod callers;
-mod change_tickets;
 mod clocks;
 mod codec;
-mod compactor;
-mod console;
-mod consul;
-mod corruption_check;
 mod discovery;
-mod drain;
+mod disk_reserve;
 mod engines;
 mod event_loops;
-mod eventual;
-mod fingerprint;
 mod founders;
-mod founding;
-mod integrity;
+mod http;
 mod kafka;
-mod kafka_transactions;
-mod leader_log;
-mod maintenance;
-mod membership;
 mod memory_size;
 mod mutant;
-mod node_users;
-mod own_alarm;
-mod peer_rpc;
+mod peer_requests;
 mod ports;
 mod private_dir;
 mod ranges;
-mod readiness;
 mod recovery;
 mod redis;
 mod redis_audit;
 mod redis_leaderships;
 mod redis_start;
-mod redis_users;
-mod removal_check;
 mod service_manager;
 mod shard_log;
 mod socket_file;
-mod space;
-mod survey;
 mod tokens;
 mod wal_dir;
-mod zones;
 
 pub use config::{Config, ConfigError, Settings, TlsSettings};
 pub use engines::EnginesError;
 pub use event_loops::EventLoopError;
-pub use maintenance::TICK_EVERY;
 pub use mutant::mutant;
 pub use node::{ServerError, Serving, serve};
+pub use quorate_members::maintenance::TICK_EVERY;
 pub use tokens::TokenError;

@@ -1,0 +1,237 @@
+//! Keeps the views of a backup on each member, for the member that takes the backup.
+//!
+//! Any process can reach the peer port. So a backup is named by a [ticket](quorate_duties::tickets), and a member keeps or
+//! gives nothing before the member that has the ticket has confirmed it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+use quorate_duties::peers::{PeerCall, PeerServices};
+use quorate_duties::{LocalNode, calls};
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::Revision;
+use quorate_multiraft::backup::{Exported, Selection, StateInfo};
+use quorate_root::error::Error;
+use tokio::sync::Mutex;
+
+use crate::text;
+
+/// For how long a member keeps the views of a backup without a request.
+const LEASE: Duration = Duration::from_secs(60);
+
+const UNKNOWN: Error = Error::Store(StoreError::PermissionDenied);
+
+// None of these calls causes a message or a log entry.
+calls! {
+    /// Takes views of a loop's replicas.
+    ExportShards(Selection) -> Vec<Exported>;
+    /// Has the first loop take views of the data that is in no shard. Each member has another part of that data.
+    ExportUnsharded -> Vec<Exported>;
+    /// With a revision, the first loop compacts no shard beyond it, and deletes no data that it has passed to other members.
+    KeepHistory(Option<Revision>) -> ();
+}
+
+/// The views that this node keeps for backups. All clones share them.
+#[derive(Clone, Debug)]
+pub(crate) struct KeptViews {
+    pub(crate) node: LocalNode,
+    /// By the number of the ticket.
+    backups: Arc<Mutex<BTreeMap<u64, ViewLease>>>,
+}
+
+#[derive(Debug)]
+struct ViewLease {
+    kept_revision: Revision,
+    views: Vec<Exported>,
+    /// The uptime at which the lease ends.
+    until: Duration,
+}
+
+#[derive(prost::Message)]
+pub(crate) struct ViewCall {
+    #[prost(message, required, tag = "16")]
+    pub(crate) request: ViewRequest,
+}
+
+#[derive(prost::Message)]
+pub(crate) struct ViewReply {
+    /// None from a version without backups of shards.
+    #[prost(message, optional, tag = "16")]
+    pub(crate) answer: Option<ViewAnswer>,
+}
+
+/// A request to a member. Without an operation it only begins or renews the backup's lease.
+#[derive(Clone, Copy, prost::Message)]
+pub(crate) struct ViewRequest {
+    /// The member that takes the backup.
+    #[prost(uint64, tag = "1")]
+    pub(crate) from: u64,
+    /// The number of its ticket.
+    #[prost(fixed64, tag = "2")]
+    pub(crate) number: u64,
+    /// The shards of etcd's keyspace are not to be compacted beyond this revision.
+    #[prost(int64, tag = "3")]
+    pub(crate) kept_revision: i64,
+    #[prost(oneof = "ViewOperation", tags = "4, 5, 6, 28")]
+    pub(crate) operation: Option<ViewOperation>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
+pub(crate) enum ViewOperation {
+    /// Take views: only of the leaders, or of all replicas.
+    #[prost(bool, tag = "4")]
+    Export(bool),
+    #[prost(message, tag = "5")]
+    Read(ChunkId),
+    /// Drop the views.
+    #[prost(message, tag = "6")]
+    Close(()),
+    /// Take views of the data that is in no shard. Since level 12.
+    #[prost(message, tag = "28")]
+    ExportUnsharded(()),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct ChunkId {
+    #[prost(uint32, tag = "1")]
+    pub(crate) group: u32,
+    #[prost(uint64, tag = "2")]
+    pub(crate) number: u64,
+}
+
+/// The answer to a [`ViewRequest`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct ViewAnswer {
+    /// The views that were taken.
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) states: Vec<StateInfo>,
+    /// The chunk that was read; none after the last.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub(crate) chunk: Option<Bytes>,
+    /// Why the chunk could not be read.
+    #[prost(string, optional, tag = "3")]
+    pub(crate) failure: Option<String>,
+}
+
+impl PeerCall for ViewCall {
+    const FIELD: u32 = 16;
+    type Reply = ViewReply;
+}
+
+impl KeptViews {
+    /// Answers the members that take backups from now on.
+    pub(crate) fn serve(node: &LocalNode, services: &mut PeerServices) -> Self {
+        let views = KeptViews { node: node.clone(), backups: Arc::default() };
+        let served = views.clone();
+        services.add(move |ViewCall { request }| {
+            let views = served.clone();
+            async move { Ok(ViewReply { answer: Some(views.answer(request).await?) }) }
+        });
+        views
+    }
+
+    pub(crate) async fn answer(&self, request: ViewRequest) -> Result<ViewAnswer, Error> {
+        let mut answer = ViewAnswer::default();
+        if request.operation == Some(ViewOperation::Close(())) {
+            self.change(|backups| drop(backups.remove(&request.number))).await;
+            return Ok(answer);
+        }
+        // Without the lease, this node may have passed data on and deleted it since other members took their views.
+        if request.operation == Some(ViewOperation::ExportUnsharded(()))
+            && !self.backups.lock().await.contains_key(&request.number)
+        {
+            return Ok(answer);
+        }
+        self.renew(&request).await?;
+        match request.operation {
+            Some(ViewOperation::Export(only_leaders)) => {
+                let selection = if only_leaders { Selection::Leaders } else { Selection::All };
+                answer.states = self.keep(request.number, self.export(selection).await?).await?;
+            }
+            Some(ViewOperation::ExportUnsharded(())) => {
+                answer.states =
+                    self.keep(request.number, self.node.call(ExportUnsharded).await?).await?;
+            }
+            Some(ViewOperation::Read(chunk)) => match self.read(request.number, chunk).await {
+                Ok(chunk) => answer.chunk = chunk,
+                Err(why) => answer.failure = Some(why),
+            },
+            Some(ViewOperation::Close(())) | None => {}
+        }
+        Ok(answer)
+    }
+
+    /// Keeps the views of a backup, and describes them.
+    async fn keep(&self, backup: u64, views: Vec<Exported>) -> Result<Vec<StateInfo>, Error> {
+        let states = views.iter().map(|view| view.info).collect();
+        self.backups.lock().await.get_mut(&backup).ok_or(UNKNOWN)?.views = views;
+        Ok(states)
+    }
+
+    async fn renew(&self, request: &ViewRequest) -> Result<(), Error> {
+        let (number, until) = (request.number, self.node.uptime() + LEASE);
+        if let Some(held) = self.backups.lock().await.get_mut(&number) {
+            held.until = until;
+            return Ok(());
+        }
+        if !self.is_confirmed(NodeId(request.from), number).await? {
+            return Err(UNKNOWN);
+        }
+        let held =
+            ViewLease { kept_revision: Revision(request.kept_revision), views: Vec::new(), until };
+        self.change(|backups| {
+            backups.entry(number).or_insert(held);
+        })
+        .await;
+        self.node.spawn("backup expiry", self.clone().expire(number));
+        Ok(())
+    }
+
+    async fn is_confirmed(&self, from: NodeId, number: u64) -> Result<bool, Error> {
+        if from == self.node.me() {
+            return Ok(self.node.has_ticket(number));
+        }
+        let members = self.node.members(false).await?.members;
+        let sender = members.iter().find(|member| member.node == from);
+        for address in sender.map(|it| self.node.peer_addresses(it)).unwrap_or_default() {
+            if self.node.confirm_ticket(&address, number).await == Ok(Some(true)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn expire(self, number: u64) {
+        loop {
+            let until = self.backups.lock().await.get(&number).map(|held| held.until);
+            let Some(until) = until else { return };
+            self.node.sleep(until.saturating_sub(self.node.uptime())).await;
+            self.change(|backups| backups.retain(|_, held| held.until > self.node.uptime())).await;
+        }
+    }
+
+    /// Changes the backups, and tells the node which history they need. The lock keeps those requests in order.
+    async fn change(&self, change: impl FnOnce(&mut BTreeMap<u64, ViewLease>)) {
+        let mut backups = self.backups.lock().await;
+        change(&mut backups);
+        let kept = backups.values().map(|held| held.kept_revision).min();
+        // A node that has stopped compacts nothing.
+        self.node.call(KeepHistory(kept)).await.ok();
+    }
+
+    async fn export(&self, selection: Selection) -> Result<Vec<Exported>, Error> {
+        Ok(self.node.call_loops(ExportShards(selection)).await?.concat())
+    }
+
+    async fn read(&self, backup: u64, chunk: ChunkId) -> Result<Option<Bytes>, String> {
+        let view = self.backups.lock().await.get(&backup).and_then(|held| {
+            held.views.iter().find(|view| view.info.group == chunk.group).cloned()
+        });
+        let view = view.ok_or("the member has restarted, or was cut off for too long")?;
+        let read = self.node.run_blocking(move || view.chunk(chunk.number)).await;
+        read.map_err(text)?.map_err(text)
+    }
+}

@@ -1,0 +1,118 @@
+//! The state of a node that its background tasks find out, and that probes and metrics report.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{GroupId, NodeId};
+use quorate_multiraft::clock::ClockStatus;
+use quorate_multiraft::health::{Health, NodeReport};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::version::Version;
+
+/// What each member says of its replicas.
+pub type Reports = BTreeMap<NodeId, NodeReport>;
+
+/// Cheap to clone; all clones share one state.
+#[derive(Clone, Debug, Default)]
+pub struct Vitals {
+    /// The version that the node runs.
+    pub version: Version,
+    /// The groups in which the node has yet to regain its vote since its start. Once empty, it stays so.
+    pub missing_votes: watch::Sender<Vec<GroupId>>,
+    /// The last comparison of the members' clocks.
+    pub clocks: watch::Sender<ClockStatus>,
+    /// The last survey of all shards.
+    pub survey: watch::Sender<Survey>,
+    /// Takes the requests of [`Vitals::ask_members`], once the node's surveys run.
+    pub surveyor: watch::Sender<Option<mpsc::Sender<oneshot::Sender<Reports>>>>,
+    /// The keyspaces that can have a quota of their own, by name.
+    pub keyspaces: watch::Sender<BTreeMap<&'static str, KeyspaceSize>>,
+    /// The disk of the data directory.
+    pub disk: watch::Sender<Disk>,
+    /// Whether the node has Redis ports, and they have begun to admit clients.
+    pub admits_redis_clients: watch::Sender<bool>,
+    /// What is known of damage on this node.
+    pub integrity: watch::Sender<Integrity>,
+}
+
+/// The result of asking all members for their replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Survey {
+    /// Whether the node's first survey is still running. Nothing is known then.
+    pub is_pending: bool,
+    /// Whether this node has asked the members itself, and has not fetched the result from root's leader.
+    pub is_own: bool,
+    /// The shards that need attention.
+    pub health: Health,
+    /// The members that are down, or run without the Redis API.
+    pub without_redis: BTreeSet<NodeId>,
+}
+
+/// The results of the checks of a node's replicas, since its start.
+#[derive(Clone, Debug, Default)]
+pub struct Integrity {
+    /// How often a replica was found damaged.
+    pub damage_found: u64,
+    /// The replicas that have given their state up, and wait for another.
+    pub unusable: BTreeSet<GroupId>,
+    /// The replicas with a damaged file that go on, because no other replica can replace them.
+    pub irreplaceable: BTreeSet<GroupId>,
+    /// The shards whose replicas differ, with no majority for one state.
+    pub disputed: BTreeSet<GroupId>,
+    /// What the scrub has read.
+    pub scrubbed_bytes: u64,
+    /// How often this node has compared the replicas of a shard.
+    pub comparisons: u64,
+    /// How often this node has compared the replicas of root.
+    pub root_comparisons: u64,
+    /// The groups whose replicas have differed in any of those comparisons.
+    pub mismatched: BTreeSet<GroupId>,
+}
+
+impl Integrity {
+    /// How many replicas are damaged now, or may be.
+    pub fn damaged(&self) -> usize {
+        (&(&self.unusable | &self.irreplaceable) | &self.disputed).len()
+    }
+}
+
+/// The space of a disk. The sizes are 0 while they are not known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Disk {
+    /// The free space, with the reserve.
+    pub free_bytes: u64,
+    /// The size of the file system.
+    pub size_bytes: u64,
+    /// Whether the node refuses writes that grow data.
+    pub is_full: bool,
+}
+
+/// The replicas of one keyspace on this node.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyspaceSize {
+    /// What they occupy.
+    pub used_bytes: u64,
+    /// What they may occupy, if that is limited.
+    pub quota_bytes: Option<u64>,
+}
+
+impl Vitals {
+    /// The shards that the last survey found unavailable.
+    pub fn unavailable_shards(&self) -> BTreeSet<GroupId> {
+        self.survey.borrow().health.unavailable()
+    }
+
+    /// Asks all members for their replicas now. None if the node runs no surveys.
+    pub async fn ask_members(&self) -> Option<Reports> {
+        let surveyor = self.surveyor.borrow().clone()?;
+        let (answer, answered) = oneshot::channel();
+        surveyor.send(answer).await.ok()?;
+        answered.await.ok()
+    }
+
+    /// Waits until the survey is as described.
+    pub async fn await_survey(&self, is_so: impl FnMut(&Survey) -> bool) {
+        // This fails only without a sender, and `self` has one.
+        let _ = self.survey.subscribe().wait_for(is_so).await;
+    }
+}

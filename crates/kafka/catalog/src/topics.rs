@@ -1,0 +1,332 @@
+//! What the directory holds for the Kafka API: topics, coordinators and producer ids. It belongs to feature level 9.
+//!
+//! A topic is the keyspace `topic/NAME`. No topic's name has a slash, so it clashes with no other keyspace.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_catalog::KeyspaceRecord;
+use quorate_catalog::topics::{COORDINATOR_KEYSPACE, TOPIC_PREFIX, TOPIC_REPLICAS};
+use quorate_multiraft::directory::{Directory, Keyspace, Kind, REPLICAS, SHARDS_MAX, ShardEntry};
+use quorate_raft::Membership;
+
+use crate::feeds::permits;
+
+/// The number of coordinator shards. It never changes, because a hash of a group's id chooses among them.
+pub const COORDINATORS: u32 = 16;
+/// The most partitions of one topic.
+pub const TOPIC_PARTITIONS_MAX: u32 = SHARDS_MAX;
+/// The most partitions of all topics together. Each node reads the whole directory at each change.
+pub const PARTITIONS_MAX: u32 = 4096;
+/// The most bytes in the names and values of one topic's settings.
+pub const SETTINGS_BYTES_MAX: usize = 4096;
+/// How many producer ids a node takes at a time: one for each microsecond of a millisecond.
+pub const PRODUCER_ID_BLOCK: u64 = 1000;
+
+const NAME_BYTES_MAX: usize = 249;
+/// A clock beyond this counts as this, so that it cannot use the producer ids up.
+const CLOCK_MS_MAX: u64 = 1 << 50;
+/// How many more elections a deleted partition may have had than the deleting node knows of.
+const UNSEEN_TERMS: u64 = 16;
+/// The floor of epochs begins again here, because an epoch has 31 bits.
+const EPOCH_FLOOR_END: u64 = 1 << 30;
+
+/// A topic that is to be created.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewTopic {
+    /// Its name.
+    pub name: String,
+    /// How many partitions it has.
+    pub partitions: u32,
+    /// How many replicas each has, if there are so many members.
+    pub replicas: u32,
+    /// The settings that differ from the defaults, by Kafka's names.
+    pub settings: BTreeMap<String, String>,
+}
+
+/// Why a change of a topic did not happen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicRefusal {
+    /// The name is not 1 to 249 of the characters `a-z A-Z 0-9 . _ -`, or is `.` or `..`.
+    InvalidName,
+    /// A topic has the name or the id already.
+    Exists,
+    /// There is no such topic.
+    NotFound,
+    /// The number of partitions does not grow, or exceeds [`TOPIC_PARTITIONS_MAX`].
+    InvalidPartitions,
+    /// All topics together would exceed [`PARTITIONS_MAX`].
+    TooManyPartitions,
+    /// The replica count is not 1 to 15, or no member can have a replica.
+    InvalidReplicas,
+    /// The settings exceed [`SETTINGS_BYTES_MAX`].
+    SettingsTooLarge,
+    /// The topic of a Redis feed is to be compacted.
+    CompactsFeed,
+}
+
+/// A keyspace that may be a topic.
+pub trait TopicKeyspace {
+    /// The name of the topic that it is; none if it is no topic.
+    fn topic_name(&self) -> Option<&str>;
+}
+
+impl TopicKeyspace for Keyspace {
+    fn topic_name(&self) -> Option<&str> {
+        self.name.strip_prefix(TOPIC_PREFIX).filter(|_| self.kind() == Kind::TOPIC)
+    }
+}
+
+/// Reads and changes the topics, coordinators and producer ids of a directory.
+pub trait TopicDirectory {
+    /// All topics.
+    fn topics(&self) -> impl Iterator<Item = &Keyspace>;
+
+    /// The topic with a name.
+    fn topic(&self, name: &str) -> Option<&Keyspace>;
+
+    /// The coordinator shards; none until a node has served Kafka clients.
+    fn coordinators(&self) -> &[ShardEntry];
+
+    /// How many topics were ever created. A catalog with a lower count lacks the topics with a higher serial.
+    fn topics_created(&self) -> u64;
+
+    /// The highest producer id that was given out before the last deletion of a topic.
+    fn producer_id_floor(&self) -> u64;
+
+    /// The next directory, with the coordinators. If they are the first shards with slots, they fix the number of event loops.
+    ///
+    /// # Errors
+    /// As [`Directory::create_keyspace`].
+    fn create_coordinators(
+        &self,
+        event_loops: u32,
+        root: &Membership,
+    ) -> Result<Directory, &'static str>;
+
+    /// The next directory, with a new topic.
+    ///
+    /// # Errors
+    /// See [`TopicRefusal`].
+    fn create_topic(
+        &self,
+        topic: &NewTopic,
+        id: [u8; 16],
+        root: &Membership,
+    ) -> Result<Directory, TopicRefusal>;
+
+    /// The next directory, without a topic. Each node then deletes its replicas.
+    ///
+    /// # Errors
+    /// [`TopicRefusal::NotFound`].
+    fn delete_topic(&self, id: [u8; 16]) -> Result<Directory, TopicRefusal>;
+
+    /// This directory, in which new topics have higher leader epochs than one that a deleted topic has had.
+    fn with_epochs_above(self, epoch: u64) -> Directory;
+
+    /// The next directory, in which a topic has so many partitions in all.
+    ///
+    /// # Errors
+    /// See [`TopicRefusal`].
+    fn grow_topic(
+        &self,
+        id: [u8; 16],
+        partitions: u32,
+        root: &Membership,
+    ) -> Result<Directory, TopicRefusal>;
+
+    /// The next directory, in which a topic has these settings and no others.
+    ///
+    /// # Errors
+    /// See [`TopicRefusal`].
+    fn set_topic_settings(
+        &self,
+        id: [u8; 16],
+        settings: BTreeMap<String, String>,
+    ) -> Result<Directory, TopicRefusal>;
+
+    /// The next directory, and the producer ids that its proposer may give out once it is committed.
+    ///
+    /// The counter alone keeps ids unique within a cluster, and the offset keeps those of a restored cluster above the old ones.
+    /// The clock separates two clusters that were restored from the same backup.
+    fn take_producer_ids(&self, now_ms: u64) -> (Directory, Range<u64>);
+}
+
+impl TopicDirectory for Directory {
+    fn topics(&self) -> impl Iterator<Item = &Keyspace> {
+        self.partitioned().iter().filter(|keyspace| keyspace.topic_name().is_some())
+    }
+
+    fn topic(&self, name: &str) -> Option<&Keyspace> {
+        self.partitioned().iter().find(|keyspace| keyspace.topic_name() == Some(name))
+    }
+
+    fn coordinators(&self) -> &[ShardEntry] {
+        self.keyspace(COORDINATOR_KEYSPACE).map_or(&[], |keyspace| &keyspace.shards)
+    }
+
+    fn topics_created(&self) -> u64 {
+        self.catalog().registry.as_ref().map_or(0, |registry| registry.topics_created)
+    }
+
+    fn producer_id_floor(&self) -> u64 {
+        self.catalog().registry.as_ref().map_or(0, |registry| registry.producer_id_floor)
+    }
+
+    fn create_coordinators(
+        &self,
+        event_loops: u32,
+        root: &Membership,
+    ) -> Result<Directory, &'static str> {
+        let mut base = self.clone();
+        if base.is_empty() {
+            base = base.with_event_loops(event_loops);
+        }
+        if base.version == 0 {
+            base = base.with_placement(REPLICAS);
+        }
+        let name = (COORDINATOR_KEYSPACE, Kind::COORDINATORS);
+        let mut next = base.create_keyspace(name, COORDINATORS, TOPIC_REPLICAS, root)?;
+        next.prefer_leaders(self);
+        Ok(next)
+    }
+
+    fn create_topic(
+        &self,
+        topic: &NewTopic,
+        id: [u8; 16],
+        root: &Membership,
+    ) -> Result<Directory, TopicRefusal> {
+        if !is_topic_name(&topic.name) {
+            return Err(TopicRefusal::InvalidName);
+        }
+        if self.topic(&topic.name).is_some() || place_of_topic(self, id).is_ok() {
+            return Err(TopicRefusal::Exists);
+        }
+        check_growth(self, 0, topic.partitions)?;
+        check_settings(&topic.settings)?;
+        let name = format!("{TOPIC_PREFIX}{}", topic.name);
+        let next =
+            self.create_keyspace((&name, Kind::TOPIC), topic.partitions, topic.replicas, root);
+        let mut next = next.map_err(|_| TopicRefusal::InvalidReplicas)?;
+        let registry = next.catalog_mut().registry_mut();
+        registry.topics_created += 1;
+        let (serial, epoch_floor) = (registry.topics_created, registry.epoch_floor);
+        if let Some(keyspace) = next.partitioned_mut().last_mut() {
+            keyspace.shards.iter_mut().for_each(|shard| shard.set_epoch_base(epoch_floor));
+            *keyspace.record_mut() = KeyspaceRecord {
+                id: Bytes::copy_from_slice(&id),
+                settings: topic.settings.clone(),
+                producer_id_floor: self.producer_id_floor(),
+                serial,
+                epoch_floor,
+                feed: None,
+            };
+        }
+        next.prefer_leaders(self);
+        Ok(next)
+    }
+
+    fn delete_topic(&self, id: [u8; 16]) -> Result<Directory, TopicRefusal> {
+        let place = place_of_topic(self, id)?;
+        let mut next = self.successor();
+        if self.partitioned()[place].feed.is_some() {
+            next.catalog_mut().raise_feeds_version();
+        }
+        let bases =
+            next.partitioned_mut().remove(place).shards.into_iter().map(|shard| shard.epoch_base());
+        let registry = next.catalog_mut().registry_mut();
+        registry.producer_id_floor = registry.next_producer_id.saturating_sub(1);
+        Ok(next.with_epochs_above(bases.max().unwrap_or_default()))
+    }
+
+    fn with_epochs_above(mut self, epoch: u64) -> Directory {
+        let floor = &mut self.catalog_mut().registry_mut().epoch_floor;
+        *floor = epoch.saturating_add(UNSEEN_TERMS).max(*floor) % EPOCH_FLOOR_END;
+        self
+    }
+
+    fn grow_topic(
+        &self,
+        id: [u8; 16],
+        partitions: u32,
+        root: &Membership,
+    ) -> Result<Directory, TopicRefusal> {
+        let place = place_of_topic(self, id)?;
+        let (before, replicas) = (
+            self.partitioned()[place].shards.len(),
+            self.wanted_replicas(&self.partitioned()[place]),
+        );
+        check_growth(self, before as u32, partitions)?;
+        let mut next = self.successor();
+        let mut shards =
+            next.new_partitions(Kind::TOPIC, partitions - before as u32, replicas, root);
+        if shards.iter().any(|shard| shard.nodes().len() == 0) {
+            return Err(TopicRefusal::InvalidReplicas);
+        }
+        shards
+            .iter_mut()
+            .for_each(|shard| shard.set_epoch_base(self.partitioned()[place].epoch_floor));
+        next.partitioned_mut()[place].shards.extend(shards);
+        next.prefer_leaders(self);
+        Ok(next)
+    }
+
+    fn set_topic_settings(
+        &self,
+        id: [u8; 16],
+        settings: BTreeMap<String, String>,
+    ) -> Result<Directory, TopicRefusal> {
+        let place = place_of_topic(self, id)?;
+        check_settings(&settings)?;
+        if self.partitioned()[place].feed.as_ref().is_some_and(|feed| !permits(feed, &settings)) {
+            return Err(TopicRefusal::CompactsFeed);
+        }
+        let mut next = self.successor();
+        next.partitioned_mut()[place].record_mut().settings = settings;
+        Ok(next)
+    }
+
+    fn take_producer_ids(&self, now_ms: u64) -> (Directory, Range<u64>) {
+        let mut next = self.successor();
+        let registry = next.catalog_mut().registry_mut();
+        let by_clock = now_ms.min(CLOCK_MS_MAX) * PRODUCER_ID_BLOCK;
+        let first = by_clock.saturating_add(registry.producer_id_offset);
+        let first = first.max(registry.next_producer_id).max(1);
+        registry.next_producer_id = first.saturating_add(PRODUCER_ID_BLOCK);
+        let ids = first..registry.next_producer_id;
+        (next, ids)
+    }
+}
+
+fn place_of_topic(directory: &Directory, id: [u8; 16]) -> Result<usize, TopicRefusal> {
+    let is_it = |it: &Keyspace| it.topic_name().is_some() && it.topic_id() == id;
+    directory.partitioned().iter().position(is_it).ok_or(TopicRefusal::NotFound)
+}
+
+fn check_growth(directory: &Directory, before: u32, after: u32) -> Result<(), TopicRefusal> {
+    if after <= before || after > TOPIC_PARTITIONS_MAX {
+        return Err(TopicRefusal::InvalidPartitions);
+    }
+    let all: usize = directory.topics().map(|topic| topic.shards.len()).sum();
+    match all + (after - before) as usize <= PARTITIONS_MAX as usize {
+        true => Ok(()),
+        false => Err(TopicRefusal::TooManyPartitions),
+    }
+}
+
+/// Whether Kafka allows a name for a topic.
+pub fn is_topic_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && !matches!(name, "." | "..")
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+fn check_settings(settings: &BTreeMap<String, String>) -> Result<(), TopicRefusal> {
+    let bytes: usize = settings.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if bytes <= SETTINGS_BYTES_MAX { Ok(()) } else { Err(TopicRefusal::SettingsTooLarge) }
+}
+
+#[cfg(test)]
+mod tests;
