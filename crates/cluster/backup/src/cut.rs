@@ -116,13 +116,17 @@ impl BackupService {
 
     async fn take_shards(&self, scope: BackupScope) -> Result<ClusterBackup, String> {
         let (node, is_etcd) = (self.node(), scope == BackupScope::Etcd);
-        let root = node.backup().await.map_err(text)?;
+        let mut root = node.backup().await.map_err(text)?;
         let has_leader = node.status().await.map_err(text)?.leader.is_some();
+        let mut is_confirmed = has_leader || is_etcd;
+        // A replica of root that lags may not know of the other keyspaces yet.
+        if scope == BackupScope::All && directory_of(&root)?.version == 0 {
+            is_confirmed =
+                (has_leader || finds_leader(node).await) && node.cluster(true).await.is_ok();
+            root = node.backup().await.map_err(text)?;
+        }
         let directory = directory_of(&root)?;
         if !root.is_sharded() && (is_etcd || directory.version == 0) {
-            let is_confirmed =
-                has_leader || is_etcd || (scope == BackupScope::All && finds_leader(node).await);
-            let root = if has_leader { root } else { node.backup().await.map_err(text)? };
             let manifest = (!is_confirmed).then(|| Manifest::salvaged(&root, &[]));
             return Ok(ClusterBackup { root, manifest, views: Vec::new(), _session: None });
         }

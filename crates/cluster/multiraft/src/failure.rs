@@ -24,7 +24,27 @@ pub enum Failure {
     ReplyLost,
 }
 
+/// What a caller knows about the effect of a request that has no reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Certainty {
+    /// The request did not happen, and never will. Only such a request may be repeated blindly.
+    DidNotHappen,
+    /// The request happened.
+    Happened,
+    /// The request may have happened, or may yet happen.
+    MayHaveHappened,
+}
+
 impl Failure {
+    /// Whether the request has happened.
+    pub fn certainty(&self) -> Certainty {
+        match self {
+            Failure::Unknown => Certainty::MayHaveHappened,
+            Failure::ReplyLost => Certainty::Happened,
+            _ => Certainty::DidNotHappen,
+        }
+    }
+
     /// The meaning of Raft's answer to a request that did not succeed.
     pub fn of(response: Response) -> Self {
         match response {

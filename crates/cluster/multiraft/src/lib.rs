@@ -39,7 +39,7 @@ pub mod wire;
 
 pub use config::{Config, EVENT_LOOPS_MAX, EventLoop};
 pub use envelope::{Envelope, Notice, Traced, TracedPart};
-pub use failure::Failure;
+pub use failure::{Certainty, Failure};
 pub use host::{Context, Groups, Host, Logs, Record, RecordBody, RootState, Timer};
 pub use model::Model;
 pub use replica::{Opened, Replica};

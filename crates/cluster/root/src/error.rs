@@ -2,6 +2,7 @@
 
 use quorate_engine::EngineError;
 use quorate_kv::error::Error as StoreError;
+pub use quorate_multiraft::Certainty;
 use quorate_multiraft::Failure;
 
 /// A refusal. Unless its description says otherwise, the request *did not* happen and may be repeated.
@@ -67,6 +68,16 @@ pub enum Error {
     /// A change of shards that is not possible as it was asked, or not at present.
     #[error("refused: {0}")]
     Refused(&'static str),
+}
+
+impl Error {
+    /// Whether the request has happened.
+    pub fn certainty(&self) -> Certainty {
+        match self {
+            Error::TimedOut | Error::Stopped => Certainty::MayHaveHappened,
+            _ => Certainty::DidNotHappen,
+        }
+    }
 }
 
 impl From<StoreError> for Error {

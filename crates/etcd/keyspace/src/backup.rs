@@ -7,9 +7,10 @@ use quorate_kv::store::PageRequest;
 use quorate_root::backup::Backup;
 use quorate_root::error::Error;
 
+use crate::KeyMap;
 use crate::client::RangesClient;
+use crate::client::ReadPage;
 use crate::salvage::Source;
-use crate::{KeyMap, RangesRequest};
 
 // Neither call causes a message or a log entry.
 calls! {
@@ -55,7 +56,7 @@ async fn sources(node: &LocalNode, before: &Backup) -> Result<Vec<Source>, Strin
             take: usize::MAX,
             keys_only: false,
         };
-        let read = RangesRequest::Page(read);
+        let read = ReadPage(read);
         let source = Source::remote(group, before, RangesClient(node).fetch());
         probes.push(async move { matches!(node.call(read).await, Ok(Ok(_))).then_some(source) });
     }

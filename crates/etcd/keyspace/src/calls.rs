@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId};
+use quorate_duties::call::Payload;
+use quorate_duties::service::NodeResponse;
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{LeaseId, Query, Response, Revision};
 use quorate_kv::store::{Ledger, Store};
@@ -19,7 +21,7 @@ use quorate_root::{Admitted, OWN_REQUESTS, Root};
 
 use crate::messages::{Kind, Question, Reply};
 use crate::tasks::{Answer, Call, Output, View};
-use crate::{KeyMap, Progress, Ranges, RangesReply, serving};
+use crate::{KeyMap, Progress, Ranges, serving};
 
 const TIMER: Timer = Timer::Model(directory::Kind::RANGES);
 
@@ -72,11 +74,10 @@ impl Ranges {
             Some(Polled::Done(Output::Keys(id, outcome))) => {
                 return Progress::Answer(id, root.pass_on(outcome));
             }
-            Some(Polled::Done(Output::Ranges(id, mut reply))) => {
-                if let Ok(RangesReply::LongRange(read)) = &mut reply {
-                    self.begin_long_read(read, root);
-                }
-                return Progress::Reply(id, reply);
+            Some(Polled::Done(Output::Reply(id, reply))) => return Progress::Reply(id, reply),
+            Some(Polled::Done(Output::LongRange(id, mut read))) => {
+                self.begin_long_read(&mut read, root);
+                return Progress::Reply(id, NodeResponse::Reply(Payload::new(*read)));
             }
             Some(Polled::Done(Output::Background(job))) => self.background.end(job),
             Some(Polled::Done(Output::Batch(sent))) => self.on_sent(sent),

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_duties::call::Payload;
 use quorate_duties::{BoxFuture, KeyShards, LocalNode, calls};
-use quorate_kv::request::Revision;
+use quorate_kv::request::{KeyRange, Revision};
+use quorate_kv::reserved::PrefixCompaction;
+use quorate_kv::store::{Changes, Detail, Page, PageRequest, Portion};
 use quorate_kv::watch::{History, SilentShard};
 use quorate_members::removal_check::{Checking, RemovalCheck};
 use quorate_multiraft::EventLoop;
@@ -16,9 +18,80 @@ use quorate_root::error::Error;
 use quorate_root::long_read::{LongDigest, LongRead};
 
 use crate::remote::{self, Fetch};
-use crate::{Contention, Parcel, RangeStatus, RangesReply, RangesRequest};
+use crate::{Contention, LongRange, Parcel, RangeStatus, Written};
 
-calls!(impl RangesRequest -> Result<RangesReply, Error>);
+// These calls are taken from anyone: the API checks the permission.
+calls! {
+    /// List the shards; there are none while the keys are in root.
+    ListRanges {
+        /// The shards that are not asked for their state, because they would not answer.
+        skipped: BTreeSet<GroupId>,
+    } -> Result<Vec<RangeStatus>, Error>;
+    /// Give the revision of each shard's last commit, as this node's replica of root has it. No shard is asked.
+    GetLastCommits -> Result<BTreeMap<GroupId, Revision>, Error>;
+    /// Give this node's counts of conflicts and reservations.
+    GetContention -> Result<Contention, Error>;
+    /// Put the keys of root into shards. The directory has them when the answer comes.
+    BeginRanges {
+        /// How many.
+        shards: u32,
+        /// How many replicas each has; 0 for the usual number. A Redis keyspace that is there already has decided that.
+        replicas: u32,
+    } -> Result<(), Error>;
+    /// Split a shard. The directory has the new ones when the answer comes, or the plan if the shard is large.
+    SplitRange {
+        /// The shard; if none is given, that of the key.
+        group: Option<GroupId>,
+        /// The first key of the upper part; if none is given, that in the middle.
+        at: Option<Bytes>,
+    } -> Result<(), Error>;
+    /// Find out whether each shard that has a replica at a member has a leader that a majority follows.
+    ConfirmRanges {
+        /// The member.
+        member: NodeId,
+    } -> Result<(), Error>;
+    /// Give changes, as [`History::read`](quorate_kv::watch::History::read) does.
+    ReadChanges {
+        /// The first revision.
+        from: Revision,
+        /// The last.
+        upto: Revision,
+        /// How much to give.
+        portion: Portion,
+        /// How much to give of each change.
+        detail: Detail,
+        /// The keys, in order and without overlap.
+        keys: Vec<KeyRange>,
+        /// Whether to give up soon if a shard does not answer.
+        is_urgent: bool,
+        /// The compaction of the reserved prefix that the reader knows of.
+        prefix_compaction: PrefixCompaction,
+    } -> Result<Changes, Error>;
+    /// Give the keys of such changes, if root's ledger has them, and each shard's part of the range. No shard is asked.
+    ReadWritten {
+        /// The first revision.
+        from: Revision,
+        /// The last.
+        upto: Revision,
+        /// How much to give.
+        portion: Portion,
+        /// The keys.
+        keys: KeyRange,
+    } -> Result<(Option<Written>, Vec<KeyRange>), Error>;
+    /// Find the shards that do not give their changes.
+    FindSilent -> Result<Vec<SilentShard>, Error>;
+    /// Give the first page of a range.
+    ReadPage(PageRequest) -> Result<Page, Error>;
+    /// Give those of some keys that are there.
+    ReadKeys {
+        /// The keys.
+        keys: Vec<Bytes>,
+        /// The revision.
+        at: Revision,
+        /// The compaction of the reserved prefix that the reader knows of.
+        prefix_compaction: PrefixCompaction,
+    } -> Result<Page, Error>;
+}
 
 calls! {
     /// Waits until a loop has messages for this other loop. A loop takes one such call at a time for each receiver.
@@ -38,50 +111,33 @@ pub struct RangeReader;
 impl RangesClient<'_> {
     /// The shards in the order of their keys. The `skipped` shards are not asked for their leader and size.
     pub async fn list(self, skipped: BTreeSet<GroupId>) -> Result<Vec<RangeStatus>, Error> {
-        match self.ask(RangesRequest::List { skipped }).await? {
-            RangesReply::List(shards) => Ok(shards),
-            other => unreachable!("the node answered a question about shards with {other:?}"),
-        }
+        self.0.call(ListRanges { skipped }).await?
     }
 
     /// The revision of the last commit to each shard.
     pub async fn last_commits(self) -> Result<BTreeMap<GroupId, Revision>, Error> {
-        match self.ask(RangesRequest::LastCommits).await? {
-            RangesReply::LastCommits(last) => Ok(last),
-            other => unreachable!("the node answered a question about commits with {other:?}"),
-        }
+        self.0.call(GetLastCommits).await?
     }
 
     /// The node's counts of conflicts and reservations.
     pub async fn contention(self) -> Result<Contention, Error> {
-        match self.ask(RangesRequest::Contention).await? {
-            RangesReply::Contention(counts) => Ok(counts),
-            other => unreachable!("the node answered a question about conflicts with {other:?}"),
-        }
+        self.0.call(GetContention).await?
     }
 
     /// Puts etcd's keys into so many shards.
     pub async fn begin(self, shards: u32) -> Result<(), Error> {
-        self.ask(RangesRequest::Begin { shards, replicas: 0 }).await.map(drop)
+        self.0.call(BeginRanges { shards, replicas: 0 }).await?
     }
 
-    /// Splits a shard, as [`RangesRequest::Split`] says.
+    /// Splits a shard, as [`SplitRange`] says.
     pub async fn split(self, group: Option<GroupId>, at: Option<Bytes>) -> Result<(), Error> {
-        self.ask(RangesRequest::Split { group, at }).await.map(drop)
+        self.0.call(SplitRange { group, at }).await?
     }
 
     /// Reads shards for histories, backups and digests. It blocks, so it must not run on an event loop's thread.
     pub fn fetch(self) -> Fetch {
         let node = self.0.clone();
-        Arc::new(move |request| {
-            node.ask_blocking(request.into())
-                .ok_or(Error::Stopped)?
-                .into_reply::<RangesRequest>()?
-        })
-    }
-
-    async fn ask(self, request: RangesRequest) -> Result<RangesReply, Error> {
-        self.0.call(request).await?
+        Arc::new(move |request| node.ask_blocking(request).ok_or(Error::Stopped))
     }
 }
 
@@ -99,27 +155,17 @@ impl KeyShards for RangeReader {
     }
 
     fn silent<'a>(&self, node: &'a LocalNode) -> BoxFuture<'a, Option<Vec<SilentShard>>> {
-        Box::pin(async move {
-            match RangesClient(node).ask(RangesRequest::Silent).await {
-                Ok(RangesReply::Silent(shards)) => Some(shards),
-                _ => None,
-            }
-        })
+        Box::pin(async move { node.call(FindSilent).await.ok()?.ok() })
     }
 
     fn long_read(&self, node: &LocalNode, reply: Payload) -> Option<LongRead> {
-        match reply.take::<Result<RangesReply, Error>>()? {
-            Ok(RangesReply::LongRange(read)) => Some(read.read_by(RangesClient(node).fetch())),
-            _ => None,
-        }
+        Some(reply.take::<LongRange>()?.read_by(RangesClient(node).fetch()))
     }
 }
 
 impl RemovalCheck for RangeReader {
     fn read_shards<'a>(&self, node: &'a LocalNode, member: NodeId) -> Checking<'a> {
-        Box::pin(async move {
-            RangesClient(node).ask(RangesRequest::Confirm { member }).await.map(drop)
-        })
+        Box::pin(async move { node.call(ConfirmRanges { member }).await? })
     }
 }
 

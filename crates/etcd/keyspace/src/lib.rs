@@ -70,6 +70,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId};
+use quorate_duties::service::NodeResponse;
 use quorate_engine::AnyEngine;
 use quorate_kv::request::Revision;
 use quorate_multiraft::tasks::Tasks;
@@ -89,7 +90,7 @@ pub use long_range::LongRange;
 use loops::Loops;
 pub use loops::Parcel;
 pub use machine::{RangeShard, RangeState};
-pub use requests::{RangeStatus, RangesReply, RangesRequest};
+pub use requests::RangeStatus;
 pub use reservations::Contention;
 use reservations::Queue;
 use serving::Waiting;
@@ -142,8 +143,8 @@ pub enum Progress {
     Made,
     /// A request about keys is answered.
     Answer(RequestId, quorate_root::Answer),
-    /// A [`RangesRequest`] is answered.
-    Reply(RequestId, Result<RangesReply, Error>),
+    /// A [call](client) is answered, or a long read is handed back.
+    Reply(RequestId, NodeResponse),
 }
 
 impl Ranges {

@@ -23,10 +23,11 @@ use quorate_root::levels::RESERVATIONS;
 use quorate_root::long_read::{LongRead, Reader};
 
 use crate::background::Job;
+use crate::client::{ReadKeys, ReadPage};
 use crate::messages::Kind;
 use crate::read::{KEYS_AT_ONCE, ReadPoint, Selection};
 use crate::remote::{self, Fetch};
-use crate::{KeyMap, Ranges, RangesRequest};
+use crate::{KeyMap, Ranges};
 
 /// How often a hold is renewed, and how long it lasts without that.
 const RENEW_EVERY: Duration = Duration::from_secs(1);
@@ -148,7 +149,7 @@ impl Paged {
         let Some(range) = rest.take() else { return Ok(None) };
         let ReadPoint { revision: at, prefix_compaction } = self.read.at;
         let request = PageRequest { range: range.clone(), at, prefix_compaction, take, keys_only };
-        let page = remote::page(&self.fetch, RangesRequest::Page(request))?;
+        let page = remote::call(&self.fetch, ReadPage(request))?;
         *rest = page.next.clone().map(|start| KeyRange { start, ..range });
         Ok(Some(page))
     }
@@ -170,8 +171,8 @@ impl Paged {
                 };
                 *fetched += keys.len();
                 let ReadPoint { revision: at, prefix_compaction } = self.read.at;
-                let wanted = RangesRequest::Fetch { keys: keys.to_vec(), at, prefix_compaction };
-                remote::page(&self.fetch, wanted)?.kvs
+                let wanted = ReadKeys { keys: keys.to_vec(), at, prefix_compaction };
+                remote::call(&self.fetch, wanted)?.kvs
             }
         };
         kvs.retain(|kv| request.admits(kv.mod_revision, kv.create_revision));
@@ -271,7 +272,6 @@ mod tests {
     use quorate_kv::store::Store;
 
     use super::*;
-    use crate::RangesReply;
 
     const VALUE_BYTES: usize = 100;
     const KEYS: usize = 300;
@@ -298,9 +298,9 @@ mod tests {
     fn fetch(fetched: Arc<AtomicUsize>) -> Fetch {
         Arc::new(move |request| {
             STORE.with(|store| {
-                let page = match request {
-                    RangesRequest::Page(request) => store.page(&request, PAGE)?,
-                    RangesRequest::Fetch { keys, at, prefix_compaction } => {
+                let page = match (request.call(), request.call()) {
+                    (Some(ReadPage(request)), _) => store.page(request, PAGE)?,
+                    (_, Some(&ReadKeys { ref keys, at, prefix_compaction })) => {
                         let only = |key| PageRequest {
                             range: KeyRange::only(key),
                             at,
@@ -314,7 +314,7 @@ mod tests {
                     other => unreachable!("a reader asked for {other:?}"),
                 };
                 fetched.fetch_add(page.kvs.iter().map(|kv| kv.value.len()).sum(), Relaxed);
-                Ok(RangesReply::Page(page))
+                Ok(<ReadPage as quorate_duties::Call>::answer(Ok(page)))
             })
         })
     }

@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::CollectMap;
+use quorate_duties::Call;
+use quorate_duties::service::{NodeResponse, RequestBody};
 use quorate_engine::EngineError;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Event, KeyRange, KeyValue, LeaseId, RangeEnd, Revision, after};
@@ -23,11 +25,12 @@ use quorate_root::backup::{Backup, Contents};
 use quorate_root::error::Error;
 use quorate_root::long_read::LongDigest;
 
+use crate::Written;
+use crate::client::{ReadChanges, ReadKeys, ReadPage, ReadWritten};
 use crate::read::ReadPoint;
-use crate::{RangesReply, RangesRequest, Written};
 
 /// Asks the node, and waits for the answer.
-pub type Fetch = Arc<dyn Fn(RangesRequest) -> Result<RangesReply, Error> + Send + Sync>;
+pub type Fetch = Arc<dyn Fn(RequestBody) -> Result<NodeResponse, Error> + Send + Sync>;
 
 const PORTION: Portion = Portion { changes: 16 << 10, bytes: 4 << 20 };
 
@@ -51,18 +54,7 @@ fn changes(
     keys: Vec<KeyRange>,
     is_urgent: bool,
 ) -> Result<Changes, Error> {
-    match fetch(RangesRequest::Changes {
-        from,
-        upto,
-        portion,
-        detail,
-        keys,
-        is_urgent,
-        prefix_compaction,
-    })? {
-        RangesReply::Changes(changes) => Ok(changes),
-        other => unreachable!("the node answered a request for changes with {other:?}"),
-    }
+    call(fetch, ReadChanges { from, upto, portion, detail, keys, is_urgent, prefix_compaction })
 }
 
 /// The changes of some keys, as [`History::read_wanted`] gives them. It first finds out which keys were written, so that no other
@@ -79,11 +71,7 @@ pub fn wanted_changes(
     prev_kv: bool,
     wanted: Wanted<'_>,
 ) -> Result<Changes, Error> {
-    let (written, parts) =
-        match fetch(RangesRequest::Written { from, upto, portion, keys: (wanted.hull)() })? {
-            RangesReply::Written { written, parts } => (written, parts),
-            other => unreachable!("the node answered a request for written keys with {other:?}"),
-        };
+    let (written, parts) = call(fetch, ReadWritten { from, upto, portion, keys: (wanted.hull)() })?;
     let read = |revisions, detail, keys| {
         changes(fetch, revisions, prefix_compaction, portion, detail, keys, wanted.is_urgent)
     };
@@ -129,12 +117,8 @@ fn runs(keys: BTreeMap<&Bytes, bool>, parts: &[KeyRange]) -> Vec<KeyRange> {
     ranges
 }
 
-/// Sends a request that is answered with keys.
-pub(crate) fn page(fetch: &Fetch, request: RangesRequest) -> Result<Page, Error> {
-    match fetch(request)? {
-        RangesReply::Page(page) => Ok(page),
-        other => unreachable!("the node answered a request for keys with {other:?}"),
-    }
+pub(crate) fn call<T, C: Call<Reply = Result<T, Error>>>(fetch: &Fetch, call: C) -> C::Reply {
+    fetch(call.into())?.into_reply::<C>()?
 }
 
 fn put(kv: KeyValue) -> Event {
@@ -197,8 +181,7 @@ impl Versions {
             let ReadPoint { revision: at, prefix_compaction } = self.compacted;
             let request =
                 PageRequest { range, at, prefix_compaction, take: usize::MAX, keys_only: false };
-            let Page { kvs, next, .. } =
-                page(&self.fetch, RangesRequest::Page(request)).map_err(unread)?;
+            let Page { kvs, next, .. } = call(&self.fetch, ReadPage(request)).map_err(unread)?;
             self.key = next;
             return Ok(Some(
                 kvs.into_iter().filter(|kv| kv.mod_revision < self.from).map(put).collect(),
@@ -394,8 +377,8 @@ impl Contents for Merged {
             events.into()
         } else {
             let ReadPoint { revision: at, prefix_compaction } = self.survey.compacted;
-            let request = RangesRequest::Fetch { keys: wanted, at, prefix_compaction };
-            page(&self.survey.fetch, request).map_err(unread)?.kvs.into_iter().map(put).collect()
+            let request = ReadKeys { keys: wanted, at, prefix_compaction };
+            call(&self.survey.fetch, request).map_err(unread)?.kvs.into_iter().map(put).collect()
         };
         Ok(Dumped::Nothing)
     }
@@ -415,13 +398,13 @@ mod tests {
     #[test]
     fn old_keys_come_in_the_order_of_their_revisions_with_any_memory() -> Result<(), EngineError> {
         let fetch: Fetch = Arc::new(|request| {
-            let whole = |kvs| RangesReply::Page(Page { kvs, ..Page::default() });
-            Ok(match request {
-                RangesRequest::Fetch { keys, .. } => {
+            let whole = |kvs| ReadPage::answer(Ok(Page { kvs, ..Page::default() }));
+            Ok(match (request.call(), request.call()) {
+                (Some(ReadKeys { keys, .. }), _) => {
                     whole(keys.iter().map(|key| version(key[0])).collect())
                 }
-                RangesRequest::Changes { upto, .. } => {
-                    RangesReply::Changes(Changes { events: Vec::new(), upto })
+                (_, Some(&ReadChanges { upto, .. })) => {
+                    ReadChanges::answer(Ok(Changes { events: Vec::new(), upto }))
                 }
                 _ => whole((0..30).map(version).collect()),
             })

@@ -1,131 +1,30 @@
 //! The requests that a node coordinates: each becomes a task.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use bytes::Bytes;
 use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_duties::call::{Call, Dispatch};
 use quorate_kv::auth::{Access, AuthAnswer, AuthQuery, AuthResponse, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::Commit;
 use quorate_kv::request::{
     Command, KeyRange, LeasesResponse, Query, RangeResponse, Response, Revision,
 };
-use quorate_kv::reserved::{self, PrefixCompaction};
-use quorate_kv::store::{Changes, Detail, Page, PageRequest, Portion};
-use quorate_kv::watch::SilentShard;
+use quorate_kv::reserved::{self};
+use quorate_kv::store::{Changes, Page, PageRequest};
 use quorate_root::error::Error;
 use quorate_root::levels::RANGES;
 use quorate_root::{KeyOperation, KeyRequest, Root};
 
 use crate::changes::Written;
+use crate::client::{
+    BeginRanges, ConfirmRanges, FindSilent, GetContention, GetLastCommits, ListRanges, ReadChanges,
+    ReadKeys, ReadPage, ReadWritten, SplitRange,
+};
 use crate::endings::{self, Ender};
 use crate::long_range::LongRange;
 use crate::read::{self, ReadPoint, Scan};
 use crate::tasks::{Output, Task, View};
 use crate::write::{self, Plan};
-use crate::{Contention, KeyMap, Ranges, answer, background, changes, leases, splits};
-
-/// A request about the shards of etcd's keyspace. It is taken from anyone: the API checks the permission.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RangesRequest {
-    /// List the shards; there are none while the keys are in root.
-    List {
-        /// The shards that are not asked for their state, because they would not answer.
-        skipped: BTreeSet<GroupId>,
-    },
-    /// Give the revision of each shard's last commit, as this node's replica of root has it. No shard is asked.
-    LastCommits,
-    /// Give this node's counts of conflicts and reservations.
-    Contention,
-    /// Put the keys of root into shards. The directory has them when the answer comes.
-    Begin {
-        /// How many.
-        shards: u32,
-        /// How many replicas each has; 0 for the usual number. A Redis keyspace that is there already has decided that.
-        replicas: u32,
-    },
-    /// Split a shard. The directory has the new ones when the answer comes, or the plan if the shard is large.
-    Split {
-        /// The shard; if none is given, that of the key.
-        group: Option<GroupId>,
-        /// The first key of the upper part; if none is given, that in the middle.
-        at: Option<Bytes>,
-    },
-    /// Find out whether each shard that has a replica at a member has a leader that a majority follows.
-    Confirm {
-        /// The member.
-        member: NodeId,
-    },
-    /// Give changes, as [`History::read`](quorate_kv::watch::History::read) does.
-    Changes {
-        /// The first revision.
-        from: Revision,
-        /// The last.
-        upto: Revision,
-        /// How much to give.
-        portion: Portion,
-        /// How much to give of each change.
-        detail: Detail,
-        /// The keys, in order and without overlap.
-        keys: Vec<KeyRange>,
-        /// Whether to give up soon if a shard does not answer.
-        is_urgent: bool,
-        /// The compaction of the reserved prefix that the reader knows of.
-        prefix_compaction: PrefixCompaction,
-    },
-    /// Give the keys of such changes, if root's ledger has them. No shard is asked.
-    Written {
-        /// The first revision.
-        from: Revision,
-        /// The last.
-        upto: Revision,
-        /// How much to give.
-        portion: Portion,
-        /// The keys.
-        keys: KeyRange,
-    },
-    /// Find the shards that do not give their changes.
-    Silent,
-    /// Give the first page of a range.
-    Page(PageRequest),
-    /// Give those of some keys that are there.
-    Fetch {
-        /// The keys.
-        keys: Vec<Bytes>,
-        /// The revision.
-        at: Revision,
-        /// The compaction of the reserved prefix that the reader knows of.
-        prefix_compaction: PrefixCompaction,
-    },
-}
-
-/// The answer to a [`RangesRequest`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RangesReply {
-    /// It is done.
-    Done,
-    /// The shards, in the order of their keys.
-    List(Vec<RangeStatus>),
-    /// The revision of each shard's last commit, or of its beginning.
-    LastCommits(BTreeMap<GroupId, Revision>),
-    /// The counts of conflicts and reservations.
-    Contention(Contention),
-    /// Changes.
-    Changes(Changes),
-    /// The keys of changes.
-    Written {
-        /// None if only the shards know them.
-        written: Option<Written>,
-        /// Each shard's part of the range that was asked for, in order.
-        parts: Vec<KeyRange>,
-    },
-    /// The shards that do not give their changes.
-    Silent(Vec<SilentShard>),
-    /// Keys with their values.
-    Page(Page),
-    /// The answer to a client's read of a range that is too long to be gathered.
-    LongRange(Box<LongRange>),
-}
+use crate::{KeyMap, Ranges, answer, background, changes, leases, splits};
 
 /// A shard of etcd's keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -167,7 +66,7 @@ impl Ranges {
             Box::pin(async move {
                 match run(&task, request).await {
                     Ok(Outcome::Whole(response)) => Output::Keys(id, Ok(response)),
-                    Ok(Outcome::Long(read)) => Output::Ranges(id, Ok(RangesReply::LongRange(read))),
+                    Ok(Outcome::Long(read)) => Output::LongRange(id, read),
                     Err(error) => Output::Keys(id, Err(error)),
                 }
             })
@@ -175,33 +74,50 @@ impl Ranges {
         Ok(())
     }
 
-    /// The same for a request about the shards.
-    pub fn ask(&mut self, id: RequestId, request: RangesRequest, root: &Root) -> Result<(), Error> {
-        if matches!(request, RangesRequest::Begin { .. }) && root.store().level() < RANGES {
-            return Err(Error::Unsupported(
-                "shards before all members run with --shards, which takes some seconds to be known",
-            ));
-        }
+    /// Takes the [calls about the shards](crate::client). Unless a call is refused here, [`Ranges::run`] gives the reply.
+    pub fn serve(&mut self, id: RequestId, call: &mut Dispatch, root: &Root) {
+        let mut it = Calling { ranges: self, id, root };
+        call.on(|call: ListRanges| {
+            it.start(call, async |task, call| background::list(task, &call.skipped).await)
+        });
+        call.on(|call: GetLastCommits| it.start(call, async |task, _| task.last_commits().await));
         // The metrics are needed most under load.
-        if request != RangesRequest::Contention {
-            self.check_load()?;
-        }
-        let known = match (&request, root.store().ledger()) {
-            (RangesRequest::Written { from, upto, portion, keys }, Some(ledger))
-                if root.why_unusable().is_none() =>
-            {
-                let upto = root.store().revision().min(*upto);
-                Written::in_ledger(ledger, (*from, upto), *portion, keys)
-            }
-            _ => None,
-        };
-        self.start(root, |task| {
-            Box::pin(async move {
-                let reply = answer_request(&task, request, known).await;
-                Output::Ranges(id, reply)
+        call.on(|call: GetContention| {
+            it.start_anyway(call, async |task, _| Ok(task.holders().contention.get()));
+            None
+        });
+        call.on(|call: BeginRanges| match root.store().level() < RANGES {
+            true => Some(Err(Error::Unsupported(
+                "shards before all members run with --shards, which takes some seconds to be known",
+            ))),
+            false => it.start(call, async |task, call| {
+                splits::begin(task, call.shards, call.replicas).await
+            }),
+        });
+        call.on(|call: SplitRange| {
+            it.start(call, async |task, call| splits::split(task, call.group, call.at).await)
+        });
+        call.on(|call: ConfirmRanges| {
+            it.start(call, async |task, call| background::confirm(task, call.member).await)
+        });
+        call.on(|call: FindSilent| it.start(call, async |task, _| changes::silent(task).await));
+        call.on(|call: ReadChanges| it.start(call, read_changes));
+        call.on(|call: ReadPage| it.start(call, read_page));
+        call.on(|call: ReadKeys| it.start(call, read_keys));
+        call.on(|call: ReadWritten| {
+            let ledger = root.store().ledger().filter(|_| root.why_unusable().is_none());
+            let revisions = (call.from, root.store().revision().min(call.upto));
+            let written =
+                ledger.and_then(|it| Written::in_ledger(it, revisions, call.portion, &call.keys));
+            it.start(call, async move |task, call| {
+                let directory = task.directory();
+                if directory.ranges().is_empty() {
+                    // This node has yet to learn of the shards.
+                    return Err(Error::NoLeader);
+                }
+                Ok((written, directory.ranges_over(&call.keys).map(|(_, part)| part).collect()))
             })
         });
-        Ok(())
     }
 
     fn check_load(&self) -> Result<(), Error> {
@@ -210,6 +126,35 @@ impl Ranges {
         } else {
             Err(Error::TooManyRequests)
         }
+    }
+}
+
+/// A call that is about to become a task.
+struct Calling<'a> {
+    ranges: &'a mut Ranges,
+    id: RequestId,
+    root: &'a Root,
+}
+
+impl Calling<'_> {
+    /// Returns the refusal if the node has too many tasks.
+    fn start<T, C: Call<Reply = Result<T, Error>>>(
+        &mut self,
+        call: C,
+        work: impl AsyncFnOnce(&Task, C) -> C::Reply + 'static,
+    ) -> Option<C::Reply> {
+        self.ranges.check_load().map(|()| self.start_anyway(call, work)).err().map(Err)
+    }
+
+    fn start_anyway<C: Call>(
+        &mut self,
+        call: C,
+        work: impl AsyncFnOnce(&Task, C) -> C::Reply + 'static,
+    ) {
+        let id = self.id;
+        self.ranges.start(self.root, |task| {
+            Box::pin(async move { Output::Reply(id, C::answer(work(&task, call).await)) })
+        });
     }
 }
 
@@ -294,80 +239,33 @@ fn readable(view: &View, keys: &KeyRange, at: Revision) -> Result<ReadPoint, Sto
     }
 }
 
-/// `written` is what the ledger says to [`RangesRequest::Written`].
-async fn answer_request(
-    task: &Task,
-    request: RangesRequest,
-    written: Option<Written>,
-) -> Result<RangesReply, Error> {
-    let outcome = match request {
-        RangesRequest::List { skipped } => {
-            return background::list(task, &skipped).await.map(RangesReply::List);
-        }
-        RangesRequest::LastCommits => {
-            return task.last_commits().await.map(RangesReply::LastCommits);
-        }
-        RangesRequest::Contention => Ok(RangesReply::Contention(task.holders().contention.get())),
-        RangesRequest::Begin { shards, replicas } => {
-            return splits::begin(task, shards, replicas).await.map(|()| RangesReply::Done);
-        }
-        RangesRequest::Split { group, at } => {
-            return splits::split(task, group, at).await.map(|()| RangesReply::Done);
-        }
-        RangesRequest::Confirm { member } => {
-            return background::confirm(task, member).await.map(|()| RangesReply::Done);
-        }
-        RangesRequest::Changes {
-            from,
-            upto,
-            portion,
-            detail,
-            keys,
-            is_urgent,
-            prefix_compaction,
-        } => {
-            let from = ReadPoint { revision: from, prefix_compaction };
-            let changes = read_changes(task, (from, upto), portion, detail, &keys, is_urgent).await;
-            return changes.map(RangesReply::Changes);
-        }
-        RangesRequest::Written { keys, .. } => {
-            let directory = task.directory();
-            if directory.ranges().is_empty() {
-                // This node has yet to learn of the shards.
-                return Err(Error::NoLeader);
-            }
-            let parts = directory.ranges_over(&keys).map(|(_, part)| part).collect();
-            return Ok(RangesReply::Written { written, parts });
-        }
-        RangesRequest::Silent => return changes::silent(task).await.map(RangesReply::Silent),
-        RangesRequest::Page(PageRequest { range, at, prefix_compaction, take, keys_only }) => {
-            let mut scan = Scan::new(&range, ReadPoint { revision: at, prefix_compaction });
-            let page = scan.next(task, take, keys_only).await.map(Option::unwrap_or_default);
-            let next = scan.rest().map(|rest| rest.start.clone());
-            page.map(|(kvs, count)| RangesReply::Page(Page { kvs, count, next }))
-        }
-        RangesRequest::Fetch { keys, at, prefix_compaction } => {
-            let kvs = read::keys(task, &keys, ReadPoint { revision: at, prefix_compaction }).await;
-            kvs.map(|kvs| RangesReply::Page(Page { count: kvs.len(), kvs, next: None }))
-        }
-    };
-    // A scan meets no other conflict.
-    outcome.map_err(|error| match error {
-        Error::Store(StoreError::Conflict) => StoreError::Compacted.into(),
-        other => other,
-    })
+async fn read_page(task: &Task, ReadPage(request): ReadPage) -> Result<Page, Error> {
+    let PageRequest { range, at, prefix_compaction, take, keys_only } = request;
+    let mut scan = Scan::new(&range, ReadPoint { revision: at, prefix_compaction });
+    let (kvs, count) =
+        scan.next(task, take, keys_only).await.map_err(as_compacted)?.unwrap_or_default();
+    Ok(Page { kvs, count, next: scan.rest().map(|rest| rest.start.clone()) })
 }
 
-async fn read_changes(
-    task: &Task,
-    (from, upto): (ReadPoint, Revision),
-    portion: Portion,
-    detail: Detail,
-    keys: &[KeyRange],
-    is_urgent: bool,
-) -> Result<Changes, Error> {
+async fn read_keys(task: &Task, call: ReadKeys) -> Result<Page, Error> {
+    let at = ReadPoint { revision: call.at, prefix_compaction: call.prefix_compaction };
+    let kvs = read::keys(task, &call.keys, at).await.map_err(as_compacted)?;
+    Ok(Page { count: kvs.len(), kvs, next: None })
+}
+
+/// A scan meets no conflict but a compaction.
+fn as_compacted(error: Error) -> Error {
+    match error {
+        Error::Store(StoreError::Conflict) => StoreError::Compacted.into(),
+        other => other,
+    }
+}
+
+async fn read_changes(task: &Task, call: ReadChanges) -> Result<Changes, Error> {
+    let ReadChanges { from, upto, portion, detail, keys, is_urgent, prefix_compaction } = call;
+    let from = ReadPoint { revision: from, prefix_compaction };
     task.attempts(async |before| {
-        match changes::read(task, (from, upto), portion, detail, keys, is_urgent).await {
+        match changes::read(task, (from, upto), portion, detail, &keys, is_urgent).await {
             Err(Error::Store(StoreError::Conflict)) if before > 0 => {
                 let view = task.view(true, Some(Vec::new())).await?;
                 readable(&view, &KeyRange::all(), from.revision)?;

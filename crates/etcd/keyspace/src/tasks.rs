@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, Mutants, RequestId};
+use quorate_duties::service::NodeResponse;
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{BATCHES, Cover, Holder, Verdict};
@@ -25,7 +26,7 @@ use crate::background::Job;
 use crate::batches::{Part, Sent};
 use crate::messages::{Kind, Reply};
 use crate::reservations::{Holders, Wait};
-use crate::{Ranges, RangesReply};
+use crate::{LongRange, Ranges};
 
 /// How often a request begins again at most, if its time does not run out before.
 pub(crate) const ATTEMPTS_MAX: u32 = 1000;
@@ -116,7 +117,8 @@ pub(crate) struct Surroundings {
 /// The result of a task.
 pub(crate) enum Output {
     Keys(RequestId, Result<Response, Error>),
-    Ranges(RequestId, Result<RangesReply, Error>),
+    Reply(RequestId, NodeResponse),
+    LongRange(RequestId, Box<LongRange>),
     Background(Job),
     Batch(Sent),
 }

@@ -17,6 +17,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use quorate_core::{GroupId, NodeId};
 use quorate_duties::{Call, LocalNode};
 use quorate_multiraft::{EventLoop, Failure};
+use quorate_root::error::Certainty;
 use quorate_root::error::Error;
 
 use crate::{AskCoordinator, AskPartitions, GetLeaders, groups, log};
@@ -156,7 +157,7 @@ impl KafkaClient {
         let answer = self.call_loop(event_loop, request);
         async move {
             answer.await.map_err(|error| match error {
-                Error::Stopped | Error::TimedOut => Failure::Unknown,
+                _ if error.certainty() != Certainty::DidNotHappen => Failure::Unknown,
                 _ => Failure::Unavailable,
             })?
         }

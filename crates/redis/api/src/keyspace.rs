@@ -6,13 +6,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 pub use quorate_access::users::{Credential, LoggingIn, Login, Users, Waiting};
-use quorate_kv::error::Error as StoreError;
-use quorate_redis::extended::{BEFORE_UPGRADE, PART_BEFORE_UPGRADE};
+use quorate_redis::extended::BEFORE_UPGRADE;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::ScriptSite;
-use quorate_root::error::Error as NodeError;
-use thiserror::Error;
+pub use quorate_redis_transaction::{DAMAGED, DISK_FULL, OVER_QUOTA, REDUCED, Unavailable};
 
 /// A future that may be sent to another thread.
 pub type Asking<'a, T> = Pin<Box<dyn Future<Output = Result<T, Unavailable>> + Send + 'a>>;
@@ -41,62 +39,6 @@ pub trait Keyspace: Send + Sync + 'static {
 
     /// The shards and members, as far as this node knows. It may be old.
     fn topology(&self) -> Arc<Topology>;
-}
-
-/// Why a shard gave no reply.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Unavailable {
-    /// The command did not happen. It can be sent again.
-    #[error("{0}")]
-    NotDone(String),
-    /// The command may have happened.
-    #[error("{0}")]
-    Unknown(String),
-}
-
-impl From<NodeError> for Unavailable {
-    fn from(error: NodeError) -> Unavailable {
-        match error {
-            NodeError::TimedOut | NodeError::Stopped => Unavailable::Unknown(error.to_string()),
-            NodeError::Store(StoreError::Storage(damage)) if damage.is_damage() => {
-                Unavailable::NotDone(format!("{DAMAGED}, so restore a backup ({damage})"))
-            }
-            _ => Unavailable::NotDone(error.to_string()),
-        }
-    }
-}
-
-/// The reason of an [`Unavailable::NotDone`] if a node's disk is full.
-pub const DISK_FULL: &str = "the disk is full";
-/// The reason if a node exceeds the keyspace's quota.
-pub const OVER_QUOTA: &str = "the keyspace has reached its quota";
-/// The reason if a shard has no sound replica.
-pub const DAMAGED: &str = "data is damaged and has no other copy";
-
-/// The reason if a user's rules were reduced between the check of a request and its execution.
-pub(crate) const REDUCED: &str = "the user's permissions were reduced";
-
-/// The reasons that last until an operator acts, each with the error code that Redis has for such a state. A reason is known by
-/// its text, because the coordinator of a transaction passes on only that.
-const LASTING: [(&str, &str); 4] =
-    [(REDUCED, "NOPERM"), (DISK_FULL, "MISCONF"), (OVER_QUOTA, "OOM"), (DAMAGED, "ERR")];
-
-impl Unavailable {
-    /// The error code, if it is of no use to send the command again soon. Other commands may succeed meanwhile.
-    pub(crate) fn lasting_code(&self) -> Option<&'static str> {
-        let Unavailable::NotDone(why) = self else { return None };
-        LASTING.iter().find(|(reason, _)| why.contains(reason)).map(|(_, code)| *code)
-    }
-
-    /// Whether the command was refused because some member does not know it yet. Then no such command has ever happened.
-    pub(crate) fn is_before_upgrade(&self) -> bool {
-        matches!(self, Unavailable::NotDone(why) if why.contains(BEFORE_UPGRADE))
-    }
-
-    /// Whether a transaction across shards was refused because some member does not know one of its commands yet.
-    pub(crate) fn has_part_before_upgrade(&self) -> bool {
-        matches!(self, Unavailable::NotDone(why) if why.contains(PART_BEFORE_UPGRADE))
-    }
 }
 
 /// The number of a member, as the cluster knows it.

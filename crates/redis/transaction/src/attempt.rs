@@ -14,7 +14,7 @@ use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
 
 use crate::concurrency::join_all;
 use crate::coordinator::Plan;
-use crate::{Cluster, Completion, Failure, Permit};
+use crate::{Cluster, Completion, Permit, Unavailable};
 
 /// For how long, and how often, the decider is asked about a decision whose reply was lost.
 const INQUIRE_FOR: Duration = Duration::from_secs(4);
@@ -54,7 +54,7 @@ pub(crate) enum Stop {
     Script(usize, Reply),
     /// The reply to the whole request.
     Reply(Reply),
-    Failed(Failure),
+    Failed(Unavailable),
 }
 
 /// Names the reply to a queued command.
@@ -284,7 +284,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
         self.run(runs).await?;
         let Some(decider) = self.participants.iter().find(|it| it.writes) else { return Ok(None) };
         let outcome = self.decide(decider.grant, writers).await;
-        if !matches!(outcome, Err(Stop::LockLost | Stop::Failed(Failure::NotDone(_)))) {
+        if !matches!(outcome, Err(Stop::LockLost | Stop::Failed(Unavailable::NotDone(_)))) {
             // It may be committed, and a release would drop prepared writes.
             self.participants.iter_mut().for_each(|it| it.needs_release &= !it.writes);
         }
@@ -322,7 +322,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
                 None => self.cluster.sleep(INQUIRE_EVERY).await,
             }
         }
-        Err(Stop::Failed(Failure::Unknown(
+        Err(Stop::Failed(Unavailable::Unknown(
             "the shard that decides the transaction has not answered in time".into(),
         )))
     }
@@ -385,7 +385,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
 
     /// Repeats a request while it is in progress. The leader holds each for a while, so this does not spin.
     async fn ask(&self, shard: Slot, mut step: Step) -> Result<Reply, Stop> {
-        let not_done = |why| Stop::Failed(Failure::NotDone(why));
+        let not_done = |why| Stop::Failed(Unavailable::NotDone(why));
         loop {
             match self
                 .cluster

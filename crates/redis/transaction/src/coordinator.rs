@@ -14,7 +14,7 @@ use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
 use crate::attempt::{Attempt, Locking, Stop};
 use crate::commands::Pending;
 use crate::concurrency::race;
-use crate::{Cluster, Completion, Failure};
+use crate::{Cluster, Completion, Unavailable};
 
 /// How long a transaction may wait for locks and start again. Several scripts at their time limit fit into this.
 const TIME_MAX: Duration = Duration::from_secs(120);
@@ -79,7 +79,7 @@ pub async fn execute(
     cluster: &impl Cluster,
     request: &Command,
     site: ScriptSite,
-) -> Result<Executed, Failure> {
+) -> Result<Executed, Unavailable> {
     execute_unless(cluster, request, site, Vec::new()).await
 }
 
@@ -92,7 +92,7 @@ pub async fn execute_unless(
     request: &Command,
     site: ScriptSite,
     cancellations: Vec<Cancellation>,
-) -> Result<Executed, Failure> {
+) -> Result<Executed, Unavailable> {
     let mut plan = Plan { cancellations, ..Plan::new(request, site, cluster.uptime() + TIME_MAX) };
     let request = match request.as_block() {
         Some(Block::Take { attempt, .. }) => attempt,
@@ -101,7 +101,7 @@ pub async fn execute_unless(
     let mut moved_for = Duration::ZERO;
     let reply = loop {
         if cluster.uptime() > plan.deadline || moved_for > MOVED_MAX {
-            return Err(Failure::NotDone("the keys could not be locked in time".into()));
+            return Err(Unavailable::NotDone("the keys could not be locked in time".into()));
         }
         let mut attempt = Attempt::new(cluster, &plan);
         let renewals = renew(cluster, attempt.id, attempt.shards());

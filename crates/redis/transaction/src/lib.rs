@@ -22,6 +22,7 @@ mod completion;
 mod concurrency;
 mod coordinator;
 mod scripts;
+mod unavailable;
 mod values;
 mod waiters;
 
@@ -33,6 +34,7 @@ use quorate_redis::{Command, Reply, Slot, SlotRange};
 
 pub use completion::{Completion, recover};
 pub use coordinator::{Executed, ScriptSite, execute, execute_unless};
+pub use unavailable::{DAMAGED, DISK_FULL, OVER_QUOTA, REDUCED, Unavailable};
 
 /// The names of the deliberate bugs in the coordinator and in recovery.
 pub const MUTANTS: &[&str] = &[
@@ -120,13 +122,4 @@ pub enum ScriptEvent {
     Restart,
     /// It has ended.
     Done(Evaluation),
-}
-
-/// Why a transaction has no reply.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
-    /// It did not happen.
-    NotDone(String),
-    /// It may have happened.
-    Unknown(String),
 }

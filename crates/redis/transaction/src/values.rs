@@ -26,7 +26,7 @@ use quorate_redis::{Command, Refusal, Reply};
 use crate::attempt::{Attempt, Stop, memory_of};
 use crate::commands::{length, named};
 use crate::coordinator::keys_of;
-use crate::{Cluster, Failure, Resource};
+use crate::{Cluster, Resource, Unavailable};
 
 /// How many keys are read in one round trip: of a command, and of the patterns of `SORT`, whose values are usually short.
 const SOURCES_AT_ONCE: usize = 2;
@@ -383,7 +383,7 @@ impl<C: Cluster> Attempt<'_, C> {
         let (at, event) = (self.at, stored_event(&command));
         let computed = self.cluster.compute(move || execute_on_copies(at, sources, command)).await;
         let (reply, result) = computed
-            .ok_or_else(|| Stop::Failed(Failure::NotDone("the node has stopped".into())))??;
+            .ok_or_else(|| Stop::Failed(Unavailable::NotDone("the node has stopped".into())))??;
         if let Some(result) = result {
             self.install(database, result, event).await?;
         }

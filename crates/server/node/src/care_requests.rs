@@ -16,15 +16,15 @@ impl Models {
         request: Request,
         cx: &mut Context<'_>,
     ) -> Option<Answer> {
-        let Models { roots, slots, ranges, partitions, coordinators, eventual, .. } = self;
+        let Models { roots, slots, ranges, partitions, coordinators, guest, .. } = self;
         let answer = match request {
             Request::List => {
                 let roots = roots.0.values().map(Root::info);
                 let all = roots.chain(slots.shards.infos()).chain(ranges.shards.infos());
                 let all = all.chain(partitions.shards.infos()).chain(coordinators.shards.infos());
-                Answer::Replicas(all.chain(eventual.info()).collect())
+                Answer::Replicas(all.chain(guest.info()).collect())
             }
-            Request::Replica(GUEST, task) => eventual.care(task, cx.host),
+            Request::Replica(GUEST, task) => guest.care(task, cx.host),
             Request::Replica(group, Task::Collect)
                 if ranges.awaits_compaction(group, roots.0.get(&ROOT)) =>
             {

@@ -88,9 +88,9 @@ impl Models {
             views.extend(self.partitions.shards.export(selection, host));
             Some(views)
         });
-        call.on(|ExportUnsharded| Some(self.eventual.export().into_iter().collect()));
+        call.on(|ExportUnsharded| Some(self.guest.export().into_iter().collect()));
         call.on(|KeepHistory(revision)| {
-            self.eventual.set_in_backup(revision.is_some());
+            self.guest.set_in_backup(revision.is_some());
             self.ranges.keep_history(revision);
             Some(())
         });

@@ -34,11 +34,4 @@ pub use quorate_root::{
 
 pub use config::Config;
 pub use durable::{Durable, membership_in};
-pub use node::{MUTANTS, Node};
-
-/// The checks of all keyspaces before a member is removed.
-pub const REMOVAL_CHECKS: &[&dyn quorate_members::removal_check::RemovalCheck] = &[
-    &quorate_redis_duties::SlotsRemovalCheck,
-    &ranges::client::RangeReader,
-    &quorate_redis_eventual::RingRemovalCheck,
-];
+pub use node::{MUTANTS, Node, REMOVAL_CHECKS};

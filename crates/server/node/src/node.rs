@@ -15,7 +15,7 @@ use quorate_duties::Call;
 use quorate_duties::event_loops::{Care, GetRoot};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_etcd_keyspace::client::AwaitParcel;
-use quorate_etcd_keyspace::{Progress, RangeShard, Ranges, RangesRequest};
+use quorate_etcd_keyspace::{Progress, RangeShard, Ranges};
 use quorate_kafka_groups::{self as groups, Coordinators};
 use quorate_kafka_keyspace::hosting as kafka;
 use quorate_kafka_log::{Partition, Partitions, Volume};
@@ -52,6 +52,13 @@ pub const MUTANTS: &[&str] = &[
     "misses_no_peer",
 ];
 
+/// The checks of all keyspaces before a member is removed.
+pub const REMOVAL_CHECKS: &[&dyn quorate_members::removal_check::RemovalCheck] = &[
+    &quorate_redis_duties::SlotsRemovalCheck,
+    &quorate_etcd_keyspace::client::RangeReader,
+    &quorate_redis_eventual::RingRemovalCheck,
+];
+
 /// One event loop of a node.
 pub struct Node {
     pub(crate) host: Host,
@@ -65,7 +72,8 @@ pub(crate) struct Models {
     pub(crate) ranges: Ranges,
     pub(crate) partitions: Partitions,
     pub(crate) coordinators: Coordinators,
-    pub(crate) eventual: EventualHost,
+    /// The host's one machine that is no Raft group.
+    pub(crate) guest: EventualHost,
     /// The calls of [`Care`] that wait for a step of garbage collection in a Redis shard.
     pub(crate) collections: BTreeSet<RequestId>,
     /// The answers of this step.
@@ -100,7 +108,7 @@ impl Node {
 
     /// The machine of eventual keys. There is none until a prefix is declared.
     pub fn eventual(&self) -> Option<&quorate_eventual::Eventual> {
-        self.models.eventual.machine()
+        self.models.guest.machine()
     }
 
     /// The replica of a partition.
@@ -177,7 +185,7 @@ impl Node {
             .or_else(|| ranges.shards.why_halted())
             .or_else(|| partitions.shards.why_halted())
             .or_else(|| coordinators.shards.why_halted())
-            .or_else(|| self.models.eventual.why_halted())
+            .or_else(|| self.models.guest.why_halted())
     }
 
     /// The cluster's feature level.
@@ -187,11 +195,10 @@ impl Node {
 
     /// The engines and the partitions of a node that has stopped, to be flushed.
     pub fn into_volumes(self) -> (BTreeMap<GroupId, AnyEngine>, BTreeMap<GroupId, Volume>) {
-        let Models { roots, slots, ranges, partitions, coordinators, eventual, .. } = self.models;
+        let Models { roots, slots, ranges, partitions, coordinators, guest, .. } = self.models;
         let roots = roots.0.into_iter().map(|(group, root)| (group, root.into_engine()));
         let engines = roots.chain(slots.shards.into_volumes()).chain(ranges.shards.into_volumes());
-        let engines =
-            engines.chain(coordinators.shards.into_volumes()).chain(eventual.into_volume());
+        let engines = engines.chain(coordinators.shards.into_volumes()).chain(guest.into_volume());
         (engines.collect(), partitions.shards.into_volumes().collect())
     }
 
@@ -265,7 +272,7 @@ impl Models {
                 self.slots.tick(cx);
                 kafka::tick(&mut self.partitions, cx);
                 self.ranges.tick(self.roots.0.get(&ROOT), cx);
-                self.eventual.tick(cx);
+                self.guest.tick(cx);
             }
             Timer::Flush => {
                 self.roots.0.get(&ROOT).into_iter().for_each(|root| self.ranges.flush(root, cx))
@@ -275,7 +282,7 @@ impl Models {
                 self.roots.0.values_mut().for_each(|root| root.collect_garbage(cx));
             }
             Timer::Model(Kind::SLOTS) => self.slots.on_timer(cx),
-            Timer::Model(Kind::GUEST) => self.eventual.work(cx),
+            Timer::Model(Kind::GUEST) => self.guest.work(cx),
             Timer::Model(Kind::RANGES) => self.ranges.on_timer(cx),
             _ => {}
         }
@@ -295,7 +302,7 @@ impl Models {
                 Progress::Idle => break,
                 Progress::Made => {}
                 Progress::Answer(id, answer) => self.pass_on(id, answer, cx),
-                Progress::Reply(id, reply) => self.answers.push((id, RangesRequest::answer(reply))),
+                Progress::Reply(id, reply) => self.answers.push((id, reply)),
             }
         }
         while let Some((id, parcel)) =
@@ -317,7 +324,7 @@ impl Models {
             self.answers.push((id, AwaitQuestions::answer(questions)));
         }
         kafka::run(&mut self.partitions, &mut self.coordinators, &mut self.answers, cx);
-        self.eventual.run(&self.roots, &mut self.answers, cx);
+        self.guest.run(&self.roots, &mut self.answers, cx);
     }
 }
 
@@ -361,7 +368,7 @@ impl Protocol for Node {
             ..config.eventual.clone()
         };
         let is_active = config.event_loop == EventLoop::FIRST && !config.is_offline;
-        let eventual =
+        let guest =
             EventualHost::recover(of_machine, is_active, found, volumes.clone(), synced, &mut cx);
         let slots = Slots::new(config.of_shards(), config.of_redis(), volumes.clone());
         let ranges = Ranges::new(of_root, config.of_shards(), volumes.clone());
@@ -375,7 +382,7 @@ impl Protocol for Node {
             ranges,
             partitions,
             coordinators,
-            eventual,
+            guest,
             collections: BTreeSet::new(),
             answers: Vec::new(),
         };
@@ -395,8 +402,8 @@ impl Protocol for Node {
                 for notice in cx.on_envelope(&mut models.owners(), from, message) {
                     match notice {
                         Notice::Guest { message } => {
-                            models.eventual.note_time(arrived_at, cx.host);
-                            models.eventual.on_message(from, message, &mut cx);
+                            models.guest.note_time(arrived_at, cx.host);
+                            models.guest.on_message(from, message, &mut cx);
                         }
                         Notice::ClockProbe { sent } => cx.host.on_clock_probe(from, sent),
                         Notice::ClockReply(reply) => {
@@ -411,13 +418,13 @@ impl Protocol for Node {
             Input::Ask { id, request } => models.ask(id, request, &mut cx),
             Input::Synced { upto } => {
                 cx.on_synced(&mut models.owners(), upto);
-                models.eventual.on_synced(upto, &mut cx);
+                models.guest.on_synced(upto, &mut cx);
             }
             Input::Lost { peer } => {
                 models.slots.drop_listeners_of(peer);
                 models.slots.expire_locks_of(peer);
                 cx.on_lost(&mut models.owners(), peer);
-                models.eventual.on_lost(peer, &mut cx);
+                models.guest.on_lost(peer, &mut cx);
             }
         }
         models.run(&mut cx);
@@ -429,7 +436,7 @@ impl Protocol for Node {
                 None => out.reply_early(id, answer),
             }
         }
-        models.eventual.reply(out);
+        models.guest.reply(out);
     }
 
     fn view(&self) -> String {

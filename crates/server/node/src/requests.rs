@@ -2,7 +2,6 @@
 
 use quorate_core::{GroupId, RequestId};
 use quorate_duties::call::{Dispatch, Payload};
-use quorate_etcd_keyspace::RangesRequest;
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kafka_keyspace::hosting as kafka;
 use quorate_kv::request::Command;
@@ -74,7 +73,7 @@ impl Models {
         let is_tick = matches!(body, RequestBody::Tick) && shard == ROOT;
         let due = is_tick
             .then(|| {
-                self.due_directory(cx.host).or_else(|| self.eventual.due_ring(&self.roots, cx.host))
+                self.due_directory(cx.host).or_else(|| self.guest.due_ring(&self.roots, cx.host))
             })
             .flatten();
         let Some(root) = self.roots.0.get_mut(&shard) else {
@@ -122,8 +121,12 @@ impl Models {
         }
         let mut call = Dispatch::Open(call);
         self.call_slots(id, &mut call, cx);
+        // Most calls are Redis commands.
+        if let Dispatch::Taken(answer) = call {
+            return answer;
+        }
         kafka::call(&mut self.partitions, &mut self.coordinators, id, &mut call, cx);
-        self.eventual.call(id, &mut call, &mut self.roots, cx);
+        self.guest.call(id, &mut call, &mut self.roots, cx);
         self.call_ranges(id, &mut call, cx);
         self.call_loop(id, &mut call, cx);
         self.call_for_backup(&mut call, cx.host);
@@ -159,12 +162,9 @@ impl Models {
     }
 
     fn call_ranges(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
-        call.on(|request: RangesRequest| {
-            let Some(root) = self.roots.0.get_mut(&ROOT) else { return Some(Err(NO_ROOT)) };
-            let error = self.ranges.ask(id, request, root).err()?;
-            root.submit(id, root.refuse(error), cx);
-            None
-        });
+        if let Some(root) = self.roots.0.get(&ROOT) {
+            self.ranges.serve(id, call, root);
+        }
         call.on(|AwaitParcel(to)| {
             self.ranges.await_parcel(id, to);
             None
@@ -193,20 +193,20 @@ impl Models {
             cx.host.probe_clocks(reading.steady);
             self.slots.propose_rewinds(cx);
             let status = cx.host.clock().status(self.slots.shard_times().max().unwrap_or_default());
-            self.eventual.note_time(reading.steady, cx.host);
+            self.guest.note_time(reading.steady, cx.host);
             Some(status)
         });
         call.on(|GetVotes { directory_version }| {
             let mut votes = cx.check_votes(&mut self.owners(), directory_version);
             // Until root has caught up, the directory may lack the prefixes.
-            if votes.missing != [ROOT] && self.eventual.check_lacks_keys(cx.host) {
+            if votes.missing != [ROOT] && self.guest.check_lacks_keys(cx.host) {
                 votes.missing.push(GUEST);
             }
             Some(votes)
         });
         call.on(|GetReplicas| {
             let mut report = cx.report_replicas(&self.owners());
-            report.replicas.extend(self.eventual.report(cx.host));
+            report.replicas.extend(self.guest.report(cx.host));
             Some(report)
         });
         call.on(|Care(request)| self.care(id, request, cx));

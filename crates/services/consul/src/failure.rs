@@ -6,6 +6,7 @@ use http::StatusCode;
 use quorate_agent::WriteError;
 use quorate_kv::error::Error as StoreError;
 use quorate_registry::write::Refusal;
+use quorate_root::error::Certainty;
 use quorate_root::error::Error;
 
 /// An error response. Its text never has a token.
@@ -48,7 +49,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
             Error::NoLeader => Failure::internal("No cluster leader"),
-            Error::TimedOut | Error::Stopped => {
+            _ if error.certainty() != Certainty::DidNotHappen => {
                 Failure::internal(format!("{error}; if it was a write, it may have happened"))
             }
             Error::TooManyRequests | Error::Store(StoreError::Conflict) => {

@@ -12,6 +12,7 @@ use quorate_node::levels::LEVEL;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
 use crate::access::UserLeases;
+use crate::backups::BackupTrial;
 use crate::ensemble::{Ensemble, Tallies};
 use crate::eventual::{self, EventualClients};
 use crate::feeds::Feeds;
@@ -48,6 +49,8 @@ pub(crate) enum Addition<'a> {
     Eventual,
     /// Change feeds. Their etcd clients replace the others, which must know all writes and compactions.
     Feeds,
+    /// All keyspaces and all duties, with the etcd clients of the feeds.
+    Everything(&'a kafka::Setting),
 }
 
 /// What a seed decides beside its plan.
@@ -185,6 +188,17 @@ pub fn judge_with_tasks(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     run(mutants, plan, false, Addition::Tasks)
 }
 
+/// Runs one plan with all keyspaces and duties, and checks it.
+pub fn judge_everything(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    run_everything(mutants, plan, false)
+}
+
+pub(crate) fn run_everything(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tallies> {
+    let seed = plan.replay.seed;
+    let topics = kafka::Setting::complete(seed, harm_max(seed).min(Harm::Errors));
+    run(mutants, plan, is_traced, Addition::Everything(&topics))
+}
+
 /// The worst that may happen to the files of partitions in the run of a seed.
 pub(crate) fn harm_max(seed: u64) -> Harm {
     match Setting::of(seed) {
@@ -207,8 +221,10 @@ pub(crate) fn run(
     let level = setting.upgrade_from.unwrap_or(LEVEL);
     let mut testbed = Testbed::new(plan, setting.loops, level);
     let machines = testbed.machines;
-    let (checks, has_checks) =
-        (MemberChecks::new(mutants), matches!(addition, Addition::MemberChecks));
+    let (checks, has_checks) = (
+        MemberChecks::new(mutants),
+        matches!(addition, Addition::MemberChecks | Addition::Everything(_)),
+    );
     let growth = setting.has_member_changes.then(|| {
         Growth::new(seed, machines)
             .with_redundancy(setting.has_lost_disks)
@@ -222,12 +238,12 @@ pub(crate) fn run(
     let clocks = WrongClocks::new(seed, machines);
     // Records expire and tasks are due by cluster time, which is only as right as a majority of the clocks.
     let clocks = if matches!(addition, Addition::None) { clocks } else { clocks.of_one_machine() };
-    let has_tasks = matches!(addition, Addition::Tasks);
+    let has_tasks = matches!(addition, Addition::Tasks | Addition::Everything(_));
     let transactions = || Transactions::new(setting.transactions(plan), mutants);
     let heartbeat_interval = slots::election_timeout(seed) / 10;
     let parts = Ensemble::of(SlotTrial::new(plan.bounds.operations, REPLICAS, growth, machines))
         .with_if(
-            !matches!(addition, Addition::Feeds),
+            !matches!(addition, Addition::Feeds | Addition::Everything(_)),
             if setting.is_calm { etcd.without_faults() } else { etcd },
         )
         .with(PubSub::new(plan.bounds.operations, machines, setting.is_calm).starting_at(level))
@@ -253,32 +269,40 @@ pub(crate) fn run(
             setting.upgrade_from.is_some(),
             RollingUpgrade::new(after_upgrade(level), testbed.versions.clone()),
         );
-    let parts = match addition {
-        Addition::Kafka(kafka) => kafka.install(&mut testbed, parts),
-        Addition::UserLeases => parts.with(UserLeases::new(mutants, slots::election_timeout(seed))),
-        Addition::Eventual => {
-            parts.with(EventualClients::new(plan, Default::default(), false).after_shards())
-        }
-        Addition::Feeds => {
-            let harm = harm_max(seed).min(Harm::Errors);
-            let topics = match seed % 4 {
-                1 => kafka::Setting::complete(seed, harm),
-                _ => kafka::Setting::of_feeds(harm),
-            };
-            topics.install(&mut testbed, parts.with(Feeds::new(plan, mutants)))
-        }
-        Addition::None | Addition::MemberChecks | Addition::Tasks => parts,
-    };
+    let parts = addition.install(mutants, plan, &mut testbed, parts);
     testbed.run(parts, &|config| {
         setting.configure(seed, mutants, config);
-        match addition {
-            Addition::Kafka(kafka) => kafka.configure(config),
-            Addition::Eventual => eventual::configure(seed, mutants, config),
-            Addition::None
-            | Addition::MemberChecks
-            | Addition::Tasks
-            | Addition::Feeds
-            | Addition::UserLeases => {}
+        if let Addition::Kafka(topics) | Addition::Everything(topics) = addition {
+            topics.configure(config);
+        }
+        if let Addition::Eventual | Addition::Everything(_) = addition {
+            eventual::configure(seed, mutants, config);
         }
     })
+}
+
+impl Addition<'_> {
+    fn install(
+        self,
+        mutants: Mutants,
+        plan: &Plan,
+        testbed: &mut Testbed,
+        parts: Ensemble,
+    ) -> Ensemble {
+        let seed = plan.replay.seed;
+        let leases = || UserLeases::new(mutants, slots::election_timeout(seed));
+        let eventual = || EventualClients::new(plan, Default::default(), false).after_shards();
+        match self {
+            Addition::Kafka(topics) => topics.install(testbed, parts),
+            Addition::UserLeases => parts.with(leases()),
+            Addition::Eventual => parts.with(eventual()),
+            Addition::Feeds => kafka::Setting::of_feeds(harm_max(seed).min(Harm::Errors))
+                .install(testbed, parts.with(Feeds::new(plan, mutants))),
+            Addition::Everything(topics) => {
+                let parts = parts.with(Feeds::new(plan, mutants)).with(eventual());
+                topics.install(testbed, parts).with(leases()).with(BackupTrial::new(mutants))
+            }
+            Addition::None | Addition::MemberChecks | Addition::Tasks => parts,
+        }
+    }
 }

@@ -27,7 +27,7 @@ use quorate_kv::request::{KeyRange, Level, Revision};
 use quorate_kv::reserved::PrefixCompaction;
 use quorate_kv::store::{DELETED_AT_ONCE, Detail, Portion};
 use quorate_node::error::Error;
-use quorate_node::ranges::{RangesReply, RangesRequest};
+use quorate_node::ranges::client::ReadChanges;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{self as node, DEFAULT_GROUP, Node, PlacementConfig};
 use quorate_raft::Term;
@@ -252,7 +252,7 @@ impl RangeTrial {
     fn watch(&mut self, watcher: usize, clients: &mut Clients<'_, Node>) {
         let portion = Portion { changes: *clients.rng().pick(&[1, 5, 1000]), bytes: usize::MAX };
         let (from, upto) = (self.watched[watcher].next(), Revision::LAST);
-        let request = RangesRequest::Changes {
+        let request = ReadChanges {
             prefix_compaction: PrefixCompaction::NONE,
             from,
             upto,
@@ -361,9 +361,7 @@ impl Workload<Node> for RangeTrial {
                 self.pause(client, clients);
             }
             Some(Purpose::Watch(watcher)) => {
-                if let Ok(Ok(RangesReply::Changes(changes))) =
-                    response.into_reply::<RangesRequest>()
-                {
+                if let Ok(Ok(changes)) = response.into_reply::<ReadChanges>() {
                     let before = self.watched[watcher];
                     self.watched[watcher] = before.max(changes.upto);
                     self.judge.watched(watcher, before, changes);

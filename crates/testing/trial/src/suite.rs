@@ -30,6 +30,8 @@ pub enum Suite {
     Tasks,
     /// The same runs with change feeds: see [`feeds`](crate::feeds).
     Feeds,
+    /// The same runs with all additions together: topics, tasks, feeds, eventual keys, backups and the other duties.
+    Everything,
     /// Eventual keys, mostly beside root alone: see [`eventual`].
     Eventual,
     /// Etcd's keyspace without shards, under faults that aim at Raft: see [`campaign`].
@@ -80,6 +82,7 @@ impl Suite {
             Suite::Tasks => "quorate simulate --suite tasks",
             Suite::Feeds => "quorate simulate --suite feeds",
             Suite::Eventual => "quorate simulate --suite eventual",
+            Suite::Everything => "quorate simulate --suite everything",
             Suite::Root => "quorate simulate --suite root",
         }
     }
@@ -91,6 +94,9 @@ impl Suite {
             Suite::Eventual => eventual::describe(seed),
             Suite::Tasks => database::describe(seed) + ", tasks and events",
             Suite::Feeds => database::describe(seed).replace(", users", "") + ", change feeds",
+            Suite::Everything => {
+                Suite::Feeds.describe(seed) + ", Kafka, tasks, eventual keys and all duties"
+            }
             _ if self.is_database(seed) => database::describe(seed),
             _ => campaign::describe(seed),
         }
@@ -114,12 +120,13 @@ impl Suite {
                 Suite::Eventual => eventual::run(Mutants::NONE, plan, is_traced),
                 Suite::Tasks => database::run(Mutants::NONE, plan, is_traced, Addition::Tasks),
                 Suite::Feeds => database::run(Mutants::NONE, plan, is_traced, Addition::Feeds),
+                Suite::Everything => database::run_everything(Mutants::NONE, plan, is_traced),
                 _ => database::run(Mutants::NONE, plan, is_traced, Addition::None),
             };
             let undecided = tallies.remove(UNDECIDED).unwrap_or_default().min(1);
             // One history for each linearizable keyspace.
             let histories = match self {
-                Suite::Feeds => 1,
+                Suite::Feeds | Suite::Everything => 1,
                 _ if self.is_database(plan.replay.seed) => 2,
                 _ => 0,
             };
@@ -138,7 +145,9 @@ impl Suite {
     fn is_database(self, seed: u64) -> bool {
         match self {
             Suite::All => Rng::for_purpose(seed, PURPOSE).below(SEEDS_PER_DATABASE_RUN) == 0,
-            Suite::Database | Suite::Kafka | Suite::Tasks | Suite::Feeds => true,
+            Suite::Database | Suite::Kafka | Suite::Tasks | Suite::Feeds | Suite::Everything => {
+                true
+            }
             Suite::Eventual => eventual::is_whole(seed),
             Suite::Root => false,
         }
@@ -156,8 +165,9 @@ impl FromStr for Suite {
             "tasks" => Ok(Suite::Tasks),
             "feeds" => Ok(Suite::Feeds),
             "eventual" => Ok(Suite::Eventual),
+            "everything" => Ok(Suite::Everything),
             "root" => Ok(Suite::Root),
-            _ => Err("write all, database, kafka, tasks, feeds, eventual or root"),
+            _ => Err("write all, database, kafka, tasks, feeds, eventual, everything or root"),
         }
     }
 }

@@ -9,9 +9,10 @@ mod offsets;
 pub(crate) mod unsupported;
 
 use quorate_kafka_groups::{Command, Refusal, Reply, Request, shard_of};
-use quorate_kafka_keyspace::{Broker, Catalog, Failure};
+use quorate_kafka_keyspace::{Broker, Catalog};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
+use quorate_root::error::Certainty;
 
 use crate::access::{Operation, Resource};
 use crate::context::Context;
@@ -116,7 +117,9 @@ pub(crate) async fn send(cx: &Context, request: Request) -> Result<Reply, ErrorC
     match cx.node().ask_coordinator(request).await {
         Ok(Reply::Refused(refusal)) => Err(code_of(refusal)),
         Ok(reply) => Ok(reply),
-        Err(Failure::Unknown | Failure::ReplyLost) if deletes => Err(ErrorCode::REQUEST_TIMED_OUT),
+        Err(failure) if deletes && failure.certainty() != Certainty::DidNotHappen => {
+            Err(ErrorCode::REQUEST_TIMED_OUT)
+        }
         // As in Kafka, this is also the answer to a member whose request may have happened. It may be repeated.
         Err(_) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
     }

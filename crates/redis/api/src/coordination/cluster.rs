@@ -10,7 +10,7 @@ use quorate_redis::command::UnixMillis;
 use quorate_redis::script::{Call, Cancellation};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::{
-    Cluster, Executed, Failure, Permit, Resource, ScriptSite, Transport, execute_unless,
+    Cluster, Executed, Permit, Resource, ScriptSite, Transport, execute_unless,
 };
 use tokio::sync::Semaphore;
 
@@ -63,12 +63,8 @@ impl Coordinator {
         site: ScriptSite,
         cancellations: Vec<Cancellation>,
     ) -> Result<Reply, Unavailable> {
-        let Executed { reply, completion } = execute_unless(&**self, request, site, cancellations)
-            .await
-            .map_err(|failure| match failure {
-                Failure::NotDone(why) => Unavailable::NotDone(why),
-                Failure::Unknown(why) => Unavailable::Unknown(why),
-            })?;
+        let Executed { reply, completion } =
+            execute_unless(&**self, request, site, cancellations).await?;
         if let Some(completion) = completion {
             let this = self.clone();
             tokio::spawn(spans::within(

@@ -14,7 +14,7 @@ use quorate_kv::request::{
 use quorate_node::directory::Directory;
 use quorate_node::error::Error;
 use quorate_node::levels::KAFKA_TRANSACTIONS;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::{BeginRanges, ReadChanges, ReadPage, ReadWritten, SplitRange};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis::command::{Expiry, Set, SetCondition};
@@ -257,14 +257,14 @@ impl Feeds {
             0..4 => return self.begin(machine, Job::Compact, compact),
             _ if self.sharded_at.is_none_or(|at| now < at) => return,
             _ if self.directory.ranges().is_empty() => {
-                RangesRequest::Begin { shards: 1, replicas: TOPIC_REPLICAS }
+                BeginRanges { shards: 1, replicas: TOPIC_REPLICAS }.into()
             }
             4 if self.directory.ranges().len() < 3 => {
-                RangesRequest::Split { group: None, at: Some(key.into()) }
+                SplitRange { group: None, at: Some(key.into()) }.into()
             }
             _ => return,
         };
-        ask(machine, request.into(), clients);
+        ask(machine, request, clients);
     }
 
     /// Starts a task of the operator, unless the machine has that task in flight.
@@ -425,7 +425,9 @@ fn supervisors(mutants: Mutants, placement: Arc<Mutex<TaskPlacement>>) -> Duties
     duties.requests_per_failure = |body| {
         let is_to_a_shard = body.call::<AskPartitions>().is_some()
             || body.call::<SlotCommand>().is_some()
-            || body.call::<RangesRequest>().is_some();
+            || body.call::<ReadChanges>().is_some()
+            || body.call::<ReadWritten>().is_some()
+            || body.call::<ReadPage>().is_some();
         is_to_a_shard.then_some(REQUESTS_PER_FAILURE)
     };
     duties

@@ -9,7 +9,7 @@ use quorate_kv::request::Command;
 use quorate_multiraft::health::NodeReport;
 use quorate_multiraft::recovery;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::{BeginRanges, SplitRange};
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
@@ -50,7 +50,7 @@ struct Scenario {
 impl Scenario {
     fn act(&mut self, clients: &mut Clients<'_, Node>) -> Option<RequestBody> {
         if self.ticks == 30 {
-            return Some(RangesRequest::Begin { shards: 1, replicas: 1 }.into());
+            return Some(BeginRanges { shards: 1, replicas: 1 }.into());
         }
         let directory = members::directory(&clients.cluster());
         let shard = directory.ranges().first()?;
@@ -60,7 +60,7 @@ impl Scenario {
             55 => Some(RequestBody::Command(Command::Put(put("key".into(), "value".into())))),
             60 => {
                 self.engines[&owner].slow_down(50);
-                Some(RangesRequest::Split { group: None, at: Some("b".into()) }.into())
+                Some(SplitRange { group: None, at: Some("b".into()) }.into())
             }
             70 if self.restarts => {
                 clients.inflict(Fault::Crash { node: owner, down: TICK, mid_write: false });

@@ -15,7 +15,7 @@ use quorate_kv::request::{
 };
 use quorate_node::error::Error;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::BeginRanges;
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
@@ -193,7 +193,7 @@ impl Contest {
         let beginning = match self.ticks {
             SHARDS_AT => {
                 let replicas = if self.case == Case::SlowConditions { 1 } else { 3 };
-                let begin = RangesRequest::Begin { shards: 4, replicas };
+                let begin = BeginRanges { shards: 4, replicas };
                 ask(clients, NodeId(1), begin.into());
                 0..0
             }

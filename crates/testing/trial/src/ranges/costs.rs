@@ -9,7 +9,7 @@ use quorate_kv::request::{
     Command, Compare, CompareTarget, KeyRange, Operation, Query, RangeRequest, Relation, TxnRequest,
 };
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::BeginRanges;
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Workload};
@@ -195,7 +195,7 @@ impl Workload<Node> for Meter {
             }),
             (2, 0) => {}
             (2, shards) => {
-                ask(clients, NodeId(1), RangesRequest::Begin { shards, replicas: 3 }.into());
+                ask(clients, NodeId(1), BeginRanges { shards, replicas: 3 }.into());
             }
             (_, shards) => {
                 assert_eq!(members::directory(&clients.cluster()).ranges().len(), shards as usize);

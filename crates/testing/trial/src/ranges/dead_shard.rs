@@ -11,7 +11,7 @@ use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_kv::request::{Command, KeyRange, LeaseGrantRequest, LeaseId, Response, Revision};
 use quorate_kv::store::Store;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::BeginRanges;
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
@@ -103,7 +103,7 @@ impl Scenario {
         }
         match self.ticks {
             30 => {
-                let begin = RangesRequest::Begin { shards: 4, replicas: 1 };
+                let begin = BeginRanges { shards: 4, replicas: 1 };
                 ask(clients, node, begin.into());
             }
             80 => {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
 use quorate_kv::request::{Command, Response};
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::BeginRanges;
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
@@ -106,7 +106,7 @@ impl Script {
             0 => after(3).map(|()| {
                 RequestBody::Command(Command::Put(requests::put("k".into(), "v".into())))
             })?,
-            1 => after(1).map(|()| RangesRequest::Begin { shards: 1, replicas }.into())?,
+            1 => after(1).map(|()| BeginRanges { shards: 1, replicas }.into())?,
             2 => {
                 after(3)?;
                 let Roles { shard, from, to, .. } = *self.cast.insert(cast(clients)?);

@@ -10,7 +10,7 @@ use quorate_engine::MemoryDisk;
 use quorate_kv::request::Command;
 use quorate_node::Node;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::{BeginRanges, SplitRange};
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
 
@@ -104,10 +104,10 @@ impl Workload<Node> for Scenario {
         }
         clients.wake_after(TICK, 0);
         let request = match self.ticks {
-            30 => RangesRequest::Begin { shards: 1, replicas: 1 }.into(),
+            30 => BeginRanges { shards: 1, replicas: 1 }.into(),
             60 => RequestBody::Command(Command::Put(put("key".into(), "value".into()))),
             // The ledger has forgotten the put, so root's log is idle.
-            120 => RangesRequest::Split { group: None, at: Some("b".into()) }.into(),
+            120 => SplitRange { group: None, at: Some("b".into()) }.into(),
             _ => return,
         };
         ask(clients, NodeId(1), request);

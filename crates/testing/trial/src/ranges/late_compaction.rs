@@ -12,7 +12,7 @@ use quorate_kv::request::{
 use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::BeginRanges;
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Plan, Report, Workload};
 
@@ -55,7 +55,7 @@ impl Workload<Node> for Scenario {
             ..RangeRequest::of(KeyRange::only(&write.key))
         };
         let body = match token {
-            BEGIN => RangesRequest::Begin { shards: 1, replicas: 3 }.into(),
+            BEGIN => BeginRanges { shards: 1, replicas: 3 }.into(),
             PUT => RequestBody::Command(Command::Put(write)),
             COMPACT => RequestBody::Command(Command::Compact(CompactRequest {
                 revision: Revision(5),
@@ -78,7 +78,7 @@ impl Workload<Node> for Scenario {
         response: NodeResponse,
         _: &mut Clients<'_, Node>,
     ) {
-        let reply = response.reply::<RangesRequest>().cloned();
+        let reply = response.reply::<BeginRanges>().cloned();
         if let (NodeResponse::Done { outcome: Err(error), .. }, _) | (_, Some(Err(error))) =
             (response, reply)
         {

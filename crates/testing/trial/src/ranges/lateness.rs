@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::{NodeId, RequestId};
 use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId};
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::BeginRanges;
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Workload};
@@ -85,7 +85,7 @@ impl Workload<Node> for Scenario {
         }
         let (node, ticks) = (clients.any_machine(), self.ticks);
         if ticks == 30 && self.setting.has_shards {
-            ask(clients, node, RangesRequest::Begin { shards: 2, replicas: 3 }.into());
+            ask(clients, node, BeginRanges { shards: 2, replicas: 3 }.into());
         }
         if let Some(node) =
             leader(&clients.cluster()).filter(|_| ticks == 95 && self.setting.crashes)

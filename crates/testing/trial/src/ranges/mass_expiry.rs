@@ -7,7 +7,7 @@ use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId, Level};
 use quorate_node::Node;
 use quorate_node::error::Error;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::{BeginRanges, GetLastCommits};
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
 
@@ -52,13 +52,13 @@ impl Workload<Node> for Scenario {
         for node in clients.machines() {
             ask(clients, node, RequestBody::Tick);
             if self.ticks > 110 {
-                ask(clients, node, RangesRequest::LastCommits.into());
+                ask(clients, node, GetLastCommits.into());
             }
         }
         let Some(node) = clients.cluster().live().next().map(|(node, _)| node) else { return };
         match self.ticks {
             30 => {
-                let begin = RangesRequest::Begin { shards: 1, replicas: 1 };
+                let begin = BeginRanges { shards: 1, replicas: 1 };
                 ask(clients, node, begin.into());
             }
             60 => {
@@ -80,7 +80,7 @@ impl Workload<Node> for Scenario {
 
     fn reply(&mut self, _: NodeId, _: RequestId, it: NodeResponse, _: &mut Clients<'_, Node>) {
         self.was_refused |=
-            matches!(it.reply::<RangesRequest>(), Some(Err(Error::TooManyRequests)))
+            matches!(it.reply::<GetLastCommits>(), Some(Err(Error::TooManyRequests)))
                 || matches!(it, NodeResponse::Done { outcome: Err(Error::TooManyRequests), .. });
     }
 

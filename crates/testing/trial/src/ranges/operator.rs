@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_core::{GroupId, NodeId};
 use quorate_node::directory::{Directory, PlacementChange, ShardEntry};
 use quorate_node::ranges::KeyMap;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::{BeginRanges, SplitRange};
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Clients, Cluster, Fault};
@@ -133,7 +133,7 @@ impl Operator {
         }
         let (node, (shards, replicas)) = (clients.any_machine(), self.first);
         if directory.ranges().is_empty() {
-            ask(clients, node, RangesRequest::Begin { shards, replicas }.into());
+            ask(clients, node, BeginRanges { shards, replicas }.into());
         } else if self.changes_left > 0 && !clients.is_healed() && clients.rng().below(10) == 0 {
             self.changes_left -= 1;
             let change = draw_change(&directory, clients);
@@ -170,7 +170,7 @@ fn draw_change(directory: &Directory, clients: &mut Clients<'_, Node>) -> Reques
     let shard = clients.rng().pick(directory.ranges());
     let (with, without): (Vec<NodeId>, Vec<NodeId>) =
         clients.machines().into_iter().partition(|node| shard.nodes().any(|other| other == *node));
-    let split = |group, at| RangesRequest::Split { group, at }.into();
+    let split = |group, at| SplitRange { group, at }.into();
     match clients.rng().below(12) {
         0..5 if !without.is_empty() => {
             let (from, to) = (*clients.rng().pick(&with), *clients.rng().pick(&without));

@@ -9,7 +9,7 @@ use quorate_kv::request::{
 };
 use quorate_node::Node;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::{BeginRanges, SplitRange};
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_sim::{Bounds, Clients, Cluster, Plan, Workload};
 
@@ -60,8 +60,8 @@ impl Workload<Node> for Writer {
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
         let request = match token {
-            BEGIN => RangesRequest::Begin { shards: 1, replicas: 3 },
-            SPLIT => RangesRequest::Split { group: None, at: Some("b".into()) },
+            BEGIN => BeginRanges { shards: 1, replicas: 3 },
+            SPLIT => SplitRange { group: None, at: Some("b".into()) },
             TICK => {
                 for node in clients.machines() {
                     ask(clients, node, RequestBody::Tick);

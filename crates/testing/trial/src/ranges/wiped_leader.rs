@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_node::Node;
 use quorate_node::levels::LEVEL;
-use quorate_node::ranges::RangesRequest;
+use quorate_node::ranges::client::BeginRanges;
 use quorate_node::service::NodeResponse;
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Ppm, Report, Ruin, Workload};
 
@@ -43,7 +43,7 @@ impl Workload<Node> for Scenario {
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
         if token == BEGIN {
-            ask(clients, NodeId(1), RangesRequest::Begin { shards: 6, replicas: 3 }.into());
+            ask(clients, NodeId(1), BeginRanges { shards: 6, replicas: 3 }.into());
         } else {
             let (after, down) = (Duration::ZERO, Duration::ZERO);
             clients.inflict(Fault::Ruin { node: self.wiped, ruin: Ruin::Wiped, after, down });

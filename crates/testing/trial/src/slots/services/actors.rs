@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_redis::blocking::{Block, Poll, Status, WaiterId};
 use quorate_redis::{Command, Reply, SlotRange};
-use quorate_redis_transaction::{Cluster, Failure, Transport};
+use quorate_redis_transaction::{Cluster, Transport, Unavailable};
 use quorate_sim::Rng;
 
 use super::commands;
@@ -183,8 +183,8 @@ impl Actor {
         let operation = Operation { input, began, ended, outcome: Outcome::Unknown };
         list(&mut self.history.borrow_mut()).push(operation);
         let (outcome, completion) = match self.client.route(command).await {
-            Err(Failure::Unknown(_)) => return None,
-            Err(Failure::NotDone(_)) => (Outcome::Refused, None),
+            Err(Unavailable::Unknown(_)) => return None,
+            Err(Unavailable::NotDone(_)) => (Outcome::Refused, None),
             Ok(executed) => {
                 let Some(answer) = parse(&executed.reply) else {
                     let violation = format!("{command:?} was answered {:?}", executed.reply);

@@ -9,7 +9,7 @@ use quorate_multiraft::tasks::Mailbox;
 use quorate_node::error::Error;
 use quorate_redis::cross_shard::{CrossShard, Step};
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, script};
-use quorate_redis_transaction::{Cluster, Executed, Failure, ScriptSite, Transport, execute};
+use quorate_redis_transaction::{Cluster, Executed, ScriptSite, Transport, Unavailable, execute};
 use quorate_sim::Rng;
 
 use super::model::{Action, balance};
@@ -26,7 +26,7 @@ pub(super) enum Call {
     Crash(Slot),
     /// The client of this number sends its request, and has its outcome.
     Invoke(u64, Request),
-    Return(u64, Result<Reply, Failure>),
+    Return(u64, Result<Reply, Unavailable>),
 }
 
 pub(super) type Answer = Result<Reply, Error>;
@@ -125,7 +125,7 @@ impl Client {
         }
     }
 
-    async fn request(&self, number: u64, mut request: Request) -> Result<Executed, Failure> {
+    async fn request(&self, number: u64, mut request: Request) -> Result<Executed, Unavailable> {
         let mut versions = Vec::new();
         for action in request.actions.iter_mut().filter(|_| request.form == Form::Watched) {
             let Action::Add(key, by) = *action else { continue };
@@ -133,7 +133,9 @@ impl Client {
                 .map(|command| command.in_database(database(key)));
             let replies = (self.route(&watch).await?.reply, self.route(&get).await?.reply);
             let (Reply::Value(version), Some(old)) = (&replies.0, numbers(&replies.1)) else {
-                return Err(Failure::NotDone(format!("WATCH and GET have answered {replies:?}")));
+                return Err(Unavailable::NotDone(format!(
+                    "WATCH and GET have answered {replies:?}"
+                )));
             };
             versions.push((name(key), Some(version.clone())));
             *action = Action::Replace { key, old: balance(&old), new: balance(&old) + by };
@@ -146,7 +148,7 @@ impl Client {
         }
     }
 
-    pub(in crate::slots) async fn route(&self, command: &Command) -> Result<Executed, Failure> {
+    pub(in crate::slots) async fn route(&self, command: &Command) -> Result<Executed, Unavailable> {
         let slot = command.slot().expect("each request has a key");
         let site = loop {
             let shard = self.shards().into_iter().find(|shard| shard.contains(slot));
@@ -162,8 +164,10 @@ impl Client {
                 Ok(Reply::Refused(Refusal::Slow)) => break ScriptSite::Leader,
                 Ok(Reply::Refused(Refusal::Locked) | Reply::Moved(_)) => self.sleep(PAUSE).await,
                 Ok(reply) => return Ok(Executed { reply, completion: None }),
-                Err(error @ Error::TimedOut) => return Err(Failure::Unknown(error.to_string())),
-                Err(error) => return Err(Failure::NotDone(error.to_string())),
+                Err(error @ Error::TimedOut) => {
+                    return Err(Unavailable::Unknown(error.to_string()));
+                }
+                Err(error) => return Err(Unavailable::NotDone(error.to_string())),
             }
         };
         execute(self, command, site).await

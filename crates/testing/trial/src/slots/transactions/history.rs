@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_check::{ClientId, History, OpId, Verdict, check_within};
 use quorate_redis::{Refusal, Reply};
-use quorate_redis_transaction::Failure;
+use quorate_redis_transaction::Unavailable;
 
 use super::model::{ACCOUNTS, Action, KEYS, LISTS, OneServer, Output};
 use super::requests::{Form, Request};
@@ -35,14 +35,14 @@ impl Recorder {
     pub(super) fn end(
         &mut self,
         client: u64,
-        outcome: Result<Reply, Failure>,
+        outcome: Result<Reply, Unavailable>,
         now_ns: u64,
     ) -> Result<(), String> {
         let Some((operation, request)) = self.open.remove(&client) else { return Ok(()) };
         match outcome {
-            Err(Failure::Unknown(_)) => self.unknown.push(operation),
+            Err(Unavailable::Unknown(_)) => self.unknown.push(operation),
             // Below feature level 9, no transaction takes a script over.
-            Err(Failure::NotDone(_)) | Ok(Reply::Refused(Refusal::ScriptAborted)) => {
+            Err(Unavailable::NotDone(_)) | Ok(Reply::Refused(Refusal::ScriptAborted)) => {
                 self.history.refused(operation)
             }
             Ok(Reply::Missing) if request.form == Form::Watched => {

@@ -14,7 +14,7 @@ use quorate_redis::cross_shard::Orphan;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_duties::SlotCommand;
 use quorate_redis_duties::orphans::GetOrphans;
-use quorate_redis_transaction::{Failure, recover};
+use quorate_redis_transaction::{Unavailable, recover};
 use quorate_sim::{Clients, Cluster, Fault, Workload};
 
 use super::Profile;
@@ -160,7 +160,7 @@ impl Transactions {
     fn end_request(
         &mut self,
         client: u64,
-        outcome: Result<Reply, Failure>,
+        outcome: Result<Reply, Unavailable>,
         clients: &mut Clients<'_, Node>,
     ) {
         if self.profile.has_hot_key && matches!(outcome, Err(_) | Ok(Reply::Refused(_))) {
@@ -332,7 +332,11 @@ impl Workload<Node> for Transactions {
     fn crashed(&mut self, node: NodeId, _: &BTreeSet<RequestId>, clients: &mut Clients<'_, Node>) {
         self.timers.retain(|_, timer| !matches!(timer, Timer::Sleep(host, _) if *host == node));
         for client in self.hosts.remove(&node).unwrap_or_default().clients.into_keys() {
-            self.end_request(client, Err(Failure::Unknown("its node has crashed".into())), clients);
+            self.end_request(
+                client,
+                Err(Unavailable::Unknown("its node has crashed".into())),
+                clients,
+            );
         }
     }
 

@@ -57,13 +57,6 @@ fn the_whole_database_with_feeds_breaks_no_rule() {
 }
 
 #[test]
-fn feeds_run_beside_topics_groups_and_transactions() {
-    let outcome = ALL_WITH_FEEDS.run(Mutants::NONE, 1);
-    assert_eq!(outcome.result.err().map(|it| it.what), None);
-    assert!(outcome.workload["Kafka transactions committed"] > 0);
-}
-
-#[test]
 fn the_start_of_a_feed_does_not_starve_among_blocked_clients_and_transactions() {
     let result = ALL_WITH_FEEDS.run(Mutants::NONE, 1_306_845_389_134).result;
     assert_eq!(result.err().map(|it| it.what), None);

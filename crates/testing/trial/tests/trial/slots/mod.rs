@@ -19,6 +19,7 @@
 mod backups;
 mod contention;
 mod eventual;
+mod everything;
 mod feeds;
 mod kafka;
 mod services;

@@ -1,0 +1,28 @@
+//! All keyspaces and all duties in one run.
+
+use quorate_core::Mutants;
+use quorate_trial::database;
+
+use super::Trial;
+
+const EVERYTHING: Trial = Trial {
+    prefix: "EVERYTHING",
+    arguments: "--test trial everything::all_keyspaces",
+    seeds: 24,
+    bounds: database::bounds,
+    judge: database::judge_everything,
+};
+
+#[test]
+fn all_keyspaces_and_duties_keep_their_rules_together() {
+    EVERYTHING.stand();
+}
+
+#[test]
+fn a_run_with_duties_is_a_function_of_its_seed() {
+    let [first, second] = [1, 1].map(|seed| EVERYTHING.run(Mutants::NONE, seed).workload);
+    assert_eq!(first, second);
+    for name in ["Kafka transactions committed", "backups with transactions restored"] {
+        assert!(first[name] > 0, "{name}: {first:?}");
+    }
+}
