@@ -245,7 +245,7 @@ mod tests {
         ) -> Result<Bytes, Interruption> {
             let network = &mut *self.0.lock().unwrap();
             if !network.delayed.is_empty() && network.below(3) == 0 {
-                let (event_loop, group) = network.below(network.delayed.len());
+                let place = network.below(network.delayed.len());
                 let (partition, late) = network.delayed.swap_remove(place);
                 network.apply(partition, &late).ok();
             }

@@ -163,9 +163,7 @@ fn partitions(request: &log::Request) -> String {
                 Err(_) => format!("{group} append of {} bytes", batch.len()),
             }
         }
-        _ => {
-            format!("{request:?}")
-        }
+        _ => format!("{request:?}"),
     }
 }
 

@@ -202,9 +202,10 @@ impl KafkaClient {
         &self,
         change: impl Fn(&ClusterView) -> Result<(Option<Directory>, T), TopicError>,
     ) -> Result<T, TopicError> {
-        let result = self.change_directory(change).await?;
+        let result = self.change_directory(change).await;
+        // After a refusal too: a client that is told that a topic exists must find that topic here.
         self.catalog(false).await?;
-        Ok(result)
+        result
     }
 }
 

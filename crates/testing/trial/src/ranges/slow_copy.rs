@@ -60,8 +60,8 @@ impl Workload<Node> for Writer {
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
         let request = match token {
-            BEGIN => BeginRanges { shards: 1, replicas: 3 },
-            SPLIT => SplitRange { group: None, at: Some("b".into()) },
+            BEGIN => BeginRanges { shards: 1, replicas: 3 }.into(),
+            SPLIT => SplitRange { group: None, at: Some("b".into()) }.into(),
             TICK => {
                 for node in clients.machines() {
                     ask(clients, node, RequestBody::Tick);
@@ -83,7 +83,7 @@ impl Workload<Node> for Writer {
                 return;
             }
         };
-        ask(clients, NodeId(1), request.into());
+        ask(clients, NodeId(1), request);
     }
 
     fn reply(
