@@ -244,3 +244,35 @@ impl Process for TokioProcess {
         self.runtime.reads_timed_out.fetch_add(u64::from(*error == Error::TimedOut), Relaxed);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_ticket_is_confirmed_for_as_long_as_it_is_open() {
+        let node = NodeClient::new(
+            Handle::channel().0,
+            GroupId(0),
+            StoreReaders::default(),
+            Arc::default(),
+        );
+        let mut services = quorate_duties::peers::PeerServices::default();
+        quorate_duties::tickets::serve(&node, &mut services);
+        let ask = |number: u64| {
+            let mut question = b"\x08\x05\x31".to_vec();
+            question.extend(number.to_le_bytes());
+            services.answer(5, question.into()).unwrap()
+        };
+        let (open, closed) =
+            (Bytes::from_static(b"\x30\x01\x08\x05"), Bytes::from_static(b"\x30\0\x08\x05"));
+        let (first, second) = (node.open_ticket(), node.open_ticket());
+        let number = first.number;
+        assert_eq!(ask(number).await, open);
+        // An answer without the field would pass for that of an earlier version, which admits changes without tickets.
+        assert_eq!(ask(0).await, closed);
+        drop(first);
+        assert_eq!(ask(number).await, closed);
+        assert_eq!(ask(second.number).await, open);
+    }
+}

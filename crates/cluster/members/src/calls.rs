@@ -220,7 +220,9 @@ mod tests {
 
     use futures_util::FutureExt;
     use quorate_duties::peers::PeerServices;
+    use quorate_kv::error::Error as StoreError;
     use quorate_root::error::Error;
+    use quorate_root::members::{DATA_NODE_TOO_EARLY, TOO_MANY_DATA_NODES};
 
     use super::*;
 
@@ -262,5 +264,82 @@ mod tests {
         assert_eq!(ask(&[0x08, 5, 0x12, 0]), Some(Err(PeerError::Refused(Error::NotLeader))));
         assert_eq!(ask(&[0x08, 6, 0x12, 0]), None);
         assert_eq!(ask(&[0x12, 0]), None);
+    }
+
+    #[test]
+    fn changes_and_clocks_keep_their_bytes() {
+        let (node, urls) = (NodeId(7), || vec!["u".to_owned()]);
+        let check = |change: MemberChange, bytes: &[u8]| {
+            assert_eq!(WireChange::from(&change).encode_to_vec(), bytes);
+        };
+        check(
+            MemberChange::Add { node, peer_urls: urls(), is_learner: true },
+            b"\x08\x01\x10\x07\x1a\x01u\x28\x01",
+        );
+        check(MemberChange::Update { node, peer_urls: urls() }, b"\x08\x03\x10\x07\x1a\x01u");
+        check(MemberChange::Promote { node }, b"\x08\x04\x10\x07");
+        check(
+            MemberChange::Introduce {
+                node,
+                name: "n".into(),
+                client_urls: urls(),
+                zone: "z".into(),
+            },
+            b"\x08\x05\x10\x07\x1a\x01u\x22\x01n\x4a\x01z",
+        );
+        check(
+            MemberChange::SetAlarm { node, alarm: Alarm::Corrupt, is_raised: true },
+            b"\x08\x06\x10\x07\x28\x01\x30\x02",
+        );
+        check(
+            MemberChange::Announce { node, level: Level(2), run: 3 },
+            b"\x08\x07\x10\x07\x38\x02\x40\x03",
+        );
+        check(MemberChange::AddDataNode { node, peer_urls: urls() }, b"\x08\x08\x10\x07\x1a\x01u");
+        let change = WireChange::from(&MemberChange::Remove { node });
+        let call = ForwardChange { change, from: 2, ticket: 9 };
+        assert_eq!(call.encode_to_vec(), b"\x12\x04\x08\x02\x10\x07\x20\x02\x29\x09\0\0\0\0\0\0\0");
+        assert_eq!(ReadClock::CALL.encode_to_vec(), b"\x38\x01");
+        let reply = ClockReply { clock: Some(RunTime { run: 1, ms: 2 }) };
+        assert_eq!(reply.encode_to_vec(), b"\x3a\x0b\x09\x01\0\0\0\0\0\0\0\x10\x02");
+    }
+
+    #[test]
+    fn every_error_that_travels_keeps_its_number() {
+        let errors = [
+            Error::NotLeader,
+            Error::NoLeader,
+            Error::TooManyRequests,
+            Error::MemberNotFound,
+            Error::MemberExists,
+            Error::PeerUrlExists,
+            Error::MemberBadUrls,
+            Error::MemberNotEnoughStarted,
+            Error::MemberNotLearner,
+            Error::LearnerNotReady,
+            Error::TooManyLearners,
+            Error::ChangeUnderWay,
+            Error::TimedOut,
+            Error::Store(StoreError::FutureRevision),
+            Error::Store(StoreError::Compacted),
+            Error::Store(StoreError::PermissionDenied),
+            Error::MemberHasReplicas,
+            DATA_NODE_TOO_EARLY,
+            TOO_MANY_DATA_NODES,
+        ];
+        let answer_with = |error: Error| {
+            let mut services = PeerServices::default();
+            services.add(move |_: ListMembers| ready(Err(error.clone())));
+            services.answer(5, Bytes::new()).unwrap().now_or_never().unwrap().to_vec()
+        };
+        let head = |number: u8| [0x08, 5, 0x10, number];
+        for (number, error) in (1..).zip(errors) {
+            assert_eq!(answer_with(error.clone()), head(number));
+            assert_eq!(check_head(Some(5), &head(number)), Err(PeerError::Refused(error)));
+        }
+        // After an unknown error the call may have happened, as after a timeout.
+        assert_eq!(answer_with(Error::Stopped), head(13));
+        assert_eq!(check_head(Some(5), &head(99)), Err(PeerError::Refused(Error::TimedOut)));
+        assert_eq!(check_head(Some(6), &head(1)), Err(PeerError::OtherCluster(5)));
     }
 }

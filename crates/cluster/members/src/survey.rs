@@ -301,3 +301,26 @@ fn log_change(before: &Health, now: &Health) {
         info!("all shards are available again");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use prost::Message;
+
+    use super::*;
+    use crate::calls::{ClockReply, ReadClock};
+
+    #[test]
+    fn the_calls_of_a_survey_keep_their_bytes_and_outrank_the_clock() {
+        assert_eq!(ReportReplicas { clock: true, mark: true }.encode_to_vec(), b"\x38\x01\x48\x01");
+        assert_eq!(FetchSurvey { clock: true, mark: true }.encode_to_vec(), b"\x38\x01\x50\x01");
+        let mut services = PeerServices::default();
+        services.add(|_: ReadClock| ok(ClockReply::default()));
+        services.add(|_: FetchSurvey| ok(SurveyReply { survey: Some(WireSurvey::default()) }));
+        let ask = |question: &'static [u8]| {
+            services.answer(5, question.into()).unwrap().now_or_never().unwrap().to_vec()
+        };
+        assert_eq!(ask(b"\x08\x05\x38\x01"), b"\x08\x05");
+        assert_eq!(ask(b"\x08\x05\x38\x01\x50\x01"), b"\x52\0\x08\x05");
+    }
+}

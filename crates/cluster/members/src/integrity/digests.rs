@@ -229,6 +229,9 @@ fn poll(node: &LocalNode, at: DigestPoint) -> DigestOutcome {
         return PENDING;
     } else if let Some((outcome, _)) = wanted.remove(&at) {
         return outcome;
+    } else if is_root(at) {
+        // Root has one place of its own, so root and the shards cannot crowd each other out.
+        wanted.retain(|other, _| !is_root(*other));
     } else if wanted.len() >= WANTED_MAX {
         return Err(Error::TooManyRequests);
     }
@@ -284,4 +287,24 @@ async fn compute_shard(node: &LocalNode, group: GroupId, index: Index) -> Digest
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Nothing panics under these locks.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_question_for_a_digest_keeps_its_bytes_and_must_name_the_cluster() {
+        assert_eq!(DigestRoot { upto: 0 }.encode_to_vec(), b"\x18\0");
+        assert_eq!(
+            DigestShard { group: 0, index: Some(9) }.encode_to_vec(),
+            b"\xa0\x01\0\xa8\x01\x09"
+        );
+        let mut services = PeerServices::default();
+        services.add(|_: DigestRoot| ok(RootDigestReply::default()));
+        let is_answered = |question: &'static [u8]| services.answer(5, question.into()).is_some();
+        assert!(is_answered(b"\x08\x05\x18\x09"));
+        assert!(!is_answered(b"\x08\x06\x18\x09"));
+        assert!(!is_answered(b"\x18\x09"));
+    }
 }

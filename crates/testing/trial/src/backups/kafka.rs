@@ -48,7 +48,11 @@ pub(super) struct PartitionContents {
 /// Runs one transaction with a new id, and leaves it to its coordinator at the first failure.
 pub(super) async fn transact(node: LocalNode, ledger: SharedLedger) -> Option<()> {
     let client = KafkaClient::new(&node);
-    let catalog = client.catalog(false).await.ok().filter(|it| it.has_transactions())?;
+    let catalog = client
+        .catalog(false)
+        .await
+        .ok()
+        .filter(|it| it.has_transactions() && !it.coordinators.is_empty())?;
     let Some(topic) = catalog.topic(TOPIC) else {
         let settings = [("retention.ms".into(), "-1".into())].into();
         let topic = NewTopic { name: TOPIC.into(), partitions: PARTITIONS, replicas: 3, settings };
