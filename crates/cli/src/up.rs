@@ -48,9 +48,7 @@ const RESTART_AFTER: Duration = Duration::from_secs(1);
 
 /// Run a cluster on this machine, one process a node; Ctrl-C stops it
 #[derive(Debug, Args)]
-#[command(
-    after_help = apis::AFTER_HELP
-)]
+#[command(after_help = apis::AFTER_HELP)]
 pub(crate) struct UpArgs {
     /// How many nodes [default: 5, or as many as DIR has]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]

@@ -73,7 +73,17 @@ fn a_build_with_the_lab_reuses_the_libraries_of_a_build_without_it() {
 #[test]
 fn multiraft_depends_on_no_store_and_the_keyspaces_not_on_each_other() {
     let found = Vec::from_iter(folders("--package quorate-multiraft --all-features"));
-    assert_eq!(found, ["base/engine", "base/placement", "base/raft", "cluster/multiraft", "core"]);
+    assert_eq!(
+        found,
+        [
+            "base/engine",
+            "base/placement",
+            "base/raft",
+            "cluster/catalog",
+            "cluster/multiraft",
+            "core"
+        ]
+    );
     for (own, other) in [("etcd", "redis"), ("redis", "etcd")] {
         let found = folders(&format!("--package quorate-{own}-keyspace"));
         assert!(!found.iter().any(|folder| folder.starts_with(other)), "{found:?}");
