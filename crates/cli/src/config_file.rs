@@ -325,7 +325,7 @@ mod tests {
             &[],
         )
         .unwrap();
-        let settings = args.settings();
+        let settings = args.settings;
         assert_eq!(settings.name, "n1");
         assert_eq!(settings.heartbeat_interval_ms, 70);
         assert_eq!(settings.initial_cluster, ["n1=http://127.0.0.1:1", "n2=http://127.0.0.1:2"]);
@@ -337,7 +337,7 @@ mod tests {
             for name in ["node.yaml", "node.yml", "node.toml", "node.conf"] {
                 for text in ["name: n1", "name = 'n1'"] {
                     let args = parse_as(flag, name, text, &[]).expect(text);
-                    assert_eq!(args.settings().name, "n1", "{flag} {name}: {text}");
+                    assert_eq!(args.settings.name, "n1", "{flag} {name}: {text}");
                 }
             }
         }
@@ -347,8 +347,8 @@ mod tests {
     #[test]
     fn a_flag_wins_over_the_file() {
         let args = parse("name = 'n1'\nelection-timeout = 900", &["--name", "n2"]).unwrap();
-        let settings = args.settings();
-        assert_eq!((settings.name.as_str(), settings.election_timeout_ms), ("n2", 900));
+        let settings = args.settings;
+        assert_eq!((settings.name.as_str(), settings.election_timeout_ms()), ("n2", 900));
     }
 
     #[test]
@@ -358,14 +358,14 @@ mod tests {
                     client-transport-security:\n  cert-file: a.pem\n  client-cert-auth: true\n\
                     peer-transport-security:\n  trusted-ca-file: ca.pem\n  allowed-cn: peer\n";
         let read = |flags: &[&str]| parse_as("--config-file", "etcd.yaml", text, flags).unwrap();
-        let settings = read(&[]).settings();
+        let settings = read(&[]).settings;
         assert_eq!((settings.name.as_str(), settings.snapshot_count), ("n1", 1000));
         assert_eq!(settings.initial_cluster.len(), 2);
-        assert_eq!(settings.client_tls.cert_file, Some("a.pem".into()));
-        assert!(settings.client_tls.client_cert_auth && !settings.peer_tls.client_cert_auth);
-        assert_eq!(settings.peer_tls.trusted_ca_file, Some("ca.pem".into()));
-        assert_eq!(settings.peer_tls.allowed_common_names, ["peer"]);
-        assert_eq!(read(&["--name", "n2"]).settings().name, "n2");
+        assert_eq!(settings.tls.cert_file, Some("a.pem".into()));
+        assert!(settings.tls.client_cert_auth && !settings.tls.peer_client_cert_auth);
+        assert_eq!(settings.tls.peer_trusted_ca_file, Some("ca.pem".into()));
+        assert_eq!(settings.tls.peer_cert_allowed_cn, ["peer"]);
+        assert_eq!(read(&["--name", "n2"]).settings.name, "n2");
     }
 
     #[test]
@@ -393,7 +393,7 @@ mod tests {
     fn of_a_yaml_key_that_is_there_twice_the_last_one_counts_and_it_is_told() {
         let args = parse_as("--config-file", "etcd.yaml", "name: n1\nname: n2\n", &[]);
         let args = args.expect("etcd reads it, too");
-        assert_eq!(args.settings().name, "n2");
+        assert_eq!(args.settings.name, "n2");
         assert!(args.warnings[0].contains("'name' is in the file twice"), "{:?}", args.warnings);
     }
 
@@ -411,12 +411,11 @@ mod tests {
                    listen-metrics-urls: http://127.0.0.1:2381\nlisten-peer-urls: https://127.0.0.1:2380\n\
                    log-outputs:\n- stderr\nlogger: zap\nname: node-1a2b3c\npeer-transport-security:\n  \
                    cert-file: /tls/peer.crt\nsnapshot-count: 10000\n";
-        let settings =
-            parse_as("--config-file", "config", k3s, &[]).expect("it is read").settings();
-        assert_eq!(settings.watch_progress_notify_interval, "5s");
+        let settings = parse_as("--config-file", "config", k3s, &[]).expect("it is read").settings;
+        assert_eq!(settings.keyspaces.etcd.watch_progress_notify_interval, "5s");
         assert_eq!(settings.grpc_keepalive_timeout, "40s");
         assert_eq!(settings.listen_client_http_urls, ["https://127.0.0.1:2382"]);
-        assert_eq!((settings.election_timeout_ms, settings.heartbeat_interval_ms), (5000, 500));
+        assert_eq!((settings.election_timeout_ms(), settings.heartbeat_interval_ms), (5000, 500));
 
         let sample = "\u{feff}---\nname: 'default'\ndata-dir:\nwal-dir:\ncors:\ndiscovery:\n\
                       discovery-fallback: 'proxy'\ninitial-cluster:\nenable-pprof: yes\nproxy: 'off'\n\
@@ -429,10 +428,10 @@ mod tests {
                       TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384\n]\n";
         let args = parse_as("--config-file", "etcd.conf.yml", sample, &[]).expect("it is read");
         assert!(args.warnings.iter().any(|warning| warning.contains("'colour'")));
-        let peer_tls = args.settings().peer_tls;
-        assert!(!peer_tls.auto_tls);
-        assert_eq!(peer_tls.trusted_ca_file, Some("ca.pem".into()), "it was called so once");
-        assert_eq!(args.settings().cipher_suites.len(), 2);
+        let tls = &args.settings.tls;
+        assert!(!tls.peer_auto_tls);
+        assert_eq!(tls.peer_trusted_ca_file, Some("ca.pem".into()), "it was called so once");
+        assert_eq!(tls.cipher_suites.len(), 2);
     }
 
     #[test]
@@ -459,7 +458,7 @@ mod tests {
             assert!(refused("--config-file", &nested).contains("lie in each other"));
         }
         let shared = "listen-client-urls: &here http://127.0.0.1:1\nadvertise-client-urls: *here\n";
-        let settings = parse_as("--config-file", "etcd.yaml", shared, &[]).unwrap().settings();
+        let settings = parse_as("--config-file", "etcd.yaml", shared, &[]).unwrap().settings;
         assert_eq!(settings.advertise_client_urls, ["http://127.0.0.1:1"]);
     }
 

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_core::NodeId;
-use quorate_server::{Config, Settings, TlsSettings};
+use quorate_server::{Config, Settings};
 use quorate_tls::{Allowed, Authorities, Caller, Dialer, PairFiles, Versions};
 use quorate_torture::http;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -356,7 +356,7 @@ async fn a_clients_certificate_makes_nobody_a_member() {
     let nodes = Nodes::start(dir, 3, ("https", "https"), &flags.concat());
     nodes.eventually(0, "https://", &[&["put", "greeting", "hello"][..], &GOOD].concat());
 
-    let settings = Settings {
+    let mut settings = Settings {
         name: "n0".into(),
         listen_peer_urls: vec![nodes.peers[0].clone()],
         initial_cluster: nodes
@@ -365,13 +365,10 @@ async fn a_clients_certificate_makes_nobody_a_member() {
             .enumerate()
             .map(|(at, url)| format!("n{at}={url}"))
             .collect(),
-        peer_tls: TlsSettings {
-            cert_file: Some(nodes.file("node.crt")),
-            key_file: Some(nodes.file("node.key")),
-            ..Default::default()
-        },
         ..Default::default()
     };
+    settings.tls.peer_cert_file = Some(nodes.file("node.crt"));
+    settings.tls.peer_key_file = Some(nodes.file("node.key"));
     let config = Config::from_settings(settings).expect("as the nodes have it");
     let id = |at: usize| config.members.iter().find(|m| m.name == format!("n{at}")).unwrap().id;
     let pair = PairFiles { cert: nodes.file("ada.crt"), key: nodes.file("ada.key") };

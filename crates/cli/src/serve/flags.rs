@@ -378,7 +378,7 @@ mod tests {
     }
 
     fn settings(line: &[&str], variables: &[(&str, &str)]) -> Settings {
-        serve(line, variables).expect("it is right").settings()
+        serve(line, variables).expect("it is right").settings
     }
 
     #[test]
@@ -399,10 +399,10 @@ mod tests {
         ];
         let settings = settings(&line, &[]);
         assert_eq!((settings.name.as_str(), settings.snapshot_count), ("n2", 16));
-        assert!(settings.audit && settings.client_tls.auto_tls);
-        assert_eq!(settings.quota_backend_bytes, 0);
+        assert!(settings.audit && settings.tls.auto_tls);
+        assert_eq!(settings.quota_backend_bytes, -1);
         assert_eq!(settings.initial_cluster, ["n2=http://127.0.0.1:1", "n3=http://127.0.0.1:2"]);
-        assert_eq!(settings.client_tls.cert_file, None);
+        assert_eq!(settings.tls.cert_file, None);
         assert_eq!(settings.corrupt_check_time, "5m");
     }
 
@@ -438,8 +438,8 @@ mod tests {
         let of_variables = settings(&[], &variables);
         assert_eq!(of_variables.name, "ours");
         assert_eq!(of_variables.data_dir, Some("/data".into()));
-        assert!(of_variables.client_tls.client_cert_auth);
-        assert_eq!(of_variables.watch_progress_notify_interval, "5s");
+        assert!(of_variables.tls.client_cert_auth);
+        assert_eq!(of_variables.keyspaces.etcd.watch_progress_notify_interval, "5s");
         assert_eq!(of_variables.corrupt_check_time, "2h", "a flag's own name comes first");
         assert_eq!(settings(&["--name", "flags"], &variables).name, "flags");
     }
@@ -493,7 +493,7 @@ mod tests {
             (&["--heartbeat-interval=200"], 1000),
             (&["--heartbeat-interval=200", "--election-timeout=3000"], 3000),
         ] {
-            assert_eq!(settings(line, &[]).election_timeout_ms, election_ms, "{line:?}");
+            assert_eq!(settings(line, &[]).election_timeout_ms(), election_ms, "{line:?}");
         }
     }
 

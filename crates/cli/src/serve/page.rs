@@ -28,7 +28,9 @@ fn page() -> String {
          `--initial-cluster-state` and `--initial-advertise-peer-urls` then have no effect, and may be out of date.\n\n\
          ## What has an effect\n\n| flag | default | what it does |\n|---|---|---|\n",
     );
-    for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
+    let mut shown = Vec::from_iter(command.get_arguments().filter(|arg| !arg.is_hide_set()));
+    shown.sort_by_key(|arg| arg.get_display_order());
+    for arg in shown {
         let Some(long) = arg.get_long() else { continue };
         let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
         writeln!(page, "| `--{long}` | {} | {help} |", default_of(arg)).unwrap();

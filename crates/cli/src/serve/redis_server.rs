@@ -20,7 +20,7 @@ use std::ffi::OsString;
 use std::fs::{self, File, TryLockError};
 use std::process::ExitCode;
 
-use quorate_server::standalone::Event;
+use quorate_api_redis::plugin::StandaloneEvent;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -126,7 +126,7 @@ fn serve(node: Node, force_new_cluster: bool, parent: Option<Parent>) -> Result<
         let pid_file = PidFile::new(node.options.pid_file.clone());
         let (standalone, own_pid_file) = (node.standalone(events), pid_file.clone());
         let client_asked = async move {
-            while received.recv().await == Some(Event::Serving) {
+            while received.recv().await == Some(StandaloneEvent::Serving) {
                 own_pid_file.write();
                 parent.iter().for_each(|parent| parent.tell(0, ""));
             }
@@ -137,7 +137,7 @@ fn serve(node: Node, force_new_cluster: bool, parent: Option<Parent>) -> Result<
                 () = client_asked => {}
             }
         };
-        let served = standalone.serve(node.config, shutdown).await;
+        let served = quorate_server::serve_standalone(node.config, standalone, shutdown).await;
         pid_file.remove();
         served.map_err(CliError::not_done)
     });

@@ -32,7 +32,9 @@ const KAFKA: OptionalApi = OptionalApi {
     offset_variable: Some("KAFKA_PORT_OFFSET"),
     stored: |apis| (&mut apis.kafka, &mut apis.kafka_port_offset),
     offsets: |base_port| match base_port {
-        DEFAULT_BASE_PORT => vec![Settings::default().kafka_port_offset, 6, 7, 8, 9],
+        DEFAULT_BASE_PORT => {
+            vec![Settings::default().keyspaces.kafka.kafka_port_offset, 6, 7, 8, 9]
+        }
         _ => vec![6, 7, 8, 9],
     },
     check_offset: |layout, offset| {

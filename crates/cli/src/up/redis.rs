@@ -25,7 +25,7 @@ pub(super) const API: OptionalApi = OptionalApi {
     offset_variable: Some("REDIS_PORT_OFFSET"),
     stored: |apis| (&mut apis.redis, &mut apis.redis_port_offset),
     offsets: |_| {
-        let default = Settings::default().redis_port_offset;
+        let default = Settings::default().keyspaces.redis.redis_port_offset;
         (default..2 * default).chain(2..default).step_by(2).collect()
     },
     check_offset,

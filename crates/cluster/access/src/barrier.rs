@@ -1,5 +1,6 @@
 //! Delays the answer to a change of users until no member can serve data by an older [`AuthCache`].
 
+use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
 
@@ -36,6 +37,12 @@ struct UsersRefreshed {
     /// The node that has refreshed its copy. Earlier versions name none.
     #[prost(uint64, optional, tag = "8")]
     by: Option<u64>,
+}
+
+impl fmt::Debug for UsersBarrier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("UsersBarrier").finish_non_exhaustive()
+    }
 }
 
 impl PeerCall for RefreshUsers {

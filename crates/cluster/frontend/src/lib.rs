@@ -5,6 +5,8 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | [`flags`], [`url`], [`port_tls`] | check the numbers, addresses and TLS settings in flags |
+//! | [`ports`], [`socket_file`] | bind ports and Unix sockets |
 //! | [`listener`] | accepts connections, in TLS or not, and identifies the caller |
 //! | [`head_timeout`] | closes a connection whose client is too slow with the head of a request |
 //! | [`memory_budget`] | limits the memory of requests that have not arrived whole |
@@ -21,7 +23,7 @@
 //! | [`version`] | the version of the binary |
 //! | [`request_stats`] | counts the commands, errors and latencies of a protocol |
 //! | [`spans`] | samples requests, and records their spans |
-//! | [`process_stats`] | memory, files and processor time of this process |
+//! | [`process_stats`], [`memory_size`] | memory, files and processor time of this process |
 //!
 //! What must never live here: the bytes, codes or texts of one protocol, a rule about data (`quorate-kv`, `quorate-node`), and
 //! anything that only one protocol uses.
@@ -34,16 +36,22 @@ mod blocking;
 pub mod clock;
 pub mod duration;
 pub mod event_loops;
+pub mod flags;
 pub mod head_timeout;
 pub mod listener;
 pub mod memory_budget;
+pub mod memory_size;
 pub mod node_client;
 pub mod plain_http;
+pub mod port_tls;
+pub mod ports;
 pub mod process_stats;
 pub mod request_stats;
+pub mod socket_file;
 pub mod spans;
 pub mod store_readers;
 pub mod subscription;
+pub mod url;
 pub mod watch_server;
 
 pub use quorate_duties::boxed;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-/// In bytes; none where the system does not tell it as Linux does.
-pub(crate) fn bytes() -> Option<u64> {
+/// The limit in bytes. Returns none if the system does not report it as Linux does.
+pub fn bytes() -> Option<u64> {
     bytes_by(|path| fs::read_to_string(path).ok())
 }
 

@@ -1,41 +1,44 @@
 //! The TLS settings of one port: the flags, and the options made from them. The rules are etcd's: the scheme of a URL says
 //! whether TLS is spoken there, and the file of a trusted authority is enough to demand certificates from clients.
 
+mod flags;
+
 use std::path::{Path, PathBuf};
 
 use quorate_tls::{Allowed, Authorities, CipherSuites, PairFiles, Port, Version, Versions};
 use thiserror::Error;
 
-use super::{HttpUrl, Settings};
+use crate::url::HttpUrl;
+pub use flags::TlsFlags;
 
 /// Under the data directory, where certificates are kept that the node makes itself. The names are etcd's.
 const SELF_SIGNED_DIR: &str = "fixtures";
 
-/// What a person wrote about one port, under the names of the flags, which for peers begin with `peer-`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TlsSettings {
+/// The flags of one port. The names of the flags for peers begin with `peer-`.
+#[derive(Debug)]
+struct TlsSettings {
     /// `--cert-file`
-    pub cert_file: Option<PathBuf>,
+    cert_file: Option<PathBuf>,
     /// `--key-file`
-    pub key_file: Option<PathBuf>,
+    key_file: Option<PathBuf>,
     /// `--peer-client-cert-file`: shown to those that this node dials.
-    pub dialing_cert_file: Option<PathBuf>,
+    dialing_cert_file: Option<PathBuf>,
     /// `--peer-client-key-file`
-    pub dialing_key_file: Option<PathBuf>,
+    dialing_key_file: Option<PathBuf>,
     /// `--client-cert-auth`
-    pub client_cert_auth: bool,
+    client_cert_auth: bool,
     /// `--trusted-ca-file`
-    pub trusted_ca_file: Option<PathBuf>,
+    trusted_ca_file: Option<PathBuf>,
     /// `--auto-tls`
-    pub auto_tls: bool,
+    auto_tls: bool,
     /// `--peer-cert-allowed-cn`
-    pub allowed_common_names: Vec<String>,
+    allowed_common_names: Vec<String>,
     /// `--client-cert-allowed-hostname`
-    pub allowed_hosts: Vec<String>,
+    allowed_hosts: Vec<String>,
     /// `--client-crl-file`
-    pub crl_file: Option<PathBuf>,
+    crl_file: Option<PathBuf>,
     /// `--peer-skip-client-san-verification`
-    pub skips_callers_hosts: bool,
+    skips_callers_hosts: bool,
 }
 
 /// TLS on one port.
@@ -63,7 +66,7 @@ pub struct SelfSigned {
     pub years: u32,
 }
 
-/// What cannot be meant.
+/// Why the TLS flags are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TlsFault {
     /// A port that speaks TLS with nothing to show.
@@ -128,28 +131,57 @@ pub enum TlsFault {
     Validity(u32),
 }
 
-/// One of the two ports.
-pub(super) struct Side<'a> {
-    pub(super) said: &'a TlsSettings,
+/// The client port or the peer port, with its TLS flags.
+#[derive(Debug)]
+pub struct TlsSide {
+    said: TlsSettings,
     /// What its flags begin with.
-    pub(super) prefix: &'static str,
+    prefix: &'static str,
     /// Where its certificate is kept under the data directory's `fixtures`.
-    pub(super) dir: &'static str,
+    dir: &'static str,
     /// The flags for the allowed common names, the allowed hosts, and the revoked certificates.
-    pub(super) allowed_flags: [&'static str; 3],
-    pub(super) protocols: &'static [&'static str],
-    pub(super) listens_at: Vec<HttpUrl>,
+    allowed_flags: [&'static str; 3],
+    protocols: &'static [&'static str],
+    listens_at: Vec<HttpUrl>,
 }
 
-impl Side<'_> {
+impl TlsSide {
+    /// The port for clients and metrics, which listens at these URLs.
+    pub fn clients(flags: &TlsFlags, listens_at: Vec<HttpUrl>) -> Self {
+        TlsSide {
+            said: flags.client(),
+            prefix: "",
+            dir: "client",
+            allowed_flags: [
+                "client-cert-allowed-cn",
+                "client-cert-allowed-hostname",
+                "client-crl-file",
+            ],
+            protocols: &["h2", "http/1.1"],
+            listens_at,
+        }
+    }
+
+    /// The port for peers, which listens at these URLs.
+    pub fn peers(flags: &TlsFlags, listens_at: Vec<HttpUrl>) -> Self {
+        TlsSide {
+            said: flags.peer(),
+            prefix: "peer-",
+            dir: "peer",
+            allowed_flags: ["peer-cert-allowed-cn", "peer-cert-allowed-hostname", "peer-crl-file"],
+            protocols: &[],
+            listens_at,
+        }
+    }
+
     /// TLS on this port, if it is spoken there or by those that this node dials from it.
-    pub(super) fn plan(
+    pub fn plan(
         &self,
-        settings: &Settings,
+        settings: &TlsFlags,
         data_dir: &Path,
         warnings: &mut Vec<String>,
     ) -> Result<Option<TlsConfig>, TlsFault> {
-        let (said, prefix) = (self.said, self.prefix);
+        let (said, prefix) = (&self.said, self.prefix);
         let secure = self.listens_at.iter().find(|url| url.is_tls);
         let pair = pair(
             &said.cert_file,
@@ -260,7 +292,7 @@ fn pair_of_dialer(said: &TlsSettings) -> Result<Option<PairFiles>, TlsFault> {
 }
 
 fn cipher_suites(
-    settings: &Settings,
+    settings: &TlsFlags,
     warnings: &mut Vec<String>,
 ) -> Result<CipherSuites, TlsFault> {
     let names = &settings.cipher_suites;
@@ -277,7 +309,7 @@ fn cipher_suites(
     Ok(suites)
 }
 
-fn versions(settings: &Settings) -> Result<Versions, TlsFault> {
+fn versions(settings: &TlsFlags) -> Result<Versions, TlsFault> {
     let read = |flag, text: &str, otherwise: Version| match text {
         "" => Ok(otherwise),
         text => text.parse().map_err(|fault| TlsFault::Version { flag, value: text.into(), fault }),

@@ -51,7 +51,7 @@ impl FromStr for HttpUrl {
 
 impl HttpUrl {
     /// Parses a URL whose port may be 0, which lets the system choose one.
-    pub(crate) fn with_any_port(text: &str) -> Result<Self, UrlFault> {
+    pub fn with_any_port(text: &str) -> Result<Self, UrlFault> {
         let (scheme, authority) = text.split_once("://").ok_or(UrlFault::Scheme)?;
         let is_tls = match scheme.to_ascii_lowercase().as_str() {
             "https" => true,
@@ -76,7 +76,7 @@ impl HttpUrl {
     }
 
     /// The address, where the host is one. `localhost` stands for 127.0.0.1.
-    pub(super) fn socket_addr(&self) -> Option<SocketAddr> {
+    pub fn socket_addr(&self) -> Option<SocketAddr> {
         let ip = match self.host.as_str() {
             "localhost" => IpAddr::V4(Ipv4Addr::LOCALHOST),
             host => host.parse().ok()?,
@@ -85,12 +85,12 @@ impl HttpUrl {
     }
 
     /// Whether its address is the unspecified one, `0.0.0.0` or `::`.
-    pub(crate) fn is_unspecified(&self) -> bool {
+    pub fn is_unspecified(&self) -> bool {
         self.socket_addr().is_some_and(|addr| addr.ip().is_unspecified())
     }
 
     /// Whether its host is a name, which may stand for any address.
-    pub(super) fn is_name(&self) -> bool {
+    pub fn is_name(&self) -> bool {
         self.host.parse::<IpAddr>().is_err()
     }
 }
@@ -118,4 +118,41 @@ pub enum UrlFault {
     /// An advertised address to which no client can connect.
     #[error("others cannot connect to it; write an address at which they reach this node")]
     Unspecified,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_is_read_in_every_form_that_names_the_same_place() {
+        for (written, read) in [
+            ("http://127.0.0.1:2379", "http://127.0.0.1:2379"),
+            ("http://127.0.0.1:2379/", "http://127.0.0.1:2379"),
+            ("http://Node-1.Example:80", "http://node-1.example:80"),
+            ("https://Node-1.Example:80/", "https://node-1.example:80"),
+            ("http://[0:0::1]:2379", "http://[::1]:2379"),
+            ("HTTP://127.0.0.1:2379", "http://127.0.0.1:2379"),
+        ] {
+            assert_eq!(written.parse::<HttpUrl>().unwrap().to_string(), read);
+        }
+    }
+
+    #[test]
+    fn a_url_that_is_not_one_says_which_part_is_wrong() {
+        for (written, fault) in [
+            ("unix://127.0.0.1:2379", UrlFault::Scheme),
+            ("127.0.0.1:2379", UrlFault::Scheme),
+            ("http://127.0.0.1", UrlFault::Port),
+            ("http://127.0.0.1:0", UrlFault::Port),
+            ("http://127.0.0.1:65536", UrlFault::Port),
+            ("http://127.0.0.1:2379/path", UrlFault::Port),
+            ("http://:2379", UrlFault::Host),
+            ("http://::1:2379", UrlFault::Host),
+            ("http://[n1]:2379", UrlFault::Host),
+            ("http://a b:2379", UrlFault::Host),
+        ] {
+            assert_eq!(written.parse::<HttpUrl>(), Err(fault), "{written}");
+        }
+    }
 }

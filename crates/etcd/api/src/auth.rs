@@ -395,7 +395,7 @@ impl EtcdService {
                 ))
         );
         if let Some(barrier) = barrier.filter(|_| is_in_effect) {
-            barrier.ask(()).await.map_err(|_| NodeError::Stopped)?;
+            barrier.pass().await?;
         }
         match answer? {
             (term, Response::Auth(done)) => Ok(self.header(done.revision, term)),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_access::UsersBarrier;
 use quorate_access::password::{BCRYPT_COST, Passwords};
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::grpc::GrpcMetrics;
@@ -125,9 +126,6 @@ impl EtcdConfig {
 /// Reads the clocks of other nodes. The answer is `None` if the node can't be reached, or its version has no such clock.
 pub type Clocks = Handle<NodeId, Option<ClockReading>>;
 
-/// Answers once the changes of users that are committed now are in force for the other client APIs of all nodes.
-pub type AuthBarrier = Handle<(), ()>;
-
 /// One node's face to clients of etcd: all its connections share one, and each call of a client that has said who it is
 /// has a clone that knows.
 #[derive(Clone, Debug)]
@@ -151,7 +149,7 @@ pub struct EtcdService {
     pub(crate) redis_guard: Option<RedisGuard>,
     /// The Redis user as which the guard has admitted the call to create a feed.
     pub(crate) redis_user: Option<String>,
-    pub(crate) auth_barrier: Option<AuthBarrier>,
+    pub(crate) auth_barrier: Option<UsersBarrier>,
     pub(crate) redis_passwords: Option<RedisPasswords>,
     pub(crate) reserved: Option<Reserved>,
     pub(crate) offers_scram: bool,
@@ -220,7 +218,7 @@ impl EtcdService {
     }
 
     /// The same, but a change of users that affects open connections is answered only after the barrier.
-    pub fn with_auth_barrier(self, barrier: AuthBarrier) -> Self {
+    pub fn with_auth_barrier(self, barrier: UsersBarrier) -> Self {
         EtcdService { auth_barrier: Some(barrier), ..self }
     }
 

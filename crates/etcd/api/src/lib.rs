@@ -20,6 +20,7 @@
 
 pub mod backend;
 pub mod convert;
+pub mod plugin;
 
 mod admin;
 mod audit;
@@ -56,8 +57,7 @@ mod websocket;
 pub use admin::EtcdAdmin;
 pub use error::Error;
 pub use face::{
-    AuthBarrier, Clocks, ETCD_VERSION, EtcdConfig, EtcdService, MESSAGE_OVERHEAD_BYTES,
-    REQUEST_BYTES_MAX,
+    Clocks, ETCD_VERSION, EtcdConfig, EtcdService, MESSAGE_OVERHEAD_BYTES, REQUEST_BYTES_MAX,
 };
 pub use quorate_access::password::PASSWORD_BYTES_MAX;
 pub use quorate_etcd_proto as proto;

@@ -6,6 +6,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `plugin/` | declares the flags, and starts the keyspace in a server |
 //! | `admin/` | has the commands, metrics and console view of topics and feeds |
 //! | `serve.rs`, `connection.rs`, `frames.rs` | accept clients, read their requests, and answer in order |
 //! | `browse.rs` | runs the reads of the console in a session |
@@ -39,6 +40,7 @@ mod frames;
 mod groups;
 mod metadata;
 mod offsets;
+pub mod plugin;
 mod produce;
 mod serve;
 mod service;

@@ -1,35 +1,125 @@
-//! The Kafka API of a node: its ports, its users and its audit log.
+//! Kafka's topics in a server: their flags, ports, duties and API.
+
+mod flags;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_access::password::Passwords;
-use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
+use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::audit::{self, part};
-use quorate_admin::console::DataView;
-use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
-use quorate_api_kafka::admin::KafkaView;
-use quorate_api_kafka::audit::Audited;
-use quorate_api_kafka::{Config as ApiConfig, Service, Syncing, UserTable};
-use quorate_core::NodeId;
-use quorate_frontend::listener::{ClientListener, KeepAlive};
-use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::vitals::Vitals;
+use quorate_feed::RedisCheck;
+use quorate_frontend::listener::KeepAlive;
+use quorate_frontend::ports::{BoundPort, NodeSockets, PortError, listen};
 use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
 use quorate_kafka_keyspace::{KafkaClient, verdicts};
 use quorate_kv::store::AuthTable;
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds};
+use quorate_root::levels;
 
-use crate::config::{Config, HttpUrl};
+use crate::admin::{KafkaAdmin, KafkaView, TransactionMetrics};
+use crate::audit::Audited;
+use crate::{Config, Service, Syncing, UserTable};
+pub use flags::{KafkaConfig, KafkaFlagError, KafkaFlags, KafkaKeyspaceConfig};
 
-/// How often a node that starts looks whether it is a broker.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How often a starting node checks whether it is a broker.
+const CHECK_EVERY: Duration = Duration::from_millis(20);
+
+/// The plug-in for topics, their coordinators and change feeds.
+pub struct KafkaPlugin {
+    config: KafkaKeyspaceConfig,
+    ports: Vec<BoundPort>,
+}
 
 struct NodeUserTable {
     cache: Arc<AuthCache>,
     barrier: UsersBarrier,
+}
+
+impl KafkaPlugin {
+    /// A plug-in that has no ports yet.
+    pub fn new(config: KafkaKeyspaceConfig) -> Self {
+        KafkaPlugin { config, ports: Vec::new() }
+    }
+
+    fn serve(&mut self, node: &PluginHost, parts: &mut NodeParts) {
+        let Some(api) = &self.config.api else { return };
+        let (me, timeout) = (node.client.me(), node.keep_alive_timeout);
+        let config = Config {
+            me,
+            cluster_id: format!("{:x}", node.cluster_id),
+            partitions: api.partitions,
+            creates_topics: api.creates_topics,
+            connections_max: node.connections_max,
+            vitals: node.member.vitals.clone(),
+            keep_alive: node.keep_alive_interval.map(|interval| KeepAlive { interval, timeout }),
+            audit: node.audit.then_some(log),
+        };
+        let table =
+            Arc::new(NodeUserTable { cache: node.users.clone(), barrier: node.barrier.clone() });
+        let service = Arc::new(Service::new(node.client.clone(), node.logins(), table, config));
+        for listener in self.ports.drain(..).map(|port| node.tls.listener(port)) {
+            let (client, users) = (KafkaClient::new(&node.client), node.users.clone());
+            let (service, mut stopped) = (service.clone(), node.stopped.clone());
+            parts.listeners.spawn(async move {
+                // Clients wait in the backlog until it is known whether they must log in, and Metadata can name this node.
+                let is_ready = async {
+                    users.changed(0).await;
+                    while client.cached_catalog().broker_of(me).is_none() {
+                        tokio::time::sleep(CHECK_EVERY).await;
+                    }
+                };
+                tokio::select! {
+                    () = is_ready => {}
+                    _ = stopped.changed() => return Ok(()),
+                }
+                crate::serve(listener, service, stopped).await
+            });
+        }
+        parts.needs_scram = true;
+        let metrics = &mut parts.mounts.metrics;
+        metrics.insert(0, Arc::new(TransactionMetrics(node.client.state())));
+        metrics.push(Arc::new(RequestMetrics { api: "kafka", stats: service.stats().clone() }));
+        parts.mounts.views.push(Arc::new(KafkaView(service)));
+    }
+}
+
+impl KeyspacePlugin for KafkaPlugin {
+    fn listen(&mut self, _: &mut NodeSockets) -> Result<(), PortError> {
+        for at in self.config.api.iter().flat_map(|api| &api.listen) {
+            let listener = listen("clients of the Kafka API", "kafka-listen", at.address)?;
+            self.ports.push((listener.into(), at.is_tls));
+        }
+        Ok(())
+    }
+
+    fn needs(&self) -> PluginNeeds {
+        let is_served = self.config.api.is_some();
+        PluginNeeds {
+            level: is_served.then_some(levels::REPLICA_COUNTS),
+            quota: Some(quorate_kafka_keyspace::quota(self.config.quota_bytes)),
+            has_connections: is_served,
+            keeps_users_lease: is_served,
+        }
+    }
+
+    fn start(&mut self, node: &PluginHost, parts: &mut NodeParts) {
+        verdicts::start(&node.client);
+        let broker = self.config.api.as_ref().map(|api| BrokerSettings {
+            host: api.advertised.host.clone(),
+            port: api.advertised.port,
+            event_loops: node.event_loops,
+            has_zone: node.has_zone,
+        });
+        parts.pending.push(Box::new(brokers::start(&node.client, broker)));
+        let redis = parts.redis_access();
+        let may_read: RedisCheck = Arc::new(move |table, feed| {
+            redis.keeps_reader(table, feed.redis_user.clone(), feed.creator.clone(), &feed.prefix)
+        });
+        let feeds = quorate_feed::start(&node.client, may_read);
+        parts.admins.push(Arc::new(KafkaAdmin { feeds }));
+        self.serve(node, parts);
+    }
 }
 
 impl UserTable for NodeUserTable {
@@ -46,56 +136,6 @@ impl UserTable for NodeUserTable {
     }
 }
 
-/// Serves the Kafka API at its listeners until `stopped` changes or its sender is gone. Returns its metrics and its view for the
-/// console, if it is on.
-pub(crate) fn serve(
-    listeners: Vec<ClientListener>,
-    config: &Config,
-    connections_max: usize,
-    (client, me, cluster, vitals): (NodeClient, NodeId, u64, Vitals),
-    (auth, barrier): (Arc<AuthCache>, UsersBarrier),
-    stopped: &watch::Receiver<()>,
-    serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
-) -> Option<(Arc<dyn ApiMetrics>, Arc<dyn DataView>)> {
-    let kafka = config.kafka.as_ref()?;
-    let timeout = config.keep_alive_timeout;
-    let settings = ApiConfig {
-        me,
-        cluster_id: format!("{cluster:x}"),
-        partitions: kafka.partitions,
-        creates_topics: kafka.creates_topics,
-        connections_max,
-        vitals,
-        keep_alive: config.keep_alive_interval.map(|interval| KeepAlive { interval, timeout }),
-        audit: config.audit.then_some(log),
-    };
-    let passwords = Passwords::new(config.bcrypt_cost);
-    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords });
-    let table = Arc::new(NodeUserTable { cache: auth.clone(), barrier });
-    let service = Arc::new(Service::new(client.clone(), users, table, settings));
-    for listener in listeners {
-        let (client, auth) = (client.clone(), auth.clone());
-        let (service, mut stopped) = (service.clone(), stopped.clone());
-        serving.spawn(async move {
-            // Clients wait in the backlog until it is known whether they must log in, and Metadata can name this node.
-            let is_ready = async {
-                auth.changed(0).await;
-                while KafkaClient::new(&client).cached_catalog().broker_of(me).is_none() {
-                    tokio::time::sleep(LOOK_EVERY).await;
-                }
-            };
-            tokio::select! {
-                () = is_ready => {}
-                _ = stopped.changed() => return Ok(()),
-            }
-            let served = quorate_api_kafka::serve(listener, service, stopped);
-            served.await.map_err(quorate_api_etcd::Error::Accept)
-        });
-    }
-    let metrics = RequestMetrics { api: "kafka", stats: service.stats().clone() };
-    Some((Arc::new(metrics), Arc::new(KafkaView(service))))
-}
-
 fn log(Audited { method, user, object, outcome }: &Audited) {
     let subject = object.iter().map(part).collect::<Vec<_>>().join(" ");
     let change = audit::Change { method, user, subject: &subject };
@@ -106,15 +146,4 @@ fn log(Audited { method, user, object, outcome }: &Audited) {
         Some(_) => change.log_executed(audit::Outcome::default()),
         None => change.log_refused("UNCERTAIN", &"the change may have happened"),
     }
-}
-
-/// Starts the duties that every node has for Kafka. The result says whether the node has yet to register as a broker.
-pub(crate) fn start_duties(config: &Config, node: &NodeClient) -> impl Fn() -> bool + use<> {
-    let address =
-        config.kafka.as_ref().and_then(|it| format!("http://{}", it.advertised).parse().ok());
-    let (event_loops, has_zone) = (config.event_loops, !config.zone.is_empty());
-    let settings =
-        |HttpUrl { host, port, .. }| BrokerSettings { host, port, event_loops, has_zone };
-    verdicts::start(node);
-    brokers::start(node, address.map(settings))
 }

@@ -7,6 +7,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `plugin/` | declares the flags, and starts the keyspace in a server |
 //! | `admin/` | has the commands, metrics, probe and console view of the keyspace |
 //! | `browse.rs` | runs the reads of the console in a session |
 //! | `serve.rs`, `connection.rs` | accept clients, and read their requests |
@@ -58,6 +59,7 @@ mod no_touch;
 mod operation;
 mod output;
 mod parse;
+pub mod plugin;
 mod port;
 mod registration;
 mod resp;

@@ -1,25 +1,22 @@
 //! Admits the clients that ask for a backup, and passes them what [`quorate_backup`] takes.
 
-mod access;
-
 use std::sync::Arc;
 
-use quorate_backup::{BackupService, Manifest, text};
+use quorate_backup::{BackupService, Manifest};
 use quorate_duties::peers::PeerServices;
 use quorate_frontend::backups::{Backups, Cut, Order};
 use quorate_members::LocalMember;
 use quorate_node::exports::BACKUP_PARTS;
+use quorate_plugin::RedisAccess;
 use quorate_runtime::handle::Question;
 use quorate_runtime::tasks;
 use tokio::sync::mpsc::channel;
-
-pub(crate) use access::Guard;
 
 /// Begins to take backups. It ends when all handles are dropped.
 pub(crate) fn start(
     member: &LocalMember,
     services: &mut PeerServices,
-    guard: Arc<Guard>,
+    guard: Arc<dyn RedisAccess>,
 ) -> Backups {
     let service = BackupService::start(member, BACKUP_PARTS, services);
     let (backups, mut asked) = Backups::channel();
@@ -33,7 +30,7 @@ pub(crate) fn start(
 
 async fn serve(
     service: BackupService,
-    guard: Arc<Guard>,
+    guard: Arc<dyn RedisAccess>,
     Question { request, mut answer, .. }: Question<Order, Result<Cut, String>>,
 ) {
     let admitted = async {

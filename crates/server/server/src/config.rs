@@ -12,15 +12,14 @@
 //! A node that has data does not need these ids: its directory says which member it is ([`Config::for_start`]).
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_admin::spans::SpanConfig;
-use quorate_agent::Networks;
 use quorate_core::NodeId;
+use quorate_frontend::flags::{check_range, count, duration};
+use quorate_frontend::port_tls::{TlsConfig, TlsSide};
 use quorate_frontend::version::Version;
-use quorate_node::directory::{RANGES_MAX, SHARDS_MAX};
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
 use quorate_storage::data_dir;
 use quorate_storage::vfs::DiskVfs;
@@ -28,27 +27,25 @@ use quorate_storage::vfs::DiskVfs;
 mod addresses;
 mod error;
 mod identity;
-mod kafka;
 mod limits;
 mod members;
 mod pages;
-mod redis;
-mod services;
+mod settings;
 mod srv;
-mod tls;
-mod url;
+mod traces;
 
 #[cfg(test)]
 mod tests;
 
 pub use error::ConfigError;
 pub use identity::{Beginning, cluster_id, member_id};
-pub use kafka::KafkaConfig;
-pub use limits::{AuthToken, AutoCompaction, BadValue, read_duration};
-pub use redis::{RedisConfig, RedisListener, SocketFile};
-pub use tls::{SelfSigned, TlsConfig, TlsFault, TlsSettings};
-pub use url::{HttpUrl, UrlFault};
+pub use limits::{AutoCompaction, read_duration};
+pub use quorate_frontend::ports::Listener;
+pub use quorate_frontend::url::{HttpUrl, UrlFault};
+pub use settings::Settings;
+pub use traces::TraceFlags;
 
+use crate::keyspaces::KeyspaceConfigs;
 use addresses::{client_listeners, parse_listeners, ports_of};
 use members::{Founders, check_name};
 
@@ -66,207 +63,6 @@ pub struct ClusterId(pub u64);
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}", self.0)
-    }
-}
-
-/// What a person wrote, under the names of the flags. [`Settings::default`] is a cluster of one on this machine.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
-    /// `--name`
-    pub name: String,
-    /// `--zone`; empty for none
-    pub zone: String,
-    /// `--data-dir`; `NAME.quorate` unless given.
-    pub data_dir: Option<PathBuf>,
-    /// `--wal-dir`; in the data directory unless given.
-    pub wal_dir: Option<PathBuf>,
-    /// `--listen-client-urls`
-    pub listen_client_urls: Vec<String>,
-    /// `--listen-client-http-urls`
-    pub listen_client_http_urls: Vec<String>,
-    /// `--advertise-client-urls`; as `--listen-client-urls` if empty.
-    pub advertise_client_urls: Vec<String>,
-    /// `--listen-peer-urls`
-    pub listen_peer_urls: Vec<String>,
-    /// `--initial-advertise-peer-urls`; as `--listen-peer-urls` if empty.
-    pub initial_advertise_peer_urls: Vec<String>,
-    /// `--initial-cluster`, one `NAME=URL` each; this node alone if empty.
-    pub initial_cluster: Vec<String>,
-    /// `--discovery-srv`; empty for none. [`Config::for_start`] looks it up.
-    pub discovery_srv: String,
-    /// `--discovery-srv-name`
-    pub discovery_srv_name: String,
-    /// `--initial-cluster-token`
-    pub initial_cluster_token: String,
-    /// `--initial-cluster-state`: `new` or `existing`.
-    pub initial_cluster_state: String,
-    /// `--found-with-majority`
-    pub found_with_majority: bool,
-    /// `--heartbeat-interval`, in milliseconds.
-    pub heartbeat_interval_ms: u64,
-    /// `--election-timeout`, in milliseconds.
-    pub election_timeout_ms: u64,
-    /// `--max-request-bytes`
-    pub max_request_bytes: u64,
-    /// `--snapshot-count`
-    pub snapshot_count: u64,
-    /// `--quota-backend-bytes`; 0 for none.
-    pub quota_backend_bytes: u64,
-    /// `--redis-quota-bytes`; 0 for none.
-    pub redis_quota_bytes: u64,
-    /// `--kafka-quota-bytes`; 0 for none.
-    pub kafka_quota_bytes: u64,
-    /// What is said about TLS for clients.
-    pub client_tls: TlsSettings,
-    /// What is said about TLS between peers.
-    pub peer_tls: TlsSettings,
-    /// `--tls-min-version`
-    pub tls_min_version: String,
-    /// `--tls-max-version`; the latest if empty.
-    pub tls_max_version: String,
-    /// `--cipher-suites`; all supported ones if empty.
-    pub cipher_suites: Vec<String>,
-    /// `--self-signed-cert-validity`, in years.
-    pub self_signed_cert_validity: u32,
-    /// `--listen-metrics-urls`
-    pub listen_metrics_urls: Vec<String>,
-    /// `--redis`
-    pub redis: bool,
-    /// `--redis-port-offset`
-    pub redis_port_offset: u16,
-    /// `--redis-shards`
-    pub redis_shards: usize,
-    /// `--redis-cache-bytes`
-    pub redis_cache_bytes: Option<u64>,
-    /// `--redis-socket`
-    pub redis_socket: Option<PathBuf>,
-    /// `--redis-socket-mode`, in octal.
-    pub redis_socket_mode: String,
-    /// `--redis-sentinel-names`
-    pub redis_sentinel_names: Vec<String>,
-    /// `--kafka`
-    pub kafka: bool,
-    /// `--kafka-port-offset`
-    pub kafka_port_offset: u16,
-    /// `--kafka-listen`; beside the ports for clients unless given.
-    pub kafka_listen: Option<String>,
-    /// `--kafka-advertise`
-    pub kafka_advertise: Option<String>,
-    /// `--kafka-partitions`
-    pub kafka_partitions: usize,
-    /// `--kafka-auto-create-topics`
-    pub kafka_auto_create_topics: bool,
-    /// `--shards`
-    pub shards: usize,
-    /// `--event-loops`
-    pub event_loops: usize,
-    /// `--max-txn-ops`
-    pub max_txn_ops: usize,
-    /// `--max-learners`
-    pub max_learners: usize,
-    /// `--max-concurrent-streams`
-    pub max_concurrent_streams: u32,
-    /// `--grpc-keepalive-interval`; 0 for never.
-    pub grpc_keepalive_interval: String,
-    /// `--grpc-keepalive-timeout`
-    pub grpc_keepalive_timeout: String,
-    /// `--watch-progress-notify-interval`
-    pub watch_progress_notify_interval: String,
-    /// `--auto-compaction-mode`: `periodic` or `revision`.
-    pub auto_compaction_mode: String,
-    /// `--auto-compaction-retention`; 0 for no automatic compaction.
-    pub auto_compaction_retention: String,
-    /// `--corrupt-check-time`; 0 for never.
-    pub corrupt_check_time: String,
-    /// `--auth-token`
-    pub auth_token: String,
-    /// `--auth-token-ttl`, in seconds.
-    pub auth_token_ttl: u64,
-    /// `--bcrypt-cost`
-    pub bcrypt_cost: u32,
-    /// `--audit`
-    pub audit: bool,
-    /// `--consul`
-    pub consul: bool,
-    /// `--listen-dns`
-    pub listen_dns: Vec<String>,
-    /// `--probe-networks`
-    pub probe_networks: Vec<String>,
-    /// `--host-whitelist`
-    pub host_whitelist: Vec<String>,
-    /// `--cors`
-    pub cors: Vec<String>,
-    /// `--enable-distributed-tracing` and the flags that begin with `--distributed-tracing-`.
-    pub spans: Option<SpanConfig>,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Settings {
-            name: "default".into(),
-            zone: String::new(),
-            data_dir: None,
-            wal_dir: None,
-            listen_client_urls: vec!["http://127.0.0.1:2379".into()],
-            listen_client_http_urls: Vec::new(),
-            advertise_client_urls: Vec::new(),
-            listen_peer_urls: vec!["http://127.0.0.1:2380".into()],
-            initial_advertise_peer_urls: Vec::new(),
-            initial_cluster: Vec::new(),
-            discovery_srv: String::new(),
-            discovery_srv_name: String::new(),
-            initial_cluster_token: "quorate-cluster".into(),
-            initial_cluster_state: "new".into(),
-            found_with_majority: false,
-            heartbeat_interval_ms: 50,
-            election_timeout_ms: 500,
-            max_request_bytes: 1_572_864,
-            snapshot_count: 1_000_000,
-            quota_backend_bytes: 0,
-            redis_quota_bytes: 0,
-            kafka_quota_bytes: 0,
-            client_tls: TlsSettings::default(),
-            peer_tls: TlsSettings::default(),
-            tls_min_version: "TLS1.2".into(),
-            tls_max_version: String::new(),
-            cipher_suites: Vec::new(),
-            self_signed_cert_validity: 1,
-            listen_metrics_urls: Vec::new(),
-            redis: false,
-            redis_port_offset: 4000,
-            redis_shards: 1,
-            redis_cache_bytes: None,
-            redis_socket: None,
-            redis_socket_mode: "600".into(),
-            redis_sentinel_names: vec![quorate_api_redis::settings::SENTINEL_NAME.into()],
-            kafka: false,
-            kafka_port_offset: 9092 - 2379,
-            kafka_listen: None,
-            kafka_advertise: None,
-            kafka_partitions: 1,
-            kafka_auto_create_topics: true,
-            shards: 0,
-            event_loops: 1,
-            max_txn_ops: 128,
-            max_learners: 1,
-            max_concurrent_streams: 1 << 16,
-            grpc_keepalive_interval: "60s".into(),
-            grpc_keepalive_timeout: "20s".into(),
-            watch_progress_notify_interval: "10m".into(),
-            auto_compaction_mode: "periodic".into(),
-            auto_compaction_retention: "0".into(),
-            corrupt_check_time: "4h".into(),
-            auth_token: "simple".into(),
-            auth_token_ttl: 300,
-            bcrypt_cost: 10,
-            audit: false,
-            consul: false,
-            listen_dns: Vec::new(),
-            probe_networks: Vec::new(),
-            host_whitelist: vec!["*".into()],
-            cors: Vec::new(),
-            spans: None,
-        }
     }
 }
 
@@ -290,15 +86,6 @@ pub enum ClusterState {
     New,
     /// It joins one that is there.
     Existing,
-}
-
-/// Where a node listens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Listener {
-    /// The address to bind.
-    pub address: SocketAddr,
-    /// Whether TLS is spoken there.
-    pub is_tls: bool,
 }
 
 /// What one node runs with. Immutable, and consistent in itself.
@@ -338,19 +125,9 @@ pub struct Config {
     pub listen_peer: Vec<Listener>,
     /// Where metrics are asked for, and nothing else is; none that is listened on otherwise.
     pub listen_metrics: Vec<Listener>,
-    /// The Redis API, if the node serves it.
-    pub redis: Option<RedisConfig>,
-    /// The Kafka API, if the node serves it.
-    pub kafka: Option<KafkaConfig>,
-    /// With how many shards etcd's keyspace begins, if it has none yet; 0 leaves its keys in root.
-    pub shards: u32,
-    /// With how many shards the hash keyspace begins, if this node creates it.
-    pub redis_shards: u32,
-    /// The Redis users that are stored at each start.
-    pub redis_users: quorate_api_redis::acl::Configured,
-    /// How much memory caches keys of the hash keyspace; none for a size that follows the machine's memory.
-    pub redis_cache_bytes: Option<u64>,
-    /// How many event loops it gets then.
+    /// The keyspaces' configurations.
+    pub keyspaces: KeyspaceConfigs,
+    /// How many event loops the cluster gets if this node creates the first shards.
     pub event_loops: u32,
     /// What clients are told to connect to.
     pub advertise_client_urls: Vec<String>,
@@ -364,10 +141,6 @@ pub struct Config {
     pub snapshot_count: u64,
     /// How large the store may be, in bytes on the disk, until no more writes are taken.
     pub quota_bytes: Option<u64>,
-    /// The same for this node's replicas of the Redis keyspace together.
-    pub redis_quota_bytes: Option<u64>,
-    /// How large this node's replicas of Kafka's partitions may be together.
-    pub kafka_quota_bytes: Option<u64>,
     /// TLS on the client port, if it is spoken there.
     pub client_tls: Option<TlsConfig>,
     /// TLS between peers, if it is spoken to any.
@@ -382,26 +155,14 @@ pub struct Config {
     pub keep_alive_interval: Option<Duration>,
     /// How long it may take to answer that.
     pub keep_alive_timeout: Duration,
-    /// How often a watcher that asks for it is told how far the store is.
-    pub progress_notify_interval: Duration,
     /// How history is compacted by itself, if it is.
     pub auto_compaction: Option<AutoCompaction>,
     /// How often the leader has the members' data compared, if ever.
     pub corrupt_check_time: Option<Duration>,
-    /// How users prove who they are.
-    pub auth_token: AuthToken,
-    /// For how long such a proof holds.
-    pub auth_token_ttl: Duration,
     /// How much work it is to check a password: 4 to 31, one more for twice as much.
     pub bcrypt_cost: u32,
     /// Whether each change is logged, with its user and its outcome.
     pub audit: bool,
-    /// Whether the client port serves Consul's HTTP API.
-    pub consul: bool,
-    /// Where the registry's DNS is served; nowhere without `consul`.
-    pub listen_dns: Vec<SocketAddr>,
-    /// What HTTP and TCP checks may connect to.
-    pub probe_networks: Networks,
     /// The hosts that HTTP clients may call the node by where TLS isn't spoken; any if it is empty or has `*`.
     pub host_whitelist: Vec<String>,
     /// The origins whose pages may use the JSON gateway. The node's own always may. Any may if this is empty or has `*`.
@@ -410,14 +171,6 @@ pub struct Config {
     pub spans: Option<SpanConfig>,
     /// What was said and has no effect, for a person to read.
     pub warnings: Vec<String>,
-}
-
-impl Settings {
-    /// The data directory.
-    fn data_dir(&self) -> PathBuf {
-        let dir = self.data_dir.clone();
-        dir.unwrap_or_else(|| PathBuf::from(format!("{}.quorate", self.name)))
-    }
 }
 
 impl Config {
@@ -481,7 +234,6 @@ impl Config {
         let http = more("listen-client-http-urls", &settings.listen_client_http_urls, taken)?;
         let taken: &[_] = &[taken[0], taken[1], ("listen-client-http-urls", &http[..])];
         let metrics = more("listen-metrics-urls", &settings.listen_metrics_urls, taken)?;
-        let redis = redis::read(&settings, &listen_client)?;
 
         let data_dir = settings.data_dir();
         let mut warnings = pages::warnings(&settings);
@@ -490,20 +242,31 @@ impl Config {
             &settings.listen_client_urls,
             &mut warnings,
         )?;
-        let kafka = kafka::read(&settings, &listen_client, &advertise_client_urls, &mut warnings)?;
-        let (listen_dns, probe_networks) = services::read(&settings)?;
+        let keyspaces = KeyspaceConfigs::check(
+            &settings,
+            &listen_client,
+            &advertise_client_urls,
+            &mut warnings,
+        )?;
         listen_client.extend(http);
-        let client_tls = client_side(&settings)?.plan(&settings, &data_dir, &mut warnings)?;
-        let peer_tls = peer_side(&settings)?.plan(&settings, &data_dir, &mut warnings)?;
-        let times = limits::Times::read(&settings)?;
-        let auto_compaction = limits::auto_compaction(&settings)?;
-        let auth_token = limits::auth_token(&settings.auth_token)?;
-
+        let client_tls = client_side(&settings)?.plan(&settings.tls, &data_dir, &mut warnings)?;
         let peer_urls = ports_of("listen-peer-urls", &settings.listen_peer_urls)?;
+        let peer_tls = TlsSide::peers(&settings.tls, peer_urls.clone()).plan(
+            &settings.tls,
+            &data_dir,
+            &mut warnings,
+        )?;
+        let corrupt_check_time = duration("corrupt-check-time", &settings.corrupt_check_time)?;
+        let keep_alive_interval =
+            duration("grpc-keepalive-interval", &settings.grpc_keepalive_interval)?;
+        let keep_alive_timeout =
+            duration("grpc-keepalive-timeout", &settings.grpc_keepalive_timeout)?;
+        let auto_compaction = limits::auto_compaction(&settings)?;
+
         let Founders { members, node, peer_url } = members::founders(&settings, &peer_urls)?;
-        let txn_operations_max =
-            limits::check_range("max-txn-ops", settings.max_txn_ops, 1, 1 << 20)?;
+        let txn_operations_max = check_range("max-txn-ops", settings.max_txn_ops, 1, 1 << 20)?;
         Ok(Config {
+            election_timeout: Duration::from_millis(settings.election_timeout_ms()),
             node,
             peer_url,
             cluster_state,
@@ -521,42 +284,27 @@ impl Config {
             listen_client_sockets,
             listen_peer: peer,
             listen_metrics: metrics,
-            redis,
-            redis_users: Default::default(),
-            kafka,
-            shards: limits::count_or_none("shards", settings.shards, RANGES_MAX)?,
-            redis_shards: limits::count("redis-shards", settings.redis_shards, SHARDS_MAX)?,
-            redis_cache_bytes: settings.redis_cache_bytes,
-            event_loops: limits::count("event-loops", settings.event_loops, EVENT_LOOPS_MAX)?,
+            keyspaces,
+            event_loops: count("event-loops", settings.event_loops, EVENT_LOOPS_MAX)?,
             advertise_client_urls,
             heartbeat_interval: Duration::from_millis(settings.heartbeat_interval_ms),
-            election_timeout: Duration::from_millis(settings.election_timeout_ms),
             max_request_bytes,
             snapshot_count: settings.snapshot_count,
-            quota_bytes: (settings.quota_backend_bytes > 0).then_some(settings.quota_backend_bytes),
-            redis_quota_bytes: Some(settings.redis_quota_bytes).filter(|bytes| *bytes > 0),
-            kafka_quota_bytes: Some(settings.kafka_quota_bytes).filter(|bytes| *bytes > 0),
+            quota_bytes: u64::try_from(settings.quota_backend_bytes).ok().filter(|it| *it > 0),
             client_tls,
             peer_tls,
             txn_operations_max,
             learners_max: settings.max_learners,
             calls_per_connection_max: settings.max_concurrent_streams.max(1),
-            keep_alive_interval: Some(times.keep_alive_interval).filter(|it| !it.is_zero()),
-            keep_alive_timeout: times.keep_alive_timeout,
-            progress_notify_interval: times.progress_notify_interval,
+            keep_alive_interval: Some(keep_alive_interval).filter(|it| !it.is_zero()),
+            keep_alive_timeout,
             auto_compaction,
-            corrupt_check_time: times.corrupt_check_time,
-            auth_token,
-            auth_token_ttl: Duration::from_secs(settings.auth_token_ttl),
-            bcrypt_cost: limits::check_range("bcrypt-cost", settings.bcrypt_cost as usize, 4, 31)?
-                as u32,
+            corrupt_check_time: Some(corrupt_check_time).filter(|it| !it.is_zero()),
+            bcrypt_cost: check_range("bcrypt-cost", settings.bcrypt_cost as usize, 4, 31)? as u32,
             audit: settings.audit,
-            consul: settings.consul,
-            listen_dns,
-            probe_networks,
             host_whitelist: settings.host_whitelist,
             cors: settings.cors,
-            spans: settings.spans,
+            spans: settings.traces.spans(),
             warnings,
         })
     }
@@ -578,39 +326,17 @@ fn max_request_bytes(settings: &Settings) -> Result<usize, ConfigError> {
 }
 
 /// Clients' port as TLS sees it. What listens for metrics shows the same certificate.
-fn client_side(settings: &Settings) -> Result<tls::Side<'_>, ConfigError> {
+fn client_side(settings: &Settings) -> Result<TlsSide, ConfigError> {
     let mut listens_at = ports_of("listen-client-urls", &settings.listen_client_urls)?;
     let http_urls = &settings.listen_client_http_urls;
     listens_at.extend(ports_of("listen-client-http-urls", http_urls)?);
     listens_at.extend(ports_of("listen-metrics-urls", &settings.listen_metrics_urls)?);
-    Ok(tls::Side {
-        said: &settings.client_tls,
-        prefix: "",
-        dir: "client",
-        allowed_flags: [
-            "client-cert-allowed-cn",
-            "client-cert-allowed-hostname",
-            "client-crl-file",
-        ],
-        protocols: &["h2", "http/1.1"],
-        listens_at,
-    })
-}
-
-fn peer_side(settings: &Settings) -> Result<tls::Side<'_>, ConfigError> {
-    Ok(tls::Side {
-        said: &settings.peer_tls,
-        prefix: "peer-",
-        dir: "peer",
-        allowed_flags: ["peer-cert-allowed-cn", "peer-cert-allowed-hostname", "peer-crl-file"],
-        protocols: &[],
-        listens_at: ports_of("listen-peer-urls", &settings.listen_peer_urls)?,
-    })
+    Ok(TlsSide::clients(&settings.tls, listens_at))
 }
 
 fn check_timing(settings: &Settings) -> Result<(), ConfigError> {
     let (heartbeat_ms, election_ms) =
-        (settings.heartbeat_interval_ms, settings.election_timeout_ms);
+        (settings.heartbeat_interval_ms, settings.election_timeout_ms());
     if heartbeat_ms == 0 {
         return Err(ConfigError::HeartbeatZero);
     }

@@ -15,50 +15,34 @@
 //!
 //! [`quorate_backup`] saves a running cluster. [`restore`] and [`rebuild`] make the data directories of a new one.
 //!
-//! Open first: [`config`], [`node`].
+//! Open first: [`node`], [`keyspaces`], [`config`].
 
 pub mod config;
+pub mod keyspaces;
 pub mod node;
 pub mod node_identity;
 pub mod rebuild;
 pub mod restore;
-pub mod standalone;
 
 mod address_check;
-mod auth_barrier;
 mod backup;
-mod cache_size;
 mod callers;
 mod clocks;
 mod codec;
-mod discovery;
 mod disk_reserve;
 mod engines;
 mod event_loops;
 mod founders;
-mod http;
-mod kafka;
-mod memory_size;
 mod mutant;
-mod peer_requests;
 mod ports;
 mod private_dir;
-mod ranges;
 mod recovery;
-mod redis;
-mod redis_audit;
-mod redis_leaderships;
-mod redis_start;
 mod service_manager;
-mod shard_log;
-mod socket_file;
-mod tokens;
 mod wal_dir;
 
-pub use config::{Config, ConfigError, Settings, TlsSettings};
+pub use config::{Config, ConfigError, Settings};
 pub use engines::EnginesError;
 pub use event_loops::EventLoopError;
 pub use mutant::mutant;
-pub use node::{ServerError, Serving, serve};
+pub use node::{ServerError, Serving, serve, serve_standalone};
 pub use quorate_members::maintenance::TICK_EVERY;
-pub use tokens::TokenError;

@@ -18,7 +18,6 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::config::Listener;
-use crate::standalone::Standalone;
 
 /// How often a node that is catching up asks for more time.
 const EXTEND_EVERY: Duration = Duration::from_secs(10);
@@ -34,9 +33,9 @@ pub(crate) struct ServiceManager {
 
 impl ServiceManager {
     /// Begins to report to the manager that the environment names, if there is one.
-    pub(crate) fn start(local: &LocalMember, standalone: Option<&Standalone>) -> Option<Arc<Self>> {
+    pub(crate) fn start(local: &LocalMember, is_loading: bool) -> Option<Arc<Self>> {
         let manager = Arc::new(ServiceManager::of_environment()?);
-        if standalone.is_some_and(|it| it.is_loading) {
+        if is_loading {
             // The node that serves the data starts later, in the same process.
             tasks::spawn("service manager", async move {
                 loop {

@@ -2,6 +2,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | [`plugin`] | declares the flags, and starts the registry with its DNS and probes in a server |
 //! | [`decode`] | turns a request into a [`Call`](call::Call), without I/O |
 //! | `service` | checks access, executes the call, and builds the response |
 //! | `browse` | lists services and instances for the console |
@@ -24,12 +25,11 @@ mod failure;
 mod json;
 mod members;
 mod metrics;
-mod mount;
+pub mod plugin;
 mod reply;
 mod select;
 mod service;
 mod span;
 
 pub use failure::Failure;
-pub use mount::registry_marker;
 pub use service::{BODY_BYTES_MAX, Config, Service};

@@ -1,55 +1,101 @@
-//! The registry's DNS server and probes on a node, and the settings of Consul's API.
+//! The service registry in a server: its flags, its agent and probes, Consul's API and the DNS server.
 
+mod flags;
+
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_agent::{Agent, start_probes};
-use quorate_api_consul::{BODY_BYTES_MAX, Config as ConsulConfig};
-use quorate_dns::{Server, Sockets};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use quorate_dns::{Datagrams, Server, Sockets};
+use quorate_frontend::ports::{NodeSockets, PortError, cannot_listen, listen};
+use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds};
+use quorate_registry::layout::Section;
+use quorate_root::levels;
+use tokio::net::UdpSocket;
 
-use crate::config::{Config, HttpUrl};
+use crate::{BODY_BYTES_MAX, Config, Service};
+pub use flags::{RegistryConfig, RegistryFlagError, RegistryFlags};
 
-/// Runs both until `stopped` changes or its sender is gone. They share `files_max` files. Returns their metrics.
-pub(crate) fn serve(
-    sockets: Vec<Sockets>,
-    config: &Config,
-    files_max: usize,
-    agent: &Arc<Agent>,
-    stopped: &watch::Receiver<()>,
-    serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
-) -> Vec<Arc<dyn ApiMetrics>> {
-    if !config.consul {
-        return Vec::new();
-    }
-    let networks = config.probe_networks.clone();
-    let probes = start_probes(agent.clone(), networks, files_max / 2, stopped.clone());
-    if sockets.is_empty() {
-        return vec![probes];
-    }
-    let server = Server::new(agent.clone(), files_max / 2);
-    for sockets in sockets {
-        let (server, mut stopped) = (server.clone(), stopped.clone());
-        serving.spawn(async move {
-            tokio::select! {
-                error = server.serve(sockets) => Err(quorate_api_etcd::Error::Accept(error)),
-                _ = stopped.changed() => Ok(()),
-            }
-        });
-    }
-    vec![probes, Arc::new(RequestMetrics { api: "dns", stats: server.stats().clone() })]
+/// The plug-in for the service registry. Its probes and its DNS server each get half of its open files.
+pub struct RegistryPlugin {
+    config: RegistryConfig,
+    dns: Vec<Sockets>,
 }
 
-/// The settings of Consul's API, if the node serves it.
-pub(crate) fn consul_config(config: &Config, cluster_id: u64) -> Option<ConsulConfig> {
-    let url = config.advertise_client_urls.iter().find_map(|url| url.parse::<HttpUrl>().ok());
-    config.consul.then(|| ConsulConfig {
-        cluster_id,
-        host: url.map_or_else(|| config.peer_url.host.clone(), |url| url.host),
-        body_bytes_max: config.max_request_bytes.min(BODY_BYTES_MAX),
-        audit: config.audit,
-        probe_networks: config.probe_networks.clone(),
-    })
+impl RegistryPlugin {
+    /// A plug-in that has no ports yet.
+    pub fn new(config: RegistryConfig) -> Self {
+        RegistryPlugin { config, dns: Vec::new() }
+    }
+
+    fn serve_dns(&mut self, agent: Arc<Agent>, node: &PluginHost, parts: &mut NodeParts) {
+        let server = Server::new(agent, node.connections_max / 2);
+        for sockets in self.dns.drain(..) {
+            let (server, stopping) = (server.clone(), node.stopping());
+            parts.listeners.spawn(async move {
+                tokio::select! {
+                    error = server.serve(sockets) => Err(error),
+                    () = stopping => Ok(()),
+                }
+            });
+        }
+        let metrics = RequestMetrics { api: "dns", stats: server.stats().clone() };
+        parts.mounts.metrics.push(Arc::new(metrics));
+    }
+}
+
+impl KeyspacePlugin for RegistryPlugin {
+    fn listen(&mut self, _: &mut NodeSockets) -> Result<(), PortError> {
+        for address in &self.config.listen_dns {
+            self.dns.push(listen_for_dns(*address)?);
+        }
+        Ok(())
+    }
+
+    fn needs(&self) -> PluginNeeds {
+        let RegistryConfig { is_served, listen_dns, probe_networks } = &self.config;
+        PluginNeeds {
+            level: is_served.then_some(levels::REGISTRY),
+            has_connections: !listen_dns.is_empty() || !probe_networks.is_empty(),
+            ..PluginNeeds::default()
+        }
+    }
+
+    fn start(&mut self, node: &PluginHost, parts: &mut NodeParts) {
+        let agent = Agent::start(&node.client, node.client.me(), self.config.is_served);
+        if !self.config.is_served {
+            // Other members may serve the registry, or this one did earlier. This key exists then.
+            parts.reserved_marker = Some(Section::Used.key(""));
+            return;
+        }
+        let (networks, files_max) = (self.config.probe_networks.clone(), node.connections_max / 2);
+        let probes = start_probes(agent.clone(), networks.clone(), files_max, node.stopped.clone());
+        parts.mounts.metrics.push(probes);
+        if !self.dns.is_empty() {
+            self.serve_dns(agent.clone(), node, parts);
+        }
+        let config = Config {
+            cluster_id: node.cluster_id,
+            host: node.advertised_host.clone(),
+            body_bytes_max: node.request_bytes_max.min(BODY_BYTES_MAX),
+            audit: node.audit,
+            probe_networks: networks,
+        };
+        let service = Arc::new(Service::new(agent, node.logins(), config, node.stopped.clone()));
+        parts.mounts.apis.push(service.clone());
+        parts.mounts.metrics.insert(0, service.clone());
+        parts.mounts.views.push(service);
+    }
+}
+
+fn listen_for_dns(address: SocketAddr) -> Result<Sockets, PortError> {
+    let (whom, flag) = ("DNS queries", "listen-dns");
+    let bind = || {
+        let socket = std::net::UdpSocket::bind(address)?;
+        socket.set_nonblocking(true)?;
+        Datagrams::new(UdpSocket::from_std(socket)?)
+    };
+    let udp = bind().map_err(|source| cannot_listen(whom, flag, address, source))?;
+    Ok(Sockets { udp, tcp: listen(whom, flag, address)? })
 }

@@ -23,13 +23,13 @@ fn said(which: u8, text: String) -> Settings {
         7 => settings.initial_cluster_state = text,
         8 => settings.grpc_keepalive_interval = text,
         9 => settings.grpc_keepalive_timeout = text,
-        10 => settings.watch_progress_notify_interval = text,
+        10 => settings.keyspaces.etcd.watch_progress_notify_interval = text,
         11 => settings.auto_compaction_mode = text,
         12 => settings.auto_compaction_retention = text,
-        13 => settings.tls_min_version = text,
+        13 => settings.tls.tls_min_version = text,
         14 => settings.listen_metrics_urls = list(),
         // Whatever file it names is read only once the node starts.
-        _ => settings.auth_token = text,
+        _ => settings.keyspaces.etcd.auth_token = text,
     }
     settings
 }

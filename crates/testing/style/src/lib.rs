@@ -20,11 +20,10 @@ pub use passages::repeated_passages;
 
 /// The longest function, in lines.
 const FUNCTION_LINES_MAX: usize = 100;
-/// Functions that may be longer: a list, one short branch for each of many cases, or steps that have one order.
+/// Functions that may be longer: a list, or one short branch for each of many cases.
 const MAY_BE_LONG: &[&str] = &[
     "crates/base/raft/tests/raft/script.rs: command",
     "crates/testing/check/src/linear/scenarios.rs: all",
-    "crates/server/server/src/node.rs: run",
 ];
 
 /// The longest line of a comment, in characters. Rows of tables may be longer.

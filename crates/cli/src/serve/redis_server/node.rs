@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_api_redis::Port;
+use quorate_api_redis::plugin::{RedisConfig, RedisListener, Standalone, StandaloneEvent};
 use quorate_api_redis::settings::Setting;
-use quorate_server::config::{HttpUrl, Listener, RedisConfig, RedisListener, SocketFile};
-use quorate_server::standalone::{Event, Standalone};
+use quorate_frontend::socket_file::SocketFile;
+use quorate_server::config::{HttpUrl, Listener};
 use quorate_server::{Config, Settings};
 use quorate_tls::{Authorities, PairFiles};
 use tokio::sync::mpsc;
@@ -59,9 +60,10 @@ impl Node {
         let has_peers =
             ["listen-peer-urls", "initial-cluster"].iter().any(|it| args.sources.has(it));
         let data_dir = Some(options.dir.join(DATA_DIR));
-        let mut settings =
-            Settings { data_dir, redis: false, redis_socket: None, ..args.settings() };
-        let sentinel_names = settings.redis_sentinel_names.clone();
+        let mut settings = Settings { data_dir, ..args.settings.clone() };
+        let flags = &mut settings.keyspaces.redis;
+        (flags.redis, flags.redis_socket) = (false, None);
+        let sentinel_names = flags.redis_sentinel_names.clone();
         if !has_peers && !args.sources.has("listen-client-urls") {
             settings.listen_client_urls = vec![format!("unix://{ADMIN_SOCKET}")];
         }
@@ -85,15 +87,15 @@ impl Node {
         let urls = config.advertise_client_urls.iter().filter(|_| has_peers);
         let client_port =
             urls.filter_map(|url| url.parse::<HttpUrl>().ok()).map(|it| it.port).next();
-        config.redis = Some(redis_config(&mut options, client_port, sentinel_names)?);
+        config.keyspaces.redis.api = Some(redis_config(&mut options, client_port, sentinel_names)?);
         options.users.check().map_err(CliError::Misuse)?;
-        config.redis_users = options.users.clone();
+        config.keyspaces.redis.users = options.users.clone();
         config.warnings.extend(warnings(&options, args));
         Ok(Node { tls: tls(&options)?, options, config })
     }
 
     /// What the node needs beyond its `config`.
-    pub(super) fn standalone(&self, events: mpsc::UnboundedSender<Event>) -> Standalone {
+    pub(super) fn standalone(&self, events: mpsc::UnboundedSender<StandaloneEvent>) -> Standalone {
         let options = &self.options;
         // As in Redis, a setting that the file lacks has its default. But one member must not undo a change for all others.
         let is_alone = self.config.listen_peer.is_empty();

@@ -17,10 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, Command, FromArgMatches};
+use quorate_api_redis::plugin::Standalone;
 use quorate_redis_migrate::{self as migrate, Choice, Contents, Server};
 use quorate_server::Config;
-use quorate_server::config::RedisConfig;
-use quorate_server::standalone::Standalone;
 use sha2::{Digest, Sha256};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use tokio::sync::{mpsc, oneshot};
@@ -163,7 +162,9 @@ fn import(
                 _ = is_done => {}
             }
         };
-        standalone.serve(config, shutdown).await.map_err(CliError::not_done)?;
+        quorate_server::serve_standalone(config, standalone, shutdown)
+            .await
+            .map_err(CliError::not_done)?;
         match reported.try_recv() {
             Ok(imported) => Ok(imported.map(|()| true)?),
             Err(oneshot::error::TryRecvError::Empty) => Ok(false),
@@ -174,18 +175,13 @@ fn import(
 
 /// The same member in another directory, with only a private socket for Redis clients.
 fn closed_config(config: &Config, dir: &Path) -> Config {
-    let socket = Some(private_socket(LOADING_SOCKET));
-    let redis = config.redis.clone().map(|it| RedisConfig { listen: Vec::new(), socket, ..it });
     Config {
         data_dir: dir.into(),
-        redis,
-        redis_users: Default::default(),
+        keyspaces: config.keyspaces.clone().for_loading(private_socket(LOADING_SOCKET)),
         listen_client: Vec::new(),
         listen_client_sockets: Vec::new(),
         listen_peer: Vec::new(),
         listen_metrics: Vec::new(),
-        listen_dns: Vec::new(),
-        kafka: None,
         client_tls: None,
         peer_tls: None,
         audit: false,

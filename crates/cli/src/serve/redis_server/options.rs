@@ -11,7 +11,7 @@ use quorate_api_redis::acl::Configured;
 use quorate_api_redis::settings::catalog::{self, Fate};
 use quorate_api_redis::settings::file::Directive;
 use quorate_api_redis::settings::{ConfigFile, Setting, integer_in, one_of, switch};
-use quorate_server::config::SocketFile;
+use quorate_frontend::socket_file::SocketFile;
 use quorate_tls::{Version, Versions};
 
 use super::arguments::Input;

@@ -3,117 +3,118 @@
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
-use quorate_server::{Settings, TlsSettings};
+
+use super::TlsSettings;
 
 /// Flags of TLS, for clients and between peers.
-#[derive(Debug, Args)]
-pub(crate) struct TlsArgs {
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct TlsFlags {
     /// The certificate that clients are shown, with those that lead to its authority behind it, in PEM
     #[arg(long, value_name = "FILE", env = "QUORATE_CERT_FILE")]
-    cert_file: Option<PathBuf>,
+    pub cert_file: Option<PathBuf>,
 
     /// The key of --cert-file
     #[arg(long, value_name = "FILE", env = "QUORATE_KEY_FILE")]
-    key_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
 
     /// Demand certificates of clients, and log them in by their common names
     #[arg(long, env = "QUORATE_CLIENT_CERT_AUTH", action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(default_value_t = false, value_name = "BOOL")]
-    client_cert_auth: bool,
+    pub client_cert_auth: bool,
 
     /// The authorities that sign for clients; with it, certificates are demanded
     #[arg(long, value_name = "FILE", env = "QUORATE_TRUSTED_CA_FILE", alias = "ca-file")]
-    trusted_ca_file: Option<PathBuf>,
+    pub trusted_ca_file: Option<PathBuf>,
 
     /// The hosts that a client's certificate must be good for, one of them
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     #[arg(env = "QUORATE_CLIENT_CERT_ALLOWED_HOSTNAME")]
-    client_cert_allowed_hostname: Vec<String>,
+    pub client_cert_allowed_hostname: Vec<String>,
 
     /// The revoked certificates of clients: lists in PEM, or one in DER; read again when it changes
     #[arg(long, value_name = "FILE", env = "QUORATE_CLIENT_CRL_FILE")]
-    client_crl_file: Option<PathBuf>,
+    pub client_crl_file: Option<PathBuf>,
 
     /// Show clients a certificate that this node makes itself
     #[arg(long, env = "QUORATE_AUTO_TLS", action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(default_value_t = false, value_name = "BOOL")]
-    auto_tls: bool,
+    pub auto_tls: bool,
 
     /// The certificate that peers are shown, in PEM
     #[arg(long, value_name = "FILE", env = "QUORATE_PEER_CERT_FILE")]
-    peer_cert_file: Option<PathBuf>,
+    pub peer_cert_file: Option<PathBuf>,
 
     /// The key of --peer-cert-file
     #[arg(long, value_name = "FILE", env = "QUORATE_PEER_KEY_FILE")]
-    peer_key_file: Option<PathBuf>,
+    pub peer_key_file: Option<PathBuf>,
 
     /// What peers are shown that this node dials [default: --peer-cert-file]
     #[arg(long, value_name = "FILE", env = "QUORATE_PEER_CLIENT_CERT_FILE")]
-    peer_client_cert_file: Option<PathBuf>,
+    pub peer_client_cert_file: Option<PathBuf>,
 
     /// The key of --peer-client-cert-file
     #[arg(long, value_name = "FILE", env = "QUORATE_PEER_CLIENT_KEY_FILE")]
-    peer_client_key_file: Option<PathBuf>,
+    pub peer_client_key_file: Option<PathBuf>,
 
     /// Demand certificates of peers
     #[arg(long, env = "QUORATE_PEER_CLIENT_CERT_AUTH", action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(default_value_t = false, value_name = "BOOL")]
-    peer_client_cert_auth: bool,
+    pub peer_client_cert_auth: bool,
 
     /// The authorities that sign for peers; with it, certificates are demanded
     #[arg(long, value_name = "FILE", env = "QUORATE_PEER_TRUSTED_CA_FILE", alias = "peer-ca-file")]
-    peer_trusted_ca_file: Option<PathBuf>,
+    pub peer_trusted_ca_file: Option<PathBuf>,
 
     /// The common names that a peer's certificate may have
     #[arg(long, value_name = "LIST", value_delimiter = ',', env = "QUORATE_PEER_CERT_ALLOWED_CN")]
-    peer_cert_allowed_cn: Vec<String>,
+    pub peer_cert_allowed_cn: Vec<String>,
 
     /// The hosts that a peer's certificate must be good for, one of them
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     #[arg(env = "QUORATE_PEER_CERT_ALLOWED_HOSTNAME")]
-    peer_cert_allowed_hostname: Vec<String>,
+    pub peer_cert_allowed_hostname: Vec<String>,
 
     /// The revoked certificates of peers, as in --client-crl-file
     #[arg(long, value_name = "FILE", env = "QUORATE_PEER_CRL_FILE")]
-    peer_crl_file: Option<PathBuf>,
+    pub peer_crl_file: Option<PathBuf>,
 
     /// Take a certificate of a peer that calls whatever host it is good for
     #[arg(long, env = "QUORATE_PEER_SKIP_CLIENT_SAN_VERIFICATION", action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(default_value_t = false, value_name = "BOOL")]
-    peer_skip_client_san_verification: bool,
+    pub peer_skip_client_san_verification: bool,
 
     /// Show peers a certificate that this node makes itself, and take any that they show
     #[arg(long, env = "QUORATE_PEER_AUTO_TLS", action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(default_value_t = false, value_name = "BOOL")]
-    peer_auto_tls: bool,
+    pub peer_auto_tls: bool,
 
     /// For how many years certificates hold that this node makes itself
     #[arg(long, value_name = "YEARS", env = "QUORATE_SELF_SIGNED_CERT_VALIDITY")]
-    #[arg(default_value_t = Settings::default().self_signed_cert_validity)]
-    pub(super) self_signed_cert_validity: u32,
+    #[arg(default_value_t = 1)]
+    pub self_signed_cert_validity: u32,
 
     /// The earliest version of TLS that is spoken: TLS1.2 or TLS1.3
     #[arg(long, value_name = "VERSION", env = "QUORATE_TLS_MIN_VERSION")]
-    #[arg(default_value_t = Settings::default().tls_min_version)]
-    pub(super) tls_min_version: String,
+    #[arg(default_value = "TLS1.2")]
+    pub tls_min_version: String,
 
     /// The allowed cipher suites of TLS 1.2, by their IANA names [default: all that are supported]
     #[arg(long, value_name = "LIST", value_delimiter = ',', env = "QUORATE_CIPHER_SUITES")]
-    pub(super) cipher_suites: Vec<String>,
+    pub cipher_suites: Vec<String>,
 
     /// The latest version of TLS that is spoken [default: TLS1.3]
     #[arg(long, value_name = "VERSION", env = "QUORATE_TLS_MAX_VERSION")]
-    #[arg(default_value_t = Settings::default().tls_max_version, hide_default_value = true)]
-    pub(super) tls_max_version: String,
+    #[arg(default_value = "", hide_default_value = true)]
+    pub tls_max_version: String,
 }
 
-impl TlsArgs {
-    /// What was said about clients.
+impl TlsFlags {
+    /// The flags of the client port.
     pub(super) fn client(&self) -> TlsSettings {
         TlsSettings {
             cert_file: self.cert_file.clone(),
@@ -130,7 +131,7 @@ impl TlsArgs {
         }
     }
 
-    /// What was said about peers.
+    /// The flags of the peer port.
     pub(super) fn peer(&self) -> TlsSettings {
         TlsSettings {
             cert_file: self.peer_cert_file.clone(),

@@ -1,34 +1,20 @@
-//! Connects the peer port and the etcd API to the duties that answer them. Each task ends when all its handles are dropped.
+//! Forwards changes of members, and reads the members' token clocks. Each task ends when all its handles are dropped.
 
 use std::future::ready;
 
-use bytes::Bytes;
-use quorate_api_etcd::{ClockReading, Clocks, RunClock};
 use quorate_core::NodeId;
 use quorate_duties::LocalNode;
 use quorate_duties::event_loops::EventLoop;
 use quorate_duties::peers::PeerServices;
+use quorate_duties::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
+use quorate_frontend::url::HttpUrl;
 use quorate_members::calls::{ClockReply, ReadClock, RunTime};
 use quorate_members::{LocalMember, known_members};
-use quorate_node::error::Error;
-use quorate_node::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
-use quorate_runtime::handle::Question;
-use quorate_runtime::{Handle, tasks};
-use tokio::sync::mpsc::UnboundedReceiver;
+use quorate_plugin::answer_each;
+use quorate_root::error::Error;
+use quorate_runtime::Handle;
 
-use crate::config::HttpUrl;
-
-/// Answers the calls of other nodes.
-pub(crate) fn serve(
-    cluster: u64,
-    services: PeerServices,
-    questions: UnboundedReceiver<Question<Bytes, Bytes>>,
-) {
-    answer_each("peer requests", questions, move |question| {
-        let answering = services.answer(cluster, question);
-        async { Some(answering?.await) }
-    });
-}
+use crate::{ClockReading, Clocks, RunClock};
 
 /// A handle on the node that forwards changes of the members to root's leader.
 pub(crate) fn forward_changes(local: LocalMember) -> Handle<NodeRequest, NodeResponse> {
@@ -49,21 +35,6 @@ pub(crate) fn token_clocks(node: LocalNode, services: &mut PeerServices) -> (Run
         async { Some(reading.await) }
     });
     (clock, clocks)
-}
-
-fn answer_each<Q: Send + 'static, A: Send + 'static, F>(
-    name: &'static str,
-    mut questions: UnboundedReceiver<Question<Q, A>>,
-    handler: impl Fn(Q) -> F + Send + 'static,
-) where
-    F: Future<Output = Option<A>> + Send + 'static,
-{
-    tasks::spawn(name, async move {
-        while let Some(Question { request, answer, .. }) = questions.recv().await {
-            let answering = handler(request);
-            tokio::spawn(async move { answer.send(answering.await?).ok() });
-        }
-    });
 }
 
 async fn forward(local: LocalMember, request: NodeRequest) -> Option<NodeResponse> {

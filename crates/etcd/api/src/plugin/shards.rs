@@ -4,28 +4,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::GroupId;
+use quorate_duties::service::Role;
+use quorate_etcd_keyspace::RangeStatus;
 use quorate_etcd_keyspace::client::RangesClient;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::request::Level;
-use quorate_node::error::Error;
-use quorate_node::levels::{RANGES, RESERVATIONS};
-use quorate_node::ranges::RangeStatus;
-use quorate_node::service::Role;
+use quorate_root::error::Error;
+use quorate_root::levels::{RANGES, RESERVATIONS};
 use quorate_tls::LogThrottle;
 use tracing::{info, warn};
 
-/// How often the shards are looked at, and how often a node that waits for them looks.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The interval between checks of the shards, and the interval while the node waits for the first shards.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
 const WAIT_EVERY: Duration = Duration::from_millis(100);
-/// After so many looks without shards, the log says what they wait for.
+/// After so many checks without shards, the log says what they wait for.
 const PATIENCE: u32 = 100;
 
 /// Runs until the node stops. `wanted` is the number of first shards; 0 leaves the keys where they are.
-pub(crate) async fn keep(client: NodeClient, wanted: u32, event_loops: u32, has_zone: bool) {
+pub(crate) async fn maintain(client: NodeClient, wanted: u32, event_loops: u32, has_zone: bool) {
     // A shard stays in the event loop in which it begins.
     let level = if event_loops > 1 { RESERVATIONS } else { RANGES };
     let (mut known, throttle) = (BTreeMap::new(), LogThrottle::default());
-    for looks in 1.. {
+    for checks in 1.. {
         let shards = match RangesClient(&client).list(BTreeSet::new()).await {
             Err(Error::Stopped) => return,
             Err(_) => None,
@@ -33,16 +33,16 @@ pub(crate) async fn keep(client: NodeClient, wanted: u32, event_loops: u32, has_
         };
         let is_waiting = wanted > 0 && known.is_empty();
         match shards {
-            Some(shards) if !shards.is_empty() => tell(&mut known, shards, &throttle),
+            Some(shards) if !shards.is_empty() => log_changes(&mut known, shards, &throttle),
             Some(_) if is_waiting => {
                 if has_zone {
                     client.await_zones().await;
                 }
-                begin(&client, wanted, level, looks == PATIENCE).await;
+                begin(&client, wanted, level, checks == PATIENCE).await;
             }
             _ => {}
         }
-        tokio::time::sleep(if is_waiting { WAIT_EVERY } else { LOOK_EVERY }).await;
+        tokio::time::sleep(if is_waiting { WAIT_EVERY } else { CHECK_EVERY }).await;
     }
 }
 
@@ -63,7 +63,7 @@ async fn begin(client: &NodeClient, shards: u32, level: Level, is_late: bool) {
     }
 }
 
-fn tell(
+fn log_changes(
     known: &mut BTreeMap<GroupId, RangeStatus>,
     shards: Vec<RangeStatus>,
     throttle: &LogThrottle,
@@ -74,7 +74,7 @@ fn tell(
             before.keys().filter(|it| !known.contains_key(it)).map(|it| it.0).collect();
         info!(shards = known.len(), ?split, "etcd's keyspace is in shards");
     }
-    // A shard without a leader at two looks in a row is not just electing one.
+    // A shard without a leader at two checks in a row is not just electing one.
     let is_leaderless = |shard: &RangeStatus| shard.leader.is_none() && !shard.is_beginning;
     let lost = known
         .values()

@@ -4,24 +4,25 @@ use std::fs;
 use std::io;
 use std::time::Duration;
 
-use quorate_api_etcd::{JwtConfig, JwtError, TokenKind};
+use quorate_frontend::duration;
 use thiserror::Error;
 
-use crate::config::{self, AuthToken, Config};
+use super::{AuthToken, EtcdKeyspaceConfig};
+use crate::{JwtConfig, JwtError, TokenKind};
 
 /// How long a JWT holds if its options don't say, as in etcd.
 const JWT_TTL: &str = "5m";
 
 /// Why users can't be given tokens.
 #[derive(Debug, Error)]
-pub enum TokenError {
+pub enum TokenFlagError {
     /// An option that JWTs don't have.
     #[error("--auth-token jwt has no option {0}; there are pub-key, priv-key, sign-method and ttl")]
     Unknown(String),
     /// No way to sign is named.
     #[error("--auth-token jwt needs sign-method=METHOD, as in sign-method=RS256")]
     NoMethod,
-    /// A time that is none.
+    /// The lifetime is invalid.
     #[error("--auth-token jwt,ttl={0}: write a time with its unit, as in ttl=5m")]
     Ttl(String),
     /// A key that can't be read.
@@ -32,16 +33,16 @@ pub enum TokenError {
         /// The system's reason.
         source: io::Error,
     },
-    /// What was read can't sign.
+    /// The keys cannot sign.
     #[error("--auth-token jwt: {0}")]
     Jwt(#[from] JwtError),
 }
 
-/// What a node gives its users. Reads the files of the keys.
+/// The kind of tokens that a node gives its users. Reads the files of the keys.
 ///
 /// # Errors
-/// If an option is none, or a key can't be read or used.
-pub(crate) fn kind(config: &Config) -> Result<TokenKind, TokenError> {
+/// If an option is invalid, or a key can't be read or used.
+pub(crate) fn kind(config: &EtcdKeyspaceConfig) -> Result<TokenKind, TokenFlagError> {
     let AuthToken::Jwt(options) = &config.auth_token else {
         return Ok(TokenKind::Simple { ttl: config.auth_token_ttl });
     };
@@ -54,35 +55,37 @@ pub(crate) fn kind(config: &Config) -> Result<TokenKind, TokenError> {
             "ttl" => ttl = value,
             "pub-key" => public_key = Some(read(value)?),
             "priv-key" => private_key = Some(read(value)?),
-            _ => return Err(TokenError::Unknown(name.clone())),
+            _ => return Err(TokenFlagError::Unknown(name.clone())),
         }
     }
-    let method = method.ok_or(TokenError::NoMethod)?;
-    let ttl = config::read_duration(ttl)
+    let method = method.ok_or(TokenFlagError::NoMethod)?;
+    let ttl = duration::parse(ttl)
         .filter(|ttl| *ttl >= Duration::from_secs(1))
-        .ok_or_else(|| TokenError::Ttl(ttl.to_owned()))?;
+        .ok_or_else(|| TokenFlagError::Ttl(ttl.to_owned()))?;
     let jwt = JwtConfig::new(method, public_key.as_deref(), private_key.as_deref(), ttl)?;
     Ok(TokenKind::Jwt(jwt))
 }
 
-fn read(path: &str) -> Result<Vec<u8>, TokenError> {
-    fs::read(path).map_err(|source| TokenError::Read { path: path.to_owned(), source })
+fn read(path: &str) -> Result<Vec<u8>, TokenFlagError> {
+    fs::read(path).map_err(|source| TokenFlagError::Read { path: path.to_owned(), source })
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_frontend::flags::defaults;
+
     use super::*;
-    use crate::config::Settings;
+    use crate::plugin::EtcdFlags;
 
     fn kind_of(text: String) -> Result<TokenKind, String> {
-        let settings = Settings { auth_token: text, ..Settings::default() };
-        kind(&Config::from_settings(settings).unwrap()).map_err(|error| error.to_string())
+        let settings = EtcdFlags { auth_token: text, ..defaults() };
+        kind(&settings.check().unwrap()).map_err(|error| error.to_string())
     }
 
     #[test]
     fn simple_tokens_hold_as_long_as_the_flag_says() {
-        let settings = Settings { auth_token_ttl: 7, ..Settings::default() };
-        let found = kind(&Config::from_settings(settings).unwrap()).unwrap();
+        let settings = EtcdFlags { auth_token_ttl: 7, ..defaults() };
+        let found = kind(&settings.check().unwrap()).unwrap();
         assert_eq!(found, TokenKind::Simple { ttl: Duration::from_secs(7) });
     }
 

@@ -1,7 +1,8 @@
 //! Writes the changes of Redis clients to the [audit log](quorate_admin::audit).
 
 use quorate_admin::audit::{self, part};
-use quorate_api_redis::audit::{Audited, Change, Outcome};
+
+use crate::audit::{Audited, Change, Outcome};
 
 pub(crate) fn log(&Audited { user, changes, is_transaction, outcome }: &Audited<'_>) {
     let (method, subject) = match changes {

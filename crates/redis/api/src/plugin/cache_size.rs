@@ -1,9 +1,9 @@
 //! How much memory caches the keys of the Redis API.
 
+use quorate_frontend::memory_size;
 use tracing::{info, warn};
 
-use crate::config::Config;
-use crate::memory_size;
+use super::RedisKeyspaceConfig;
 
 /// By default the cache takes this part of the memory, up to the most. The last size is for a memory of unknown size.
 const PART_OF_MEMORY: u64 = 16;
@@ -13,15 +13,14 @@ const USUAL_BYTES_UNKNOWN: u64 = 128 << 20;
 const PLAUSIBLE_BYTES_MIN: u64 = 1 << 20;
 
 /// The size in bytes. The log says it, and what is doubtful about it.
-pub(crate) fn choose(config: &Config) -> u64 {
+pub(crate) fn choose(config: &RedisKeyspaceConfig) -> u64 {
     let memory = memory_size::bytes();
-    let bytes = config.redis_cache_bytes.unwrap_or_else(|| usual(memory));
-    let has_redis = config.redis.is_some();
+    let bytes = config.cache_bytes.unwrap_or_else(|| usual(memory));
+    let has_redis = config.api.is_some();
     if has_redis {
         info!(bytes, "the cache for keys of the Redis API has this size");
     }
-    if let Some(doubt) = config.redis_cache_bytes.and_then(|bytes| doubt(bytes, memory, has_redis))
-    {
+    if let Some(doubt) = config.cache_bytes.and_then(|bytes| doubt(bytes, memory, has_redis)) {
         warn!("--redis-cache-bytes {bytes} {doubt}");
     }
     bytes

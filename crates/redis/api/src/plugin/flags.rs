@@ -1,10 +1,100 @@
-//! Where the Redis API listens, and where clients are told to find the members.
+//! The Redis flags: where the API listens, and where clients are told to find the members.
 
 use std::path::PathBuf;
 
-use quorate_api_redis::Port;
+use clap::{ArgAction, Args};
+use quorate_frontend::flags::{BadValue, count};
+use quorate_frontend::ports::Listener;
+use quorate_frontend::socket_file::SocketFile;
+use quorate_frontend::url::HttpUrl;
+use quorate_multiraft::directory::SHARDS_MAX;
+use thiserror::Error;
 
-use super::{ConfigError, HttpUrl, Listener, Settings};
+use crate::Port;
+use crate::acl::Configured;
+
+/// The flags of `quorate serve` for Redis.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct RedisFlags {
+    /// The largest size of this node's Redis data on the disk; beyond it, the cluster refuses commands that grow it; 0: no limit
+    #[arg(long, value_name = "BYTES", env = "QUORATE_REDIS_QUOTA_BYTES", default_value_t = 0)]
+    pub redis_quota_bytes: u64,
+
+    /// Serve the Redis API too, beside each port for clients: at 6379, and for cluster clients at 6380, if that is 2379
+    #[arg(long, env = "QUORATE_REDIS", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(default_value_t = false, value_name = "BOOL")]
+    pub redis: bool,
+
+    /// How far above each port for clients that of the Redis API is; the same at all nodes
+    #[arg(long, value_name = "N", env = "QUORATE_REDIS_PORT_OFFSET")]
+    #[arg(default_value_t = 4000)]
+    pub redis_port_offset: u16,
+
+    /// With how many shards the keys of the Redis API begin, up to 1,024; it counts only when the cluster first runs with --redis
+    #[arg(long, value_name = "N", env = "QUORATE_REDIS_SHARDS")]
+    #[arg(default_value_t = 1)]
+    pub redis_shards: usize,
+
+    /// With --redis, about how many bytes of memory cache keys; 0 for none [default: a sixteenth of the memory, up to 512 MiB]
+    #[arg(long, value_name = "BYTES", env = "QUORATE_REDIS_CACHE_BYTES")]
+    pub redis_cache_bytes: Option<u64>,
+
+    /// With --redis, also serve Redis clients at this Unix socket
+    #[arg(long, value_name = "PATH", env = "QUORATE_REDIS_SOCKET")]
+    pub redis_socket: Option<PathBuf>,
+
+    /// The permissions of --redis-socket, in octal
+    #[arg(long, value_name = "MODE", env = "QUORATE_REDIS_SOCKET_MODE")]
+    #[arg(default_value = "600")]
+    pub redis_socket_mode: String,
+
+    /// The names by which Sentinel clients ask for the primary; all mean the same keys
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', env = "QUORATE_REDIS_SENTINEL_NAMES")]
+    #[arg(default_value = crate::settings::SENTINEL_NAME)]
+    pub redis_sentinel_names: Vec<String>,
+}
+
+/// Why the Redis flags are invalid.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum RedisFlagError {
+    /// There is no port for the Redis API beside a port for clients.
+    #[error(
+        "--redis-port-offset {offset}: there is no port so far above {port}, which is for clients; choose lower ones"
+    )]
+    NoPort {
+        /// The port for clients.
+        port: u16,
+        /// The distance from that port.
+        offset: u16,
+    },
+    /// A flag of the Redis API that cannot be used.
+    #[error("--{flag}: {advice}")]
+    Invalid {
+        /// The flag's name, without its dashes.
+        flag: &'static str,
+        /// What to do.
+        advice: &'static str,
+    },
+    /// A number is out of range.
+    #[error(transparent)]
+    BadValue(#[from] BadValue),
+}
+
+/// A node's configuration of the Redis keyspace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RedisKeyspaceConfig {
+    /// The Redis API, if the node serves it.
+    pub api: Option<RedisConfig>,
+    /// The number of shards, if this node creates the keyspace.
+    pub shards: u32,
+    /// The users that are stored at each start.
+    pub users: Configured,
+    /// The size of the cache for keys; none for a size that follows the machine's memory.
+    pub cache_bytes: Option<u64>,
+    /// The largest total size of this node's replicas.
+    pub quota_bytes: Option<u64>,
+}
 
 /// The Redis API of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,27 +117,22 @@ pub struct RedisConfig {
 pub struct RedisListener {
     /// Which clients it is for.
     pub port: Port,
-    /// Where it is.
+    /// The port's address.
     pub at: Listener,
     /// Whether the node starts without it on a machine that lacks the address.
     pub is_optional: bool,
 }
 
-/// The file of a Unix socket.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SocketFile {
-    /// Where it is.
-    pub path: PathBuf,
-    /// Its permissions, unless the umask decides them.
-    pub mode: Option<u32>,
-    /// The id of its group, unless that is the process's own.
-    pub group: Option<u32>,
-}
-
-impl SocketFile {
-    /// Parses permissions such as `660`.
-    pub fn parse_mode(octal: &str) -> Option<u32> {
-        u32::from_str_radix(octal, 8).ok().filter(|mode| *mode <= 0o777)
+impl RedisFlags {
+    /// Checks the flags. `clients` are the node's client ports.
+    pub fn check(&self, clients: &[Listener]) -> Result<RedisKeyspaceConfig, RedisFlagError> {
+        Ok(RedisKeyspaceConfig {
+            api: api(self, clients)?,
+            shards: count("redis-shards", self.redis_shards, SHARDS_MAX)?,
+            users: Configured::default(),
+            cache_bytes: self.redis_cache_bytes,
+            quota_bytes: Some(self.redis_quota_bytes).filter(|bytes| *bytes > 0),
+        })
     }
 }
 
@@ -69,11 +154,8 @@ fn ports_beside(client_port: u16, offsets: [i32; 2]) -> Option<[u16; 2]> {
 }
 
 /// The Redis API, if it is asked for. Its ports are beside those for `clients`.
-pub(super) fn read(
-    settings: &Settings,
-    clients: &[Listener],
-) -> Result<Option<RedisConfig>, ConfigError> {
-    let wrong = |flag, advice| ConfigError::Redis { flag, advice };
+fn api(settings: &RedisFlags, clients: &[Listener]) -> Result<Option<RedisConfig>, RedisFlagError> {
+    let wrong = |flag, advice| RedisFlagError::Invalid { flag, advice };
     let is_word = |name: &String| !name.is_empty() && name.bytes().all(|it| it.is_ascii_graphic());
     if !settings.redis_sentinel_names.iter().all(is_word) {
         return Err(wrong("redis-sentinel-names", "write names in ASCII, without spaces"));
@@ -90,7 +172,7 @@ pub(super) fn read(
     let mut listen = Vec::new();
     for client in clients {
         let port = client.address.port();
-        let ports = ports_beside(port, offsets).ok_or(ConfigError::NoRedisPort { port, offset })?;
+        let ports = ports_beside(port, offsets).ok_or(RedisFlagError::NoPort { port, offset })?;
         for (port, number) in [Port::Any, Port::Cluster].into_iter().zip(ports) {
             let at = Listener { address: (client.address.ip(), number).into(), ..*client };
             listen.push(RedisListener { port, at, is_optional: false });

@@ -6,79 +6,34 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api_redis::acl::{Acl, Purpose, Reader};
-use quorate_feed::RedisCheck;
-use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed};
+use quorate_duties::BoxFuture;
+use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed, RedisPasswords};
 use quorate_frontend::backups::{BackupScope, Order};
 use quorate_frontend::node_client::NodeClient;
-use quorate_kafka_catalog::Feed;
 use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
-use quorate_node::levels::REDIS_USERS;
-use quorate_runtime::handle::Question;
-use quorate_runtime::tasks;
+use quorate_plugin::{RedisAccess, answer_each};
+use quorate_root::levels::REDIS_USERS;
 use quorate_tls::LogThrottle;
 use tokio::time::timeout;
 
-use super::text;
+use crate::acl::{Acl, Purpose, Reader, cluster_store};
 
 /// How long a check waits for the newest users. The leader that the node knows may be gone.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
 const NOT_STORED: &str =
     "the Redis users of this node's configuration are not stored yet; try again";
 
-/// See the module.
-pub(crate) struct Guard {
+/// Checks the clients of other APIs against the Redis users.
+pub(crate) struct AclGuard {
     acl: Arc<Acl>,
     node: NodeClient,
     log_throttle: LogThrottle,
 }
 
-impl Guard {
+impl AclGuard {
     pub(crate) fn new(acl: Arc<Acl>, node: NodeClient) -> Arc<Self> {
-        Arc::new(Guard { acl, node, log_throttle: LogThrottle::default() })
-    }
-
-    /// Begins to check clients that change members or shards, or create feeds. It ends when all handles are dropped.
-    pub(crate) fn serve_administration(self: Arc<Self>) -> RedisGuard {
-        let (handle, mut asked) = RedisGuard::channel();
-        tasks::spawn("Redis guard", async move {
-            while let Some(Question { request: (login, need), answer, .. }) = asked.recv().await {
-                let guard = self.clone();
-                // A send fails if the client has left.
-                tokio::spawn(async move {
-                    drop(answer.send(match need {
-                        RedisNeed::Administration => {
-                            guard.admit(&login, Purpose::Administration).await.map(|()| None)
-                        }
-                        RedisNeed::Prefix(prefix, user) => {
-                            guard.admit_reader(&login, user.as_ref(), &prefix).await
-                        }
-                    }));
-                });
-            }
-        });
-        handle
-    }
-
-    /// Checks whether the creator of a Redis feed may still read its keys.
-    pub(crate) fn of_feeds(&self) -> RedisCheck {
-        let acl = self.acl.clone();
-        Arc::new(move |table: &AuthTable, feed: &Feed| {
-            let named = feed.redis_user.clone().map(Reader::Redis);
-            let reader = named.or_else(|| feed.creator.clone().map(Reader::Cluster));
-            reader.is_none_or(|reader| acl.keeps_reader(table, reader, &feed.prefix))
-        })
-    }
-
-    /// To be called before the data of a backup is chosen, and again after.
-    pub(super) async fn admit_backup(&self, order: &Order) -> Result<(), String> {
-        match order.scope {
-            BackupScope::Etcd => Ok(()),
-            BackupScope::All | BackupScope::Salvage => {
-                self.admit(&order.redis_login, Purpose::Backup).await
-            }
-        }
+        Arc::new(AclGuard { acl, node, log_throttle: LogThrottle::default() })
     }
 
     async fn admit_reader(
@@ -129,10 +84,51 @@ impl Guard {
 
     /// The users, and whether a majority has confirmed that they are the newest.
     async fn users(&self) -> Result<(Arc<AuthTable>, bool), String> {
-        let status = self.node.status().await.map_err(text)?;
+        let status = self.node.status().await.map_err(|it| it.to_string())?;
         let is_newest = status.level >= REDIS_USERS
             && status.leader.is_some()
             && matches!(timeout(CATCH_UP_WITHIN, self.node.members(true)).await, Ok(Ok(_)));
-        Ok((self.node.history(None).await.map_err(text)?.auth, is_newest))
+        Ok((self.node.history(None).await.map_err(|it| it.to_string())?.auth, is_newest))
+    }
+}
+
+impl RedisAccess for AclGuard {
+    fn serve(self: Arc<Self>) -> (RedisGuard, RedisPasswords) {
+        let passwords = cluster_store::serve_passwords(self.acl.clone());
+        let (handle, questions) = RedisGuard::channel();
+        answer_each("Redis guard", questions, move |(login, need)| {
+            let guard = self.clone();
+            async move {
+                Some(match need {
+                    RedisNeed::Administration => {
+                        guard.admit(&login, Purpose::Administration).await.map(|()| None)
+                    }
+                    RedisNeed::Prefix(prefix, user) => {
+                        guard.admit_reader(&login, user.as_ref(), &prefix).await
+                    }
+                })
+            }
+        });
+        (handle, passwords)
+    }
+
+    fn admit_backup<'a>(&'a self, order: &'a Order) -> BoxFuture<'a, Result<(), String>> {
+        match order.scope {
+            BackupScope::Etcd => Box::pin(async { Ok(()) }),
+            BackupScope::All | BackupScope::Salvage => {
+                Box::pin(self.admit(&order.redis_login, Purpose::Backup))
+            }
+        }
+    }
+
+    fn keeps_reader(
+        &self,
+        table: &AuthTable,
+        redis_user: Option<String>,
+        user: Option<String>,
+        prefix: &[u8],
+    ) -> bool {
+        let reader = redis_user.map(Reader::Redis).or(user.map(Reader::Cluster));
+        reader.is_none_or(|reader| self.acl.keeps_reader(table, reader, prefix))
     }
 }

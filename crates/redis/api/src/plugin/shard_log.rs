@@ -1,9 +1,9 @@
-//! Log lines about the shards of the hash keyspace: splits, and replicas that come and go.
+//! Log lines about the shards of the Redis keyspace: splits, and replicas that come and go.
 
 use std::collections::BTreeMap;
 
 use quorate_core::{GroupId, NodeId};
-use quorate_node::service::Member;
+use quorate_duties::service::Member;
 use quorate_redis_duties::ShardStatus;
 use tracing::info;
 

@@ -1,148 +1,68 @@
-//! The Redis API of a node: its shards, members and users, as `quorate-api-redis` asks for them.
+//! The cluster's shards and members, as the API's [`Keyspace`].
 //!
 //! The directory of shards and the members are read again every second, and when a command has met a shard that has moved or
-//! was redirected. They are only hints: a shard itself knows which slots it owns. If there is no hash keyspace yet, it is created
-//! then.
+//! was redirected. They are only hints: a shard itself knows which slots it owns. If there is no Redis keyspace yet, it is
+//! created then.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate_admin::console::DataView;
-use quorate_admin::metrics::ApiMetrics;
-use quorate_admin::metrics::requests::RequestMetrics;
-use quorate_api_redis::acl::{Acl, cluster_store};
-use quorate_api_redis::admin::RedisView;
-use quorate_api_redis::keyspace::{
-    Asking, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, ShardHealth, Topology,
-    Unavailable,
-};
-use quorate_api_redis::{Config as ApiConfig, Port, Service};
 use quorate_core::{GroupId, NodeId};
-use quorate_frontend::listener::{ClientListener, KeepAlive};
+use quorate_duties::service::Alarm;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
-use quorate_node::directory::Kind;
-use quorate_node::error::Error;
-use quorate_node::service::Alarm;
+use quorate_multiraft::directory::Kind;
+use quorate_plugin::PluginHost;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_duties::ShardStatus;
 use quorate_redis_duties::SlotsClient;
 use quorate_redis_eventual::EventualClient;
-use quorate_runtime::tasks;
+use quorate_root::error::Error;
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinSet;
 
-use crate::config::{Config, RedisConfig};
-use crate::redis_leaderships::Leaderships;
-use crate::shard_log::ShardLog;
-use crate::standalone::Standalone;
-use crate::{redis_audit, redis_start};
+use super::RedisConfig;
+use super::leaderships::Leaderships;
+use super::shard_log::ShardLog;
+use crate::Service;
+use crate::acl::{Acl, cluster_store};
+use crate::keyspace::{
+    Asking, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, ShardHealth, Topology,
+    Unavailable,
+};
 
 /// How often the directory and the members are read.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// How often at most they are read because a client was redirected.
-const LOOK_AFTER_REDIRECT: Duration = Duration::from_millis(20);
+const REFRESH_AFTER_REDIRECT: Duration = Duration::from_millis(20);
 
-/// Serves the Redis API at its listeners until `stopped` changes or its sender is gone. Returns its metrics and its view for the
-/// console, if it has listeners.
-pub(crate) fn serve(
-    (listeners, standalone): (Vec<(Port, ClientListener)>, Option<Standalone>),
-    config: &Config,
-    connections_max: usize,
-    (client, me, is_restart, acl, vitals, eventual): (
-        NodeClient,
-        NodeId,
-        bool,
-        Arc<Acl>,
-        Vitals,
-        Arc<EventualClient>,
-    ),
-    stopped: &watch::Receiver<()>,
-    serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
-) -> Option<(Arc<dyn ApiMetrics>, Arc<dyn DataView>)> {
-    let redis = config.redis.as_ref()?;
-    let standalone = standalone.map(Arc::new);
-    let clients_max = standalone.as_ref().and_then(|it| it.clients_max);
-    let connections_max = connections_max.min(clients_max.unwrap_or(usize::MAX));
-    let keep_alive = standalone.as_ref().map_or(config.keep_alive_interval, |it| it.keep_alive);
-    let keep_alive =
-        keep_alive.map(|interval| KeepAlive { interval, timeout: config.keep_alive_timeout });
-    let limits = ApiConfig { connections_max, keep_alive, ..ApiConfig::default() };
-    let keyspace = Arc::new(NodeKeyspace {
-        client: client.clone(),
-        topology: Mutex::new(Arc::new(Topology::new(MemberId(me.0), Vec::new(), Vec::new()))),
-        is_old: Notify::new(),
-        vitals,
-        eventual: eventual.clone(),
-        ports: redis.clone(),
-        first_shards: config.redis_shards,
-        has_zone: !config.zone.is_empty(),
-    });
-    let loops = client.event_loops().clone();
-    let (looks, looked) = watch::channel(());
-    let service =
-        Service::new(keyspace.clone(), None, limits).with_acl(acl.clone()).with_event_loops(loops);
-    let service = service.with_spans(client.spans().cloned()).with_eventual(eventual);
-    let service = service.with_startup(redis_start::startup(config, redis, standalone.as_deref()));
-    let service = Arc::new(service.with_audit(config.audit.then_some(redis_audit::log)));
-    tasks::spawn("prefix declarations", service.clone().complete_declarations());
-    let admits = keyspace.vitals.admits_redis_clients.clone();
-    tasks::spawn(
-        "Redis maintenance",
-        keep_up(keyspace, service.clone(), acl, me, is_restart, looks),
-    );
-    let looked = redis_start::open_after(looked, service.clone(), config, redis, standalone);
-    let mut opened = looked.clone();
-    tasks::spawn(
-        "Redis admission",
-        async move { admits.send_replace(opened.changed().await.is_ok()) },
-    );
-    for (port, listener) in listeners {
-        let (mut stopped, mut looked, service) = (stopped.clone(), looked.clone(), service.clone());
-        serving.spawn(async move {
-            // Clients wait in the backlog until it is known whether they must log in: they take NOAUTH for final.
-            tokio::select! {
-                _ = looked.changed() => {}
-                _ = stopped.changed() => return Ok(()),
-            }
-            let stop = async move {
-                let _ = stopped.changed().await;
-            };
-            let served = quorate_api_redis::serve(listener, port, service, stop);
-            served.await.map_err(quorate_api_etcd::Error::Accept)
-        });
-    }
-    let metrics = RequestMetrics { api: "redis", stats: service.stats().clone() };
-    Some((Arc::new(metrics), Arc::new(RedisView { service, opened: looked })))
-}
-
-async fn keep_up(
+/// Keeps the topology current until the node stops. `refreshed` changes after each round in which clients can be admitted.
+pub(super) async fn maintain(
     keyspace: Arc<NodeKeyspace>,
     service: Arc<Service>,
     acl: Arc<Acl>,
     me: NodeId,
     is_restart: bool,
-    looks: watch::Sender<()>,
+    refreshed: watch::Sender<()>,
 ) {
     let (mut log, mut surveys) = (ShardLog::default(), keyspace.vitals.survey.subscribe());
     let mut leaderships = Leaderships::new(me, is_restart);
     keyspace.vitals.await_survey(|survey| !survey.is_pending).await;
     loop {
-        if let Err(Error::Stopped) = keyspace.look(me, &mut log, &mut leaderships).await {
+        if let Err(Error::Stopped) = keyspace.refresh(me, &mut log, &mut leaderships).await {
             return;
         }
         service.announce_primary();
         // The ports open once the users are known too, and those of the configuration are among them.
         cluster_store::await_ready(&acl, &keyspace.eventual).await;
-        looks.send_replace(());
+        refreshed.send_replace(());
         // A new leader that does not know it yet sends clients back to the old one. They give up after a few such rounds.
         let redirected = async {
-            tokio::time::sleep(LOOK_AFTER_REDIRECT).await;
+            tokio::time::sleep(REFRESH_AFTER_REDIRECT).await;
             service.redirected().await;
         };
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(REFRESH_EVERY) => {}
             () = keyspace.is_old.notified() => {}
             _ = surveys.changed() => {}
             () = redirected => {}
@@ -150,8 +70,8 @@ async fn keep_up(
     }
 }
 
-/// The shards of the hash keyspace.
-struct NodeKeyspace {
+/// The shards of the Redis keyspace.
+pub(super) struct NodeKeyspace {
     client: NodeClient,
     topology: Mutex<Arc<Topology>>,
     /// Told when a shard was not where the topology says.
@@ -159,12 +79,31 @@ struct NodeKeyspace {
     vitals: Vitals,
     eventual: Arc<EventualClient>,
     ports: RedisConfig,
-    /// With how many shards the hash keyspace begins.
+    /// With how many shards the Redis keyspace begins.
     first_shards: u32,
     has_zone: bool,
 }
 
 impl NodeKeyspace {
+    pub(super) fn new(
+        node: &PluginHost,
+        eventual: Arc<EventualClient>,
+        ports: RedisConfig,
+        first_shards: u32,
+    ) -> Arc<Self> {
+        let me = MemberId(node.client.me().0);
+        Arc::new(NodeKeyspace {
+            client: node.client.clone(),
+            topology: Mutex::new(Arc::new(Topology::new(me, Vec::new(), Vec::new()))),
+            is_old: Notify::new(),
+            vitals: node.member.vitals.clone(),
+            eventual,
+            ports,
+            first_shards,
+            has_zone: node.has_zone,
+        })
+    }
+
     /// Whether the quota or a disk is used up. The leader that has refused may have known of the alarm before this node.
     async fn why_no_space(&self) -> Unavailable {
         let is_over_quota = async |is_linearizable| {
@@ -178,7 +117,7 @@ impl NodeKeyspace {
         Unavailable::NotDone(format!("{why}, and only reads and deletions are accepted"))
     }
 
-    async fn look(
+    async fn refresh(
         &self,
         me: NodeId,
         log: &mut ShardLog,
@@ -199,7 +138,7 @@ impl NodeKeyspace {
         log.tell(&shards, &members.members);
         let survey = self.vitals.survey.borrow().clone();
         let id = |node: NodeId| MemberId(node.0);
-        let member = |member: quorate_node::service::Member| {
+        let member = |member: quorate_duties::service::Member| {
             let (host, [port, cluster_port]) =
                 self.ports.address_of(member.node == me, &member.info.client_urls)?;
             Some(Member { id: id(member.node), host, port, cluster_port })

@@ -1,21 +1,20 @@
-//! A node that stands in for a Redis server: what `redis-server` adds to a [`Config`].
+//! A node that stands in for a Redis server: what `redis-server` adds to the node's flags.
 
 use std::time::Duration;
 
-use quorate_api_redis::settings::{ConfigFile, Setting};
+use quorate_frontend::socket_file::SocketFile;
 use tokio::sync::mpsc;
 
-use crate::config::{Config, SocketFile};
-use crate::node::{self, Serving};
+use crate::settings::{ConfigFile, Setting};
 
-/// What a `redis.conf` says beyond the [`Config`], and the way back to the program that runs the node.
+/// What a `redis.conf` says beyond the node's flags, and the way back to the program that runs the node.
 #[derive(Debug)]
 pub struct Standalone {
-    /// They hold before the first client is served.
+    /// The settings that take effect before the first client is served.
     pub settings: Vec<Setting>,
     /// More settings for `CONFIG GET`, which the program has put into effect.
     pub facts: Vec<(&'static str, String)>,
-    /// For `CONFIG REWRITE`.
+    /// The file for `CONFIG REWRITE`.
     pub file: Option<ConfigFile>,
     /// The TLS of the Redis ports that speak it.
     pub tls: Option<quorate_tls::Port>,
@@ -28,21 +27,14 @@ pub struct Standalone {
     /// Whether the node runs only to take in an RDB file. It then tells no one that it is ready, except through `events`.
     pub is_loading: bool,
     /// Each event is sent once, or once for each `SHUTDOWN`.
-    pub events: mpsc::UnboundedSender<Event>,
+    pub events: mpsc::UnboundedSender<StandaloneEvent>,
 }
 
 /// What the program learns from the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum StandaloneEvent {
     /// Redis clients are served from now on.
     Serving,
     /// A client has sent `SHUTDOWN`.
     Shutdown,
-}
-
-impl Standalone {
-    /// As [`serve`](crate::serve).
-    pub fn serve(self, config: Config, shutdown: impl Future<Output = ()> + 'static) -> Serving {
-        node::boxed(config, Some(self), Box::pin(shutdown))
-    }
 }

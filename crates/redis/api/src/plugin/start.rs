@@ -4,22 +4,22 @@ use std::path::{self, Path};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api_redis::settings::Startup;
-use quorate_api_redis::{Port, Service};
+use quorate_plugin::PluginHost;
 use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::config::{Config, RedisConfig, RedisListener};
-use crate::standalone::{Event, Standalone};
+use super::{RedisConfig, RedisListener, Standalone, StandaloneEvent};
+use crate::settings::Startup;
+use crate::{Port, Service};
 
 /// The pause before the settings are given to shards that did not answer.
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 
 /// What `CONFIG`, `SENTINEL` and `SHUTDOWN` need to know of the node.
 pub(crate) fn startup(
-    config: &Config,
+    node: &PluginHost,
     redis: &RedisConfig,
     standalone: Option<&Standalone>,
 ) -> Startup {
@@ -36,34 +36,34 @@ pub(crate) fn startup(
     let sentinel_names = redis.sentinel_names.clone();
     let Some(standalone) = standalone else {
         let hosts: Vec<String> = plain().map(|at| at.address.ip().to_string()).collect();
-        facts.extend([("bind", hosts.join(" ")), ("dir", text(&config.data_dir))]);
+        facts.extend([("bind", hosts.join(" ")), ("dir", text(&node.data_dir))]);
         return Startup { facts, sentinel_names, ..Startup::default() };
     };
     facts.extend(standalone.facts.iter().cloned());
     let events = standalone.events.clone();
     // Without a receiver, the node is stopping already.
-    let shut_down = Box::new(move || _ = events.send(Event::Shutdown));
+    let shut_down = Box::new(move || _ = events.send(StandaloneEvent::Shutdown));
     Startup { facts, sentinel_names, file: standalone.file.clone(), shut_down: Some(shut_down) }
 }
 
-/// Finishes the start once `looked` has changed. The receiver that is returned changes after that.
+/// Finishes the start once `refreshed` has changed. The receiver that is returned changes after that.
 pub(crate) fn open_after(
-    mut looked: watch::Receiver<()>,
+    mut refreshed: watch::Receiver<()>,
     service: Arc<Service>,
-    config: &Config,
+    node: &PluginHost,
     redis: &RedisConfig,
     standalone: Option<Arc<Standalone>>,
 ) -> watch::Receiver<()> {
     let (open, opened) = watch::channel(());
-    let tls = match &standalone {
-        Some(standalone) => standalone.tls.as_ref(),
-        None => config.client_tls.as_ref().map(|tls| &tls.port),
+    let demands_certificate = match &standalone {
+        Some(standalone) => standalone.tls.as_ref().is_some_and(|tls| tls.demands_certificate),
+        None => node.tls.demands_certificate,
     };
-    let exposed = exposed(&redis.listen, tls.is_some_and(|tls| tls.demands_certificate));
+    let exposed = exposed(&redis.listen, demands_certificate);
     let redis = redis.clone();
     tasks::spawn("Redis start", async move {
         // After an error the node is stopping, and the ports must stay closed.
-        if looked.changed().await.is_err() {
+        if refreshed.changed().await.is_err() {
             return open.closed().await;
         }
         let throttle = LogThrottle::default();
@@ -91,7 +91,7 @@ pub(crate) fn open_after(
         }
         if let Some(standalone) = standalone {
             // Without a receiver, the node is stopping already.
-            let _ = standalone.events.send(Event::Serving);
+            let _ = standalone.events.send(StandaloneEvent::Serving);
         }
         tokio::select! {
             () = service.close_idle_clients() => {}
@@ -111,7 +111,7 @@ fn exposed(listeners: &[RedisListener], demands_certificate: bool) -> String {
 
 fn addresses(listeners: &[RedisListener], is_named: impl Fn(&RedisListener) -> bool) -> String {
     let named = listeners.iter().filter(|it| is_named(it)).map(|it| it.at);
-    crate::node::addresses(&named.collect::<Vec<_>>())
+    quorate_frontend::ports::addresses(&named.collect::<Vec<_>>())
 }
 
 fn log_ports(redis: &RedisConfig) {
@@ -129,8 +129,9 @@ fn log_ports(redis: &RedisConfig) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_frontend::ports::Listener;
+
     use super::*;
-    use crate::config::Listener;
 
     #[test]
     fn a_port_is_exposed_unless_it_is_local_or_demands_a_certificate() {

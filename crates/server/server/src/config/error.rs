@@ -1,8 +1,10 @@
 //! Why a configuration is invalid.
 
+use quorate_frontend::flags::BadValue;
+use quorate_frontend::port_tls::TlsFault;
 use thiserror::Error;
 
-use super::{BadValue, HttpUrl, TlsFault, UrlFault};
+use super::{HttpUrl, UrlFault};
 
 /// Why a node cannot start with what it was told. Nothing has been touched on the disk or the network.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -35,70 +37,9 @@ pub enum ConfigError {
         /// Where the first one is.
         other: &'static str,
     },
-    /// There is no port for the Redis API beside a port for clients.
-    #[error(
-        "--redis-port-offset {offset}: there is no port so far above {port}, which is for clients; choose lower ones"
-    )]
-    NoRedisPort {
-        /// The port for clients.
-        port: u16,
-        /// How far above it the others would be.
-        offset: u16,
-    },
-    /// A flag of the Redis API that cannot be used.
-    #[error("--{flag}: {advice}")]
-    Redis {
-        /// Without its dashes.
-        flag: &'static str,
-        /// What to do.
-        advice: &'static str,
-    },
-    /// There is no port for the Kafka API beside a port for clients.
-    #[error(
-        "--kafka-port-offset {offset}: there is no port so far above {port}, which is for clients; give --kafka-listen"
-    )]
-    NoKafkaPort {
-        /// The port for clients.
-        port: u16,
-        /// How far above it the other would be.
-        offset: u16,
-    },
-    /// An address of the Kafka API that cannot be listened on, or not be connected to.
-    #[error(
-        "--{flag} {value:?}: write HOST:PORT, as in 10.0.0.1:9092; a node listens on an IP, and cannot advertise 0.0.0.0"
-    )]
-    KafkaAddress {
-        /// Where it is.
-        flag: &'static str,
-        /// As it was written.
-        value: String,
-    },
-    /// A flag of the service registry on a node that does not serve it.
-    #[error("--{flag} has no effect without --consul; give both, or neither")]
-    NeedsConsul {
-        /// Which.
-        flag: &'static str,
-    },
-    /// The registry's own transactions would be refused, so that the locks of a session might never be released.
-    #[error("--consul needs --max-txn-ops {needed} or more")]
-    ConsulOperations {
-        /// The least that is enough.
-        needed: usize,
-    },
-    /// An address for DNS that cannot be listened on.
-    #[error("--listen-dns {value:?}: write IP:PORT, as in 127.0.0.1:8600")]
-    DnsAddress {
-        /// As it was written.
-        value: String,
-    },
-    /// A network for probes that cannot be read.
-    #[error(
-        "--probe-networks {value:?}: write an IPv4 network as in 10.0.1.0/24, or an IPv6 network as in fd00:1::/64"
-    )]
-    ProbeNetwork {
-        /// As it was written.
-        value: String,
-    },
+    /// A keyspace has refused its flags, with this message.
+    #[error("{0}")]
+    Keyspace(String),
     /// A name that could not be written in `--initial-cluster`.
     #[error("--name {name:?}: a name must not be empty nor contain '=', ',' or white space")]
     BadName {

@@ -1,3 +1,5 @@
+use quorate_api_etcd::plugin::AuthToken;
+
 use super::identity::{RESERVED_IDS, fnv1a, out_of_reserved};
 use super::*;
 
@@ -108,38 +110,6 @@ fn the_parts_of_an_id_do_not_run_into_each_other() {
 fn ids_of_simulated_nodes_are_left_free() {
     assert_eq!(out_of_reserved(7), 7 | 1 << 63);
     assert_eq!(out_of_reserved(RESERVED_IDS), RESERVED_IDS);
-}
-
-#[test]
-fn a_url_is_read_in_every_form_that_names_the_same_place() {
-    for (written, read) in [
-        ("http://127.0.0.1:2379", "http://127.0.0.1:2379"),
-        ("http://127.0.0.1:2379/", "http://127.0.0.1:2379"),
-        ("http://Node-1.Example:80", "http://node-1.example:80"),
-        ("https://Node-1.Example:80/", "https://node-1.example:80"),
-        ("http://[0:0::1]:2379", "http://[::1]:2379"),
-        ("HTTP://127.0.0.1:2379", "http://127.0.0.1:2379"),
-    ] {
-        assert_eq!(written.parse::<HttpUrl>().unwrap().to_string(), read);
-    }
-}
-
-#[test]
-fn a_url_that_is_not_one_says_which_part_is_wrong() {
-    for (written, fault) in [
-        ("unix://127.0.0.1:2379", UrlFault::Scheme),
-        ("127.0.0.1:2379", UrlFault::Scheme),
-        ("http://127.0.0.1", UrlFault::Port),
-        ("http://127.0.0.1:0", UrlFault::Port),
-        ("http://127.0.0.1:65536", UrlFault::Port),
-        ("http://127.0.0.1:2379/path", UrlFault::Port),
-        ("http://:2379", UrlFault::Host),
-        ("http://::1:2379", UrlFault::Host),
-        ("http://[n1]:2379", UrlFault::Host),
-        ("http://a b:2379", UrlFault::Host),
-    ] {
-        assert_eq!(written.parse::<HttpUrl>(), Err(fault), "{written}");
-    }
 }
 
 #[test]
@@ -297,10 +267,11 @@ fn a_second_listener_does_not_make_another_members_url_the_own() {
 #[test]
 fn port_0_is_for_a_node_that_no_other_has_to_find() {
     let any = || strings(&["http://127.0.0.1:0"]);
-    let lone =
+    let mut lone =
         Settings { listen_client_urls: any(), listen_peer_urls: any(), ..Settings::default() };
     Config::from_settings(lone.clone()).unwrap();
-    assert!(Config::from_settings(Settings { redis: true, ..lone }).is_err());
+    lone.keyspaces.redis.redis = true;
+    assert!(Config::from_settings(lone).is_err());
     let said = complaint(|s| s.initial_cluster.push("n4=http://127.0.0.1:0".into()));
     assert_says(&said, &["n4=http://127.0.0.1:0", "a port between 1 and 65535"]);
 }
@@ -368,18 +339,21 @@ fn a_node_begins_a_cluster_or_joins_one() {
 
 #[test]
 fn an_election_timeout_spans_at_least_five_heartbeats() {
-    let said = complaint(|s| (s.heartbeat_interval_ms, s.election_timeout_ms) = (100, 499));
+    let said = complaint(|s| (s.heartbeat_interval_ms, s.election_timeout) = (100, Some(499)));
     assert_says(&said, &["--election-timeout 499", "--heartbeat-interval (100 ms)", "give 500"]);
     let mut settings = second_of_three();
-    (settings.heartbeat_interval_ms, settings.election_timeout_ms) = (100, 500);
+    (settings.heartbeat_interval_ms, settings.election_timeout) = (100, Some(500));
     Config::from_settings(settings).unwrap();
 }
 
 #[test]
 fn timing_beyond_all_use_is_refused() {
     assert_says(&complaint(|s| s.heartbeat_interval_ms = 0), &["--heartbeat-interval 0"]);
-    assert_says(&complaint(|s| s.heartbeat_interval_ms = u64::MAX), &["--election-timeout 500"]);
-    assert_says(&complaint(|s| s.election_timeout_ms = 50_001), &["--election-timeout 50001"]);
+    assert_says(
+        &complaint(|s| (s.heartbeat_interval_ms, s.election_timeout) = (u64::MAX, Some(500))),
+        &["--election-timeout 500"],
+    );
+    assert_says(&complaint(|s| s.election_timeout = Some(50_001)), &["--election-timeout 50001"]);
 }
 
 #[test]
@@ -427,17 +401,14 @@ fn a_cluster_that_begins_with_a_backup_has_ids_that_no_other_beginning_gives() {
 
 /// A node that speaks TLS on both ports, with files.
 fn secure() -> Settings {
-    let files = TlsSettings {
-        cert_file: Some("cert.pem".into()),
-        key_file: Some("key.pem".into()),
-        trusted_ca_file: Some("ca.pem".into()),
-        ..TlsSettings::default()
-    };
+    let mut tls = Settings::default().tls;
+    let files = ["cert.pem", "key.pem", "ca.pem"].map(|name| Some(PathBuf::from(name)));
+    [tls.cert_file, tls.key_file, tls.trusted_ca_file] = files.clone();
+    [tls.peer_cert_file, tls.peer_key_file, tls.peer_trusted_ca_file] = files;
     Settings {
         listen_client_urls: strings(&["https://127.0.0.1:2379"]),
         listen_peer_urls: strings(&["https://127.0.0.1:2380"]),
-        client_tls: files.clone(),
-        peer_tls: files,
+        tls,
         ..Settings::default()
     }
 }
@@ -466,30 +437,31 @@ fn the_scheme_of_a_url_says_whether_tls_is_spoken() {
 
 #[test]
 fn tls_without_what_it_needs_is_refused_with_what_to_give() {
-    let said = complaint_about_tls(|settings| settings.client_tls = TlsSettings::default());
+    let said = complaint_about_tls(|it| (it.tls.cert_file, it.tls.key_file) = (None, None));
     assert_says(&said, &["https://127.0.0.1:2379", "--cert-file", "--key-file", "--auto-tls"]);
-    let said = complaint_about_tls(|settings| settings.peer_tls = TlsSettings::default());
+    let said =
+        complaint_about_tls(|it| (it.tls.peer_cert_file, it.tls.peer_key_file) = (None, None));
     assert_says(&said, &["--peer-cert-file", "--peer-auto-tls"]);
-    let said = complaint_about_tls(|settings| settings.client_tls.key_file = None);
+    let said = complaint_about_tls(|settings| settings.tls.key_file = None);
     assert_says(&said, &["--cert-file is of no use without --key-file"]);
     let said = complaint_about_tls(|settings| {
-        settings.peer_tls.trusted_ca_file = None;
-        settings.peer_tls.allowed_common_names = strings(&["peer"]);
+        settings.tls.peer_trusted_ca_file = None;
+        settings.tls.peer_cert_allowed_cn = strings(&["peer"]);
     });
     assert_says(&said, &["--peer-cert-allowed-cn", "--peer-client-cert-auth"]);
     let said = complaint_about_tls(|settings| {
-        settings.tls_min_version = "TLS1.3".into();
-        settings.tls_max_version = "TLS1.2".into();
+        settings.tls.tls_min_version = "TLS1.3".into();
+        settings.tls.tls_max_version = "TLS1.2".into();
     });
     assert_says(&said, &["--tls-min-version TLS1.3", "--tls-max-version TLS1.2"]);
-    let said = complaint_about_tls(|settings| settings.tls_min_version = "SSL3".into());
+    let said = complaint_about_tls(|settings| settings.tls.tls_min_version = "SSL3".into());
     assert_says(&said, &["--tls-min-version SSL3", "TLS1.2 or TLS1.3"]);
 }
 
 #[test]
 fn a_node_that_makes_its_own_certificates_keeps_them_in_its_directory_and_trusts_any_peer() {
-    let own = TlsSettings { auto_tls: true, ..TlsSettings::default() };
-    let settings = Settings { client_tls: own.clone(), peer_tls: own, ..secure() };
+    let mut settings = Settings { tls: Settings::default().tls, ..secure() };
+    (settings.tls.auto_tls, settings.tls.peer_auto_tls) = (true, true);
     let config = Config::from_settings(settings).unwrap();
     let (client, peer) = (config.client_tls.unwrap(), config.peer_tls.unwrap());
     let made = client.self_signed.unwrap();
@@ -498,18 +470,6 @@ fn a_node_that_makes_its_own_certificates_keeps_them_in_its_directory_and_trusts
     assert!(!client.port.demands_certificate);
     assert_eq!(peer.port.caller().authorities, quorate_tls::Authorities::Anyone);
     assert_eq!(peer.port.pair.key, PathBuf::from("default.quorate/fixtures/peer/key.pem"));
-}
-
-#[test]
-fn a_time_is_read_as_go_writes_it() {
-    for (text, millis) in
-        [("10m", 600_000), ("1h30m", 5_400_000), ("1.5s", 1_500), ("250ms", 250), ("0", 0)]
-    {
-        assert_eq!(limits::duration("flag", text), Ok(Duration::from_millis(millis)), "{text}");
-    }
-    for text in ["", "10", "m", "10 m", "-1s", "1x", "1e9s", "99999999999999999999h"] {
-        assert!(limits::duration("flag", text).is_err(), "{text}");
-    }
 }
 
 #[test]
@@ -538,26 +498,36 @@ fn history_is_kept_by_revisions_or_by_time() {
 #[test]
 fn other_values_that_cannot_be_meant_are_refused() {
     assert_says(&complaint(|settings| settings.max_txn_ops = 0), &["--max-txn-ops 0"]);
-    let said = complaint(|settings| settings.watch_progress_notify_interval = "1ms".into());
+    let said =
+        complaint(|settings| settings.keyspaces.etcd.watch_progress_notify_interval = "1ms".into());
     assert_says(&said, &["--watch-progress-notify-interval 1ms", "100ms"]);
     let said = complaint(|settings| settings.corrupt_check_time = "often".into());
     assert_says(&said, &["--corrupt-check-time often", "10m"]);
-    assert_says(&complaint(|settings| settings.auth_token = "magic".into()), &["magic", "'jwt'"]);
+    assert_says(
+        &complaint(|settings| settings.keyspaces.etcd.auth_token = "magic".into()),
+        &["magic", "'jwt'"],
+    );
     assert_says(&complaint(|settings| settings.bcrypt_cost = 3), &["--bcrypt-cost 3"]);
     let jwt = "jwt,pub-key=a,sign-method=RS256";
-    let config = Config::from_settings(Settings { auth_token: jwt.into(), ..Settings::default() });
+    let mut settings = Settings::default();
+    settings.keyspaces.etcd.auth_token = jwt.into();
+    let config = Config::from_settings(settings);
     let pair = |name: &str, value: &str| (name.to_string(), value.to_string());
     let options = vec![pair("pub-key", "a"), pair("sign-method", "RS256")];
-    assert_eq!(config.unwrap().auth_token, AuthToken::Jwt(options));
+    assert_eq!(config.unwrap().keyspaces.etcd.auth_token, AuthToken::Jwt(options));
 }
 
 #[test]
 fn the_redis_api_has_its_ports_beside_each_client_port() {
-    let settings = Settings { redis: true, ..second_of_three() };
+    let mut settings = second_of_three();
+    settings.keyspaces.redis.redis = true;
     let config = Config::from_settings(settings).unwrap();
-    let ports = config.redis.unwrap().listen.into_iter().map(|it| it.at.address.port());
+    let ports =
+        config.keyspaces.redis.api.unwrap().listen.into_iter().map(|it| it.at.address.port());
     assert_eq!(ports.collect::<Vec<_>>(), [6389, 6390]);
-    assert!(Config::from_settings(second_of_three()).unwrap().redis.is_none());
-    let said = complaint(|s| (s.redis, s.redis_port_offset) = (true, 65_000));
+    assert!(Config::from_settings(second_of_three()).unwrap().keyspaces.redis.api.is_none());
+    let said = complaint(|s| {
+        (s.keyspaces.redis.redis, s.keyspaces.redis.redis_port_offset) = (true, 65_000)
+    });
     assert_says(&said, &["--redis-port-offset 65000", "2389"]);
 }

@@ -4,8 +4,8 @@ use clap::{ArgAction, Args};
 use quorate_admin::spans::SpanConfig;
 
 /// Flags of traces.
-#[derive(Debug, Args)]
-pub(crate) struct TraceArgs {
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct TraceFlags {
     /// Send traces of calls to an OpenTelemetry collector
     ///
     /// It gets the calls that their clients trace, and --distributed-tracing-sampling-rate of a million others.
@@ -36,8 +36,8 @@ pub(crate) struct TraceArgs {
     distributed_tracing_sampling_rate: u32,
 }
 
-impl TraceArgs {
-    /// None if there are no traces.
+impl TraceFlags {
+    /// The exporter's configuration, if traces are on.
     pub(crate) fn spans(&self) -> Option<SpanConfig> {
         self.enable_distributed_tracing.then(|| SpanConfig {
             collector: authority(&self.distributed_tracing_address).into(),

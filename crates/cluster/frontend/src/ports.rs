@@ -1,0 +1,192 @@
+//! Binds the ports and Unix sockets of a node.
+
+use std::io;
+use std::net::SocketAddr;
+
+use quorate_tls::{Acceptor, PortOrSocket, TlsError, self_signed};
+use rustix::io::Errno;
+use thiserror::Error;
+use tokio::net::{TcpListener, TcpSocket};
+
+use crate::listener::ClientListener;
+use crate::port_tls::{SelfSigned, TlsConfig};
+use crate::socket_file::{self, BoundFile, SocketFile};
+
+/// How many connections may wait to be accepted: as many as with etcd, so that thousands of clients can reconnect together
+/// after a node was down. Linux also bounds it by `net.core.somaxconn`.
+const BACKLOG: u32 = 4096;
+
+/// An address at which a node listens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Listener {
+    /// The address to bind.
+    pub address: SocketAddr,
+    /// Whether connections use TLS.
+    pub is_tls: bool,
+}
+
+/// A bound port or socket, and whether its clients use TLS.
+pub type BoundPort = (PortOrSocket, bool);
+
+/// The sockets that the APIs of a node share.
+#[derive(Debug, Default)]
+pub struct NodeSockets {
+    /// The ports and sockets that serve HTTP and gRPC.
+    pub http: Vec<BoundPort>,
+    /// The files of all Unix sockets. Dropping them removes the files.
+    pub files: Vec<BoundFile>,
+}
+
+/// The TLS that the client ports of all APIs share.
+#[derive(Clone)]
+pub struct ClientTls {
+    acceptor: Option<Acceptor>,
+    names_users: bool,
+    /// Whether a client needs a certificate.
+    pub demands_certificate: bool,
+}
+
+/// Why a port could not be opened.
+#[derive(Debug, Error)]
+pub enum PortError {
+    /// A port could not be taken. Nothing has been touched.
+    #[error("cannot listen for {whom} on {address}: {source}; {advice}")]
+    Listen {
+        /// Whom the port serves.
+        whom: &'static str,
+        /// The address or path.
+        address: String,
+        /// The system's reason.
+        source: io::Error,
+        /// What to do.
+        advice: String,
+    },
+    /// The certificates could not be loaded.
+    #[error("cannot speak TLS with {whom}: {source}")]
+    Tls {
+        /// Whom the port serves.
+        whom: &'static str,
+        /// The reason.
+        source: TlsError,
+    },
+}
+
+impl NodeSockets {
+    /// Binds a Unix socket, and keeps its file. `whom` and `flag` are for the error.
+    pub fn listen_at(
+        &mut self,
+        whom: &'static str,
+        flag: &str,
+        file: &SocketFile,
+    ) -> Result<BoundPort, PortError> {
+        let advice =
+            format!("give this node a path of its own with --{flag}, in a directory that is there");
+        let address = format!("unix://{}", file.path.display());
+        let (listener, bound) = socket_file::listen(file, BACKLOG)
+            .map_err(|source| PortError::Listen { whom, address, source, advice })?;
+        self.files.push(bound);
+        Ok((listener.into(), false))
+    }
+}
+
+impl ClientTls {
+    /// Loads the certificates, as [`acceptor`] does.
+    pub fn load(config: &Option<TlsConfig>) -> Result<Self, PortError> {
+        Ok(ClientTls {
+            acceptor: acceptor(config, "clients")?,
+            names_users: config.as_ref().is_some_and(|tls| tls.names_users),
+            demands_certificate: config.as_ref().is_some_and(|tls| tls.port.demands_certificate),
+        })
+    }
+
+    /// The listener for a port, with TLS if the port uses it.
+    pub fn listener(&self, (listener, is_tls): BoundPort) -> ClientListener {
+        let tls = self.acceptor.clone().filter(|_| is_tls);
+        ClientListener::with_tls(listener, tls).naming_users(self.names_users)
+    }
+}
+
+/// Loads a port's certificates. A missing self-signed certificate is created in the data directory.
+pub fn acceptor(
+    config: &Option<TlsConfig>,
+    whom: &'static str,
+) -> Result<Option<Acceptor>, PortError> {
+    let Some(TlsConfig { port, self_signed, .. }) = config else { return Ok(None) };
+    let failed = |source| PortError::Tls { whom, source };
+    if let Some(SelfSigned { dir, hosts, years }) = self_signed {
+        self_signed::ensure(dir, hosts, *years).map_err(failed)?;
+    }
+    Acceptor::new(port).map(Some).map_err(failed)
+}
+
+/// Binds a TCP port. `whom` and `flag` are for the error.
+pub fn listen(
+    whom: &'static str,
+    flag: &'static str,
+    address: SocketAddr,
+) -> Result<TcpListener, PortError> {
+    bind(address, false).map_err(|source| cannot_listen(whom, flag, address, source))
+}
+
+/// Binds a TCP port, and sets `address` to the bound address.
+pub fn listen_and_note(
+    whom: &'static str,
+    flag: &'static str,
+    address: &mut SocketAddr,
+) -> Result<TcpListener, PortError> {
+    let listener = listen(whom, flag, *address)?;
+    *address =
+        listener.local_addr().map_err(|source| cannot_listen(whom, flag, *address, source))?;
+    Ok(listener)
+}
+
+/// Binds a TCP port. With `is_one_family`, `::` leaves IPv4 to another listener.
+pub fn bind(address: SocketAddr, is_one_family: bool) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    if is_one_family && address.is_ipv6() {
+        rustix::net::sockopt::set_ipv6_v6only(&socket, true)?;
+    }
+    // So that a node can be restarted while old connections to its port time out.
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+/// The error for a failed bind, with advice that names `flag`.
+pub fn cannot_listen(
+    whom: &'static str,
+    flag: &str,
+    address: SocketAddr,
+    source: io::Error,
+) -> PortError {
+    let advice = match source.kind() {
+        io::ErrorKind::AddrInUse => {
+            format!("stop what is listening there, or give this node another port with --{flag}")
+        }
+        io::ErrorKind::PermissionDenied => {
+            format!(
+                "give a port above 1023 with --{flag}, or allow the process CAP_NET_BIND_SERVICE"
+            )
+        }
+        _ => "the address must be one of this machine's".into(),
+    };
+    PortError::Listen { whom, address: address.to_string(), source, advice }
+}
+
+/// Whether a bind has failed because this machine lacks the address or its family.
+pub fn is_missing_address(error: &io::Error) -> bool {
+    let missing = [Errno::ADDRNOTAVAIL, Errno::AFNOSUPPORT, Errno::PROTONOSUPPORT];
+    Errno::from_io_error(error).is_some_and(|errno| missing.contains(&errno))
+}
+
+/// Lists addresses for the log.
+pub fn addresses(listeners: &[Listener]) -> String {
+    let all: Vec<String> = listeners
+        .iter()
+        .map(|at| format!("{}{}", at.address, if at.is_tls { " (TLS)" } else { "" }))
+        .collect();
+    all.join(", ")
+}

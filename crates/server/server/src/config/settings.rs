@@ -1,0 +1,231 @@
+//! The flags that concern the whole node. A field's doc comment is the flag's help text.
+
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
+use clap::builder::TypedValueParser;
+use clap::{ArgAction, Args};
+use quorate_frontend::flags::defaults;
+use quorate_frontend::port_tls::TlsFlags;
+
+use super::{HEARTBEATS_PER_ELECTION_TIMEOUT_MIN, TraceFlags};
+use crate::keyspaces::KeyspaceFlags;
+
+/// A node's flags, not yet checked. The default is a cluster of one node on this machine.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct Settings {
+    /// This node's name, one of those in --initial-cluster
+    #[arg(long, env = "QUORATE_NAME", default_value = "default")]
+    pub name: String,
+
+    /// The rack or availability zone of this node; the replicas of a shard go to different zones
+    #[arg(long, value_name = "NAME", env = "QUORATE_ZONE")]
+    #[arg(default_value = "", hide_default_value = true)]
+    pub zone: String,
+
+    /// Where everything is kept [default: NAME.quorate]
+    #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR")]
+    pub data_dir: Option<PathBuf>,
+
+    /// Where the write-ahead log of a new node is kept, if it has a disk of its own [default: in --data-dir]
+    #[arg(long, value_name = "DIR", env = "QUORATE_WAL_DIR")]
+    pub wal_dir: Option<PathBuf>,
+
+    /// Where to listen for clients, by address; unix://PATH for a Unix socket
+    #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_LISTEN_CLIENT_URLS")]
+    #[arg(default_value = "http://127.0.0.1:2379")]
+    pub listen_client_urls: Vec<String>,
+
+    /// More addresses to listen on for clients, with the same services as --listen-client-urls
+    #[arg(
+        long,
+        value_name = "URLS",
+        value_delimiter = ',',
+        env = "QUORATE_LISTEN_CLIENT_HTTP_URLS"
+    )]
+    pub listen_client_http_urls: Vec<String>,
+
+    /// What clients are told to connect to [default: as --listen-client-urls]
+    #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_ADVERTISE_CLIENT_URLS")]
+    pub advertise_client_urls: Vec<String>,
+
+    /// Where to listen for the other members, by address; port 0 for any, if there will be no other members
+    #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_LISTEN_PEER_URLS")]
+    #[arg(default_value = "http://127.0.0.1:2380")]
+    pub listen_peer_urls: Vec<String>,
+
+    /// Where the other members reach this node [default: as in --initial-cluster, or as --listen-peer-urls]
+    #[arg(long, value_name = "URLS", value_delimiter = ',')]
+    #[arg(env = "QUORATE_INITIAL_ADVERTISE_PEER_URLS")]
+    pub initial_advertise_peer_urls: Vec<String>,
+
+    /// All members, this one included: NAME=URL,NAME=URL,… with an entry for each peer URL [default: this node alone]
+    ///
+    /// This, --initial-cluster-token, --initial-cluster-state and --initial-advertise-peer-urls count only for a node without
+    /// data. A node with data reads its cluster from there.
+    #[arg(long, value_name = "MEMBERS", value_delimiter = ',', env = "QUORATE_INITIAL_CLUSTER")]
+    pub initial_cluster: Vec<String>,
+
+    /// Find the members in the SRV records _etcd-server-ssl._tcp and _etcd-server._tcp of this domain, not in --initial-cluster
+    #[arg(long, value_name = "DOMAIN", env = "QUORATE_DISCOVERY_SRV")]
+    #[arg(default_value = "", hide_default_value = true)]
+    pub discovery_srv: String,
+
+    /// Tells clusters in one domain apart: their records are _etcd-server-ssl-NAME._tcp and _etcd-server-NAME._tcp
+    #[arg(long, value_name = "NAME", env = "QUORATE_DISCOVERY_SRV_NAME")]
+    #[arg(default_value = "", hide_default_value = true)]
+    pub discovery_srv_name: String,
+
+    /// Tells clusters apart: the same on all members, another for each cluster
+    #[arg(long, value_name = "TOKEN", env = "QUORATE_INITIAL_CLUSTER_TOKEN")]
+    #[arg(default_value = "quorate-cluster")]
+    pub initial_cluster_token: String,
+
+    /// new: form a cluster with the other members; existing: join one
+    #[arg(long, value_name = "STATE", env = "QUORATE_INITIAL_CLUSTER_STATE")]
+    #[arg(default_value = "new")]
+    #[arg(value_parser = clap::builder::PossibleValuesParser::new(["new", "existing"]).map(String::from))]
+    pub initial_cluster_state: String,
+
+    /// Begin a new cluster as soon as a majority is there, as etcd does. Not for members that have held data: it can be lost
+    ///
+    /// Members whose directories were emptied are new to each other. If they are a majority, they may begin an empty cluster
+    /// instead of the old one, or elect a member that lacks the last writes. Without this, a new cluster begins once every
+    /// member was heard.
+    #[arg(long, env = "QUORATE_FOUND_WITH_MAJORITY", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(default_value_t = false, value_name = "BOOL")]
+    pub found_with_majority: bool,
+
+    /// How often a leader shows that it lives, in milliseconds
+    #[arg(long = "heartbeat-interval", value_name = "MS", env = "QUORATE_HEARTBEAT_INTERVAL")]
+    #[arg(default_value_t = 50)]
+    pub heartbeat_interval_ms: u64,
+
+    /// How long a follower waits for its leader, at least, in milliseconds; at least 5 heartbeats [default: 500, or 5 heartbeats]
+    #[arg(long, value_name = "MS", env = "QUORATE_ELECTION_TIMEOUT")]
+    pub election_timeout: Option<u64>,
+
+    /// The largest request a client may send
+    #[arg(long, value_name = "BYTES", env = "QUORATE_MAX_REQUEST_BYTES")]
+    #[arg(default_value_t = 1_572_864)]
+    pub max_request_bytes: u64,
+
+    /// After how many writes the store is made durable, at the latest, and the log before it let go
+    #[arg(long, value_name = "WRITES", env = "QUORATE_SNAPSHOT_COUNT")]
+    #[arg(default_value_t = 1_000_000)]
+    pub snapshot_count: u64,
+
+    /// The largest size of the etcd keys on the disk; beyond it, only requests that free space are accepted; 0 or less: no limit
+    #[arg(long, value_name = "BYTES", env = "QUORATE_QUOTA_BACKEND_BYTES", default_value_t = 0)]
+    pub quota_backend_bytes: i64,
+
+    /// Where to be asked for metrics and health, and for nothing else, by address
+    #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_LISTEN_METRICS_URLS")]
+    pub listen_metrics_urls: Vec<String>,
+
+    /// How many threads of each node run shards, each with a log of its own, up to 16; it counts only when the first shards begin
+    #[arg(long, value_name = "N", env = "QUORATE_EVENT_LOOPS")]
+    #[arg(default_value_t = 1)]
+    pub event_loops: usize,
+
+    /// How many operations a block of a transaction may have
+    #[arg(long, value_name = "N", env = "QUORATE_MAX_TXN_OPS")]
+    #[arg(default_value_t = 128)]
+    pub max_txn_ops: usize,
+
+    /// How many learners the cluster may have; the leader's value counts
+    #[arg(long, value_name = "N", env = "QUORATE_MAX_LEARNERS")]
+    #[arg(default_value_t = 1)]
+    pub max_learners: usize,
+
+    /// How many calls one connection may have under way
+    #[arg(long, value_name = "N", env = "QUORATE_MAX_CONCURRENT_STREAMS")]
+    #[arg(default_value_t = 1 << 16)]
+    pub max_concurrent_streams: u32,
+
+    /// How often a silent client is asked whether it is still there; 0 for never
+    #[arg(long, value_name = "TIME", env = "QUORATE_GRPC_KEEPALIVE_INTERVAL")]
+    #[arg(default_value = "60s")]
+    pub grpc_keepalive_interval: String,
+
+    /// How long it may take to answer that until its connection is closed
+    #[arg(long, value_name = "TIME", env = "QUORATE_GRPC_KEEPALIVE_TIMEOUT")]
+    #[arg(default_value = "20s")]
+    pub grpc_keepalive_timeout: String,
+
+    /// What --auto-compaction-retention counts: periodic (time) or revision
+    #[arg(long, value_name = "MODE", env = "QUORATE_AUTO_COMPACTION_MODE")]
+    #[arg(default_value = "periodic")]
+    pub auto_compaction_mode: String,
+
+    /// How much history is kept: hours, a time such as 30m, or so many revisions; 0: all of it
+    #[arg(long, value_name = "HISTORY", env = "QUORATE_AUTO_COMPACTION_RETENTION")]
+    #[arg(default_value = "0")]
+    pub auto_compaction_retention: String,
+
+    /// How often replicas are compared, and their files checked; 0: never
+    ///
+    /// Each member reads all of its data for that, in the background. A damaged replica is replaced. If a member's etcd keys
+    /// differ from those of the majority, the leader raises the alarm CORRUPT for it, and the cluster refuses changes until the
+    /// alarm is cleared. In etcd this check is off by default; here it is on, because corruption is otherwise never noticed.
+    #[arg(long, value_name = "TIME", env = "QUORATE_CORRUPT_CHECK_TIME")]
+    #[arg(default_value = "4h")]
+    pub corrupt_check_time: String,
+
+    /// How much work it is to check a password, 4 to 31
+    #[arg(long, value_name = "COST", env = "QUORATE_BCRYPT_COST")]
+    #[arg(default_value_t = 10)]
+    pub bcrypt_cost: u32,
+
+    /// Log each change through a client API with its user and its outcome
+    #[arg(long, env = "QUORATE_AUDIT", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(default_value_t = false, value_name = "BOOL")]
+    pub audit: bool,
+
+    /// The hosts that HTTP clients may call this node by where TLS isn't spoken, without ports; * for any
+    ///
+    /// A page can give its own host this node's address once it is loaded, and then speak to the node as if it came from
+    /// there. gRPC is not concerned. Hosts of this machine, such as localhost, are not added by themselves.
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',', env = "QUORATE_HOST_WHITELIST")]
+    #[arg(default_value = "*")]
+    pub host_whitelist: Vec<String>,
+
+    /// The origins whose pages may use the JSON gateway, with their schemes; * for all, as if none is given
+    #[arg(long, value_name = "ORIGINS", value_delimiter = ',', env = "QUORATE_CORS")]
+    pub cors: Vec<String>,
+
+    /// The TLS flags.
+    #[command(flatten)]
+    pub tls: TlsFlags,
+
+    /// The flags for traces.
+    #[command(flatten)]
+    pub traces: TraceFlags,
+
+    /// The keyspaces' flags.
+    #[command(flatten)]
+    pub keyspaces: KeyspaceFlags,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        static DEFAULTS: LazyLock<Settings> = LazyLock::new(defaults);
+        DEFAULTS.clone()
+    }
+}
+
+impl Settings {
+    /// The value of `--election-timeout`, or its default for the heartbeat interval.
+    pub fn election_timeout_ms(&self) -> u64 {
+        let least_ms =
+            self.heartbeat_interval_ms.saturating_mul(HEARTBEATS_PER_ELECTION_TIMEOUT_MIN);
+        self.election_timeout.unwrap_or(least_ms.max(500))
+    }
+
+    pub(super) fn data_dir(&self) -> PathBuf {
+        let dir = self.data_dir.clone();
+        dir.unwrap_or_else(|| PathBuf::from(format!("{}.quorate", self.name)))
+    }
+}

@@ -1,0 +1,138 @@
+//! The list of a server's keyspaces: their flags, their configurations and their [plug-ins](quorate_plugin).
+
+use clap::{Arg, Args};
+use quorate_api_consul::plugin::{RegistryConfig, RegistryFlags, RegistryPlugin};
+use quorate_api_etcd::plugin::{EtcdFlags, EtcdKeyspaceConfig, EtcdPlugin};
+use quorate_api_kafka::plugin::{KafkaFlags, KafkaKeyspaceConfig, KafkaPlugin};
+use quorate_api_redis::plugin::{RedisFlags, RedisKeyspaceConfig, RedisPlugin, Standalone};
+use quorate_frontend::socket_file::SocketFile;
+use quorate_plugin::{KeyspacePlugin, PluginNeeds};
+
+use crate::config::{ConfigError, Listener, Settings};
+use crate::node::ServerError;
+
+/// The first flag of each section of `quorate serve --help`. Any other flag follows the flag that is declared before it.
+const HELP_SECTIONS: &[&str] = &[
+    "config",
+    "force-new-cluster",
+    "heartbeat-interval",
+    "redis-quota-bytes",
+    "kafka-quota-bytes",
+    "listen-metrics-urls",
+    "shards",
+    "redis",
+    "event-loops",
+    "redis-cache-bytes",
+    "kafka",
+    "max-txn-ops",
+    "watch-progress-notify-interval",
+    "auto-compaction-mode",
+    "auth-token",
+    "bcrypt-cost",
+    "consul",
+    "host-whitelist",
+    "log-level",
+];
+/// The place at which clap lists `--help` itself.
+const PLACE_OF_HELP: usize = 999;
+
+/// The flags of all keyspaces.
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
+pub struct KeyspaceFlags {
+    /// The flags for Redis.
+    #[command(flatten)]
+    pub redis: RedisFlags,
+    /// The flags for etcd.
+    #[command(flatten)]
+    pub etcd: EtcdFlags,
+    /// The flags for Kafka.
+    #[command(flatten)]
+    pub kafka: KafkaFlags,
+    /// The flags for the service registry.
+    #[command(flatten)]
+    pub registry: RegistryFlags,
+}
+
+/// The checked configurations of all keyspaces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyspaceConfigs {
+    /// The Redis keyspace, which `redis-server` configures from its own file.
+    pub redis: RedisKeyspaceConfig,
+    pub(crate) etcd: EtcdKeyspaceConfig,
+    kafka: KafkaKeyspaceConfig,
+    registry: RegistryConfig,
+}
+
+/// The plug-ins of one node.
+pub(crate) struct Keyspaces {
+    pub(crate) redis: RedisPlugin,
+    pub(crate) etcd: EtcdPlugin,
+    kafka: KafkaPlugin,
+    registry: RegistryPlugin,
+}
+
+impl KeyspaceConfigs {
+    /// Has each keyspace check its flags. `clients` and `client_urls` are the client ports and their advertised URLs.
+    pub(crate) fn check(
+        settings: &Settings,
+        clients: &[Listener],
+        client_urls: &[String],
+        warnings: &mut Vec<String>,
+    ) -> Result<Self, ConfigError> {
+        let KeyspaceFlags { redis, etcd, kafka, registry } = &settings.keyspaces;
+        Ok(KeyspaceConfigs {
+            redis: redis.check(clients).map_err(refused)?,
+            kafka: kafka.check(clients, client_urls, warnings).map_err(refused)?,
+            registry: registry.check(settings.max_txn_ops).map_err(refused)?,
+            etcd: etcd.check()?,
+        })
+    }
+
+    /// The configurations for a node that loads an RDB file. Its keyspaces open no port, and only this socket for Redis.
+    pub fn for_loading(mut self, socket: SocketFile) -> Self {
+        if let Some(api) = &mut self.redis.api {
+            (api.listen, api.socket) = (Vec::new(), Some(socket));
+        }
+        self.redis.users = Default::default();
+        self.kafka.api = None;
+        self.registry.listen_dns.clear();
+        self
+    }
+}
+
+impl Keyspaces {
+    pub(crate) fn new(
+        configs: KeyspaceConfigs,
+        standalone: Option<Standalone>,
+    ) -> Result<Self, ServerError> {
+        Ok(Keyspaces {
+            redis: RedisPlugin::new(configs.redis, standalone),
+            etcd: EtcdPlugin::new(configs.etcd)?,
+            kafka: KafkaPlugin::new(configs.kafka),
+            registry: RegistryPlugin::new(configs.registry),
+        })
+    }
+
+    /// The plug-ins in the order of their start and of their metrics. Redis is first, because change feeds need its users.
+    pub(crate) fn all(&mut self) -> Vec<&mut dyn KeyspacePlugin> {
+        vec![&mut self.redis, &mut self.etcd, &mut self.kafka, &mut self.registry]
+    }
+
+    pub(crate) fn needs(&mut self) -> Vec<PluginNeeds> {
+        self.all().iter().map(|it| it.needs()).collect()
+    }
+}
+
+/// Gives each flag its place in the help, where the keyspaces' flags stand among the node's. It is for `Command::mut_args`.
+pub fn help_order() -> impl FnMut(Arg) -> Arg {
+    let mut place = 0;
+    move |arg| {
+        let section = HELP_SECTIONS.iter().position(|first| arg.get_long() == Some(*first));
+        place = section.map_or(place + 1, |section| section * PLACE_OF_HELP / HELP_SECTIONS.len());
+        arg.display_order(place)
+    }
+}
+
+fn refused(error: impl ToString) -> ConfigError {
+    ConfigError::Keyspace(error.to_string())
+}

@@ -1,0 +1,118 @@
+//! Why a node has stopped, or has not started.
+
+use std::io;
+
+use quorate_api_etcd::plugin::TokenFlagError;
+use quorate_frontend::ports::PortError;
+use quorate_quoting::shell_word;
+use quorate_runtime::DriverError;
+use quorate_storage::data_dir::DataDirError;
+use thiserror::Error;
+
+use crate::engines::EnginesError;
+use crate::event_loops::EventLoopError;
+use crate::node_identity::{FindError, JoinError};
+use crate::wal_dir::WalDirError;
+
+/// Why a node stopped, or did not start.
+#[derive(Debug, Error)]
+pub enum ServerError {
+    /// A port could not be opened.
+    #[error(transparent)]
+    Port(#[from] PortError),
+    /// Users could not be given tokens.
+    #[error(transparent)]
+    Token(#[from] TokenFlagError),
+    /// The data directory could not be taken.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// The log can't be used at its place.
+    #[error(transparent)]
+    WalDir(#[from] WalDirError),
+    /// The data directory belongs to an etcd.
+    #[error(
+        "{0} holds the data of an etcd, which is not read as it is; save it with etcdctl snapshot save FILE, make a directory of \
+         that with quorate snapshot restore FILE, and start with it"
+    )]
+    DataOfEtcd(String),
+    /// The data directory is neither that of the old cluster nor that of the new one.
+    #[error("a recovery of {0} was interrupted; finish it: quorate recover --data-dir {0} --yes")]
+    RecoveryUnfinished(String),
+    /// `quorate recover --with` has taken the replicas in the data directory.
+    #[error(
+        "the data in {0} has gone into the recovery of another node; add this node to that cluster with an empty directory"
+    )]
+    Superseded(String),
+    /// The engines could not be opened.
+    #[error(transparent)]
+    Engines(#[from] EnginesError),
+    /// An engine cannot be used, and no other node has the data.
+    #[error(
+        "the data of {name} is damaged or missing ({why}), and the cluster has no other member to fetch it from; restore a backup into an empty directory (what is left is in {data_dir})"
+    )]
+    Unservable {
+        /// The node.
+        name: String,
+        /// What is wrong.
+        why: String,
+        /// Where its data is.
+        data_dir: String,
+    },
+    /// A `redis-server` without a port for peers has the data of a member of a larger cluster.
+    #[error(
+        "{0} belongs to a cluster with other members; set QUORATE_LISTEN_PEER_URLS to this node's peer URL"
+    )]
+    NoPeerPort(String),
+    /// The cluster could not be joined.
+    #[error(transparent)]
+    Join(#[from] JoinError),
+    /// The data directory is of an earlier version, and neither it nor the flags name the founding members.
+    #[error(
+        "{data_dir} does not say yet who founded its cluster; start this node once with the --initial-cluster and \
+         --initial-cluster-token that it was founded with"
+    )]
+    UnknownFounders {
+        /// The data directory.
+        data_dir: String,
+    },
+    /// The node is no member of its cluster.
+    #[error(
+        "{name} was removed from its cluster for good, and its data in {data_dir} is of no use any more; to join \
+         again, remove that directory, run quorate member add {} --peer-urls {peer_url}, and start this node with \
+         --initial-cluster-state existing; a data node is added with --data-node",
+        shell_word(name)
+    )]
+    Removed {
+        /// The node's name.
+        name: String,
+        /// Where its data is.
+        data_dir: String,
+        /// Where the others reached it.
+        peer_url: String,
+    },
+    /// The log has failed, or has invalid contents.
+    #[error(transparent)]
+    Driver(#[from] DriverError),
+    /// An event loop beside the first could not start.
+    #[error(transparent)]
+    EventLoop(#[from] EventLoopError),
+    /// The system has refused the thread that sends spans.
+    #[error("cannot start the thread that sends traces: {0}")]
+    Exporter(io::Error),
+    /// A client port was lost.
+    #[error(transparent)]
+    PortLost(quorate_api_etcd::Error),
+}
+
+impl From<FindError> for ServerError {
+    fn from(error: FindError) -> Self {
+        match error {
+            // etcd keeps its data in a directory of this name.
+            FindError::DataDir(DataDirError::NotADataDir { path, found }) if found == "member" => {
+                ServerError::DataOfEtcd(path.display().to_string())
+            }
+            FindError::DataDir(error) => error.into(),
+            FindError::Join(error) => error.into(),
+        }
+    }
+}

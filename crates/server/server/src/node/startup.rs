@@ -1,0 +1,247 @@
+//! Opens a node's data directory, recovers the node from its log, and opens its peer port.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_admin::spans::observer;
+use quorate_core::NodeId;
+use quorate_frontend::event_loops::EventLoops;
+use quorate_frontend::memory_size;
+use quorate_frontend::node_client::{NodeClient, Peering};
+use quorate_frontend::ports::addresses;
+use quorate_frontend::spans::Spans;
+use quorate_frontend::store_readers::StoreReaders;
+use quorate_kv::request::Level;
+use quorate_node::members::MemberInfo;
+use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, levels};
+use quorate_plugin::PluginNeeds;
+use quorate_raft as raft;
+use quorate_runtime::handle::Question;
+use quorate_runtime::{
+    Caller, Driver, Handle, Identity, Metrics, Options, PeerListener, Routes, open_files,
+};
+use quorate_storage::data_dir::{DataDir, Origin};
+use quorate_storage::vfs::DiskVfs;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tracing::info;
+
+use super::ServerError;
+use crate::address_check::Whereabouts;
+use crate::codec::NodeCodec;
+use crate::config::{Config, HttpUrl};
+use crate::engines::{EngineResources, EnginesError};
+use crate::event_loops::{Setup, Threads};
+use crate::keyspaces::Keyspaces;
+use crate::node_identity::NodeIdentity;
+use crate::recovery::{self, draw_log_id};
+use crate::{founders, private_dir, wal_dir};
+
+/// How long a removed member may still be told of its removal.
+const HANG_UP_AFTER: Duration = Duration::from_secs(5);
+/// How long a peer that has started one of its event loops earlier is kept waiting for the same loop here.
+const LOOP_STARTS_WITHIN: Duration = Duration::from_secs(5);
+/// After how many election timeouts without a request a shard sends no more heartbeats. Waking delays no request. Root stays
+/// awake.
+const SLEEPS_AFTER: u32 = 10;
+/// The entries that are kept for followers that catch up may take this part of the memory.
+const BACKLOG_PART_OF_MEMORY: u64 = 4;
+
+/// A recovered node whose event loop has yet to run.
+pub(super) struct StartedNode {
+    pub(super) client: NodeClient,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) is_restart: bool,
+    /// How many connections each API may have, beside those of the members that are known at the start.
+    pub(super) connections_max: usize,
+    pub(super) whereabouts: Whereabouts,
+    /// The calls that arrive on the peer port.
+    pub(super) peer_calls: UnboundedReceiver<Question<Bytes, Bytes>>,
+    /// The peers whose certificates are to be checked.
+    pub(super) callers: UnboundedReceiver<Question<Caller, Result<(), String>>>,
+}
+
+/// Locks the data directory. `was_there` says whether the directory existed before this start.
+pub(super) fn open_data_dir(
+    config: &Config,
+    node_identity: &NodeIdentity,
+    was_there: bool,
+) -> Result<DataDir<DiskVfs>, ServerError> {
+    let data_dir =
+        DataDir::open(&DiskVfs, &config.data_dir, &node_identity.identity, draw_log_id())?;
+    if !was_there {
+        private_dir::restrict(&config.data_dir);
+    }
+    if node_identity.identity.origin == Origin::Founded {
+        founders::keep(data_dir.path(), config, &node_identity.identity)?;
+    }
+    wal_dir::prepare(&data_dir, config.wal_dir.as_deref())?;
+    Ok(data_dir)
+}
+
+/// Recovers the node. Returns its first event loop, the threads for its other loops, and what its tasks need.
+pub(super) fn start(
+    config: &Config,
+    keyspaces: &mut Keyspaces,
+    node_identity: &NodeIdentity,
+    data_dir: &mut DataDir<DiskVfs>,
+    (listeners, routes): (Vec<PeerListener>, Routes),
+    spans: Option<Arc<Spans>>,
+    files_max: usize,
+) -> Result<(Driver<Node, NodeCodec, DiskVfs>, Threads, StartedNode), ServerError> {
+    let (me, needs) = (node_identity.node(), keyspaces.needs());
+    let metrics = Arc::new(Metrics::default());
+    let mut node_config = node_config(config, &needs, node_identity);
+    let resources = EngineResources::new(&metrics, keyspaces.redis.choose_cache_bytes());
+    let is_alone = |data_dir: &_| recovery::is_alone(data_dir, &node_config, &resources);
+    let recovered =
+        recovery::recover(data_dir, &DiskVfs, &node_config, &metrics, &resources, is_alone)?;
+    if node_identity.identity.origin == Origin::Founded
+        && node_identity.bootstrap.members.is_empty()
+    {
+        let first = founders::first_in(&recovered.durable).map_err(EnginesError::from)?;
+        node_config.raft.bootstrap = first.ok_or_else(|| ServerError::UnknownFounders {
+            data_dir: data_dir.path().display().to_string(),
+        })?;
+    }
+    let is_restart = recovered.durable.logs.groups.values().any(|it| it.boot > 0);
+    let known_urls = known_urls(&recovered.durable, me);
+    let cluster = node_identity.identity.cluster_id;
+    let address = node_identity.address(config, &known_urls);
+    let whereabouts =
+        Whereabouts { announced: address.clone(), listeners: config.listen_peer.clone() };
+    let (enquiries, peer_calls) = Handle::channel();
+    let (admission, callers) = Handle::channel();
+    let options = Options {
+        identity: Identity { cluster, me, address, level: node_config.level.0 },
+        addresses: node_identity.addresses.clone(),
+        hang_up_after: HANG_UP_AFTER,
+        loop_starts_within: LOOP_STARTS_WITHIN,
+        enquiries,
+        callers: admission,
+        listeners,
+        routes: routes.clone(),
+    };
+    let (driver, handle) =
+        Driver::<_, NodeCodec, _>::start(node_config.clone(), recovered, options);
+    let driver = driver
+        .with_observer(spans.as_ref().map(|it| observer(it, me, Node::set_observer, Node::raft)));
+    check_state(config, driver.node())?;
+    log_start(config, node_identity);
+    let peers = driver.node().peer_urls().len().max(node_identity.addresses.len());
+    let loops = config.event_loops.max(driver.node().directory().event_loops()) as usize;
+    let apis = needs.iter().filter(|it| it.has_connections).count();
+    let connections_max = open_files::for_clients(files_max, peers * loops) / apis;
+
+    let threads = Threads::new(Setup {
+        data_dir: data_dir.path().to_owned(),
+        wal_dir: config.wal_dir.clone(),
+        identity: node_identity.identity,
+        config: node_config,
+        port: driver.peer_port(),
+        metrics: metrics.clone(),
+        resources,
+        spans: spans.clone(),
+    });
+    let client = NodeClient::new(handle, DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
+        .with_event_loops(EventLoops::default())
+        .with_spans(spans)
+        .with_mutants(config.mutants)
+        .with_peers(Peering { me, cluster_id: cluster, routes, addresses: peer_addresses });
+    let started = StartedNode {
+        client,
+        metrics,
+        is_restart,
+        connections_max,
+        whereabouts,
+        peer_calls,
+        callers,
+    };
+    Ok((driver, threads, started))
+}
+
+fn node_config(
+    config: &Config,
+    needs: &[PluginNeeds],
+    node_identity: &NodeIdentity,
+) -> node::Config {
+    let mut raft = raft::Config::new(node_identity.node(), Vec::new());
+    raft.bootstrap = node_identity.bootstrap.clone();
+    raft.heartbeat_interval = config.heartbeat_interval;
+    raft.election_timeout = config.election_timeout;
+    raft.entries_kept = raft.entries_kept.min(config.snapshot_count);
+    if let Some(memory) = memory_size::bytes() {
+        raft.backlog_bytes_max = (memory / BACKLOG_PART_OF_MEMORY) as usize;
+    }
+    raft.awaits_founders = !config.founds_with_majority;
+    raft.is_thrifty = true;
+    raft.mutants = config.mutants;
+    let mut node = node::Config::new(vec![DEFAULT_GROUP], raft);
+    node.slot_shards_sleep_after = Some(SLEEPS_AFTER);
+    node.evaluator = Some(&quorate_api_redis::LuaEvaluator);
+    node.spawn = |work| drop(tokio::task::spawn_blocking(work));
+    node.has_clock_readings = true;
+    (node.tick_catch_up, node.ends_leases_on_time) = (crate::codec::TICK_CATCH_UP, true);
+    node.flush_entries = config.snapshot_count;
+    node.quota_bytes = config.quota_bytes;
+    // As in etcd: long enough for another leader to be found before it is over.
+    let longest_without_leader = config.election_timeout.mul_f64(1.5);
+    node.lease_ttl_seconds_min = longest_without_leader.as_secs_f64().ceil().max(2.0) as i64;
+    node.operations_max = config.txn_operations_max;
+    node.learners_max = config.learners_max;
+    node.event_loops = config.event_loops;
+    let of_zone = (!config.zone.is_empty()).then_some(levels::KEYSPACES);
+    node.level_needed =
+        needs.iter().filter_map(|it| it.level).chain(of_zone).max().unwrap_or(Level(0));
+    node
+}
+
+/// Refuses to serve a state that can't be read, or that was lost while no other member has it.
+fn check_state(config: &Config, node: &Node) -> Result<(), ServerError> {
+    if let Some(error) = node.why_unread() {
+        return Err(EnginesError::Engine(error.clone()).into());
+    }
+    if config.listen_peer.is_empty() && node.peer_urls().len() > 1 {
+        return Err(ServerError::NoPeerPort(config.data_dir.display().to_string()));
+    }
+    match node.why_unservable() {
+        Some(why) => Err(ServerError::Unservable {
+            name: config.name.clone(),
+            why,
+            data_dir: config.data_dir.display().to_string(),
+        }),
+        None => Ok(()),
+    }
+}
+
+fn log_start(config: &Config, node_identity: &NodeIdentity) {
+    info!(
+        name = config.name,
+        node = %node_identity.node(),
+        cluster = format_args!("{:x}", node_identity.identity.cluster_id),
+        data_dir = %config.data_dir.display(),
+        clients = %clients_at(config),
+        peers = %addresses(&config.listen_peer),
+        "node started"
+    );
+}
+
+fn clients_at(config: &Config) -> String {
+    let sockets = config.listen_client_sockets.iter().map(|path| path.display().to_string());
+    let ports = Some(addresses(&config.listen_client)).filter(|ports| !ports.is_empty());
+    ports.into_iter().chain(sockets).collect::<Vec<_>>().join(", ")
+}
+
+/// The peer URLs of a node that its own log or store has; none if they can't be read, which [`check_state`] reports.
+fn known_urls(durable: &Durable, node: NodeId) -> Vec<String> {
+    let members = founders::last_in(durable).ok().flatten();
+    let member = members.as_ref().and_then(|members| members.get(node));
+    member
+        .map(|member| MemberInfo::decode_or_default(&member.context).peer_urls)
+        .unwrap_or_default()
+}
+
+fn peer_addresses(member: &node::service::Member) -> Vec<String> {
+    let urls = member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok());
+    urls.map(|url| url.address()).collect()
+}

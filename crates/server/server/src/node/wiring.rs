@@ -1,0 +1,189 @@
+//! Starts the tasks of a node: the duties of every member, the keyspaces' plug-ins, and the HTTP port.
+//!
+//! Nothing here awaits, and the runtime has one thread. So no task runs before all of them are connected.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use quorate_access::{AuthCache, UsersBarrier};
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::port_tls::TlsConfig;
+use quorate_http::{HttpConfig, HttpPort};
+use quorate_members::maintenance::MemberMaintenance;
+use quorate_members::vitals::Vitals;
+use quorate_members::{LocalMember, integrity, quotas, readiness, zones};
+use quorate_plugin::{AdmitsAlone, NodeParts, PluginHost, answer_each};
+use quorate_runtime::{Metrics, tasks};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::startup::StartedNode;
+use crate::callers::Callers;
+use crate::config::{Config, HttpUrl};
+use crate::keyspaces::Keyspaces;
+use crate::node_identity::NodeIdentity;
+use crate::ports::Ports;
+use crate::service_manager::{self, ServiceManager};
+use crate::{address_check, backup, clocks, disk_reserve};
+
+/// The tasks that take part in the node's stop.
+pub(super) struct NodeTasks {
+    pub(super) listeners: JoinSet<io::Result<()>>,
+    /// The listeners stop when this sender is dropped.
+    pub(super) stop: watch::Sender<()>,
+    /// The duty that ends when the node is removed. It has yet to run.
+    pub(super) maintenance: MemberMaintenance,
+    pub(super) manager: Option<Arc<ServiceManager>>,
+}
+
+pub(super) fn start(
+    config: &Config,
+    mut keyspaces: Keyspaces,
+    identity: &NodeIdentity,
+    started: StartedNode,
+    ports: &mut Ports,
+) -> NodeTasks {
+    let mut parts = NodeParts::default();
+    let (node, stop) = host(config, &mut keyspaces, identity, &started, ports, &mut parts);
+    let PluginHost { client, member, metrics, .. } = &node;
+    quorate_duties::event_loops::start(client);
+    tasks::spawn("clock", clocks::run(client.local(), member.vitals.clone()));
+    quorate_duties::tickets::serve(client, &mut parts.peer_services);
+    member.start(config.corrupt_check_time, &mut parts.peer_services);
+    tasks::spawn("peer admission", callers(config, identity, client).serve(started.callers));
+    tasks::spawn(
+        "disk reserve",
+        disk_reserve::keep(member.clone(), config.data_dir.clone(), metrics.clone()),
+    );
+    quotas::start(member, keyspaces.needs().iter().filter_map(|it| it.quota).collect());
+    integrity::start(member, config.corrupt_check_time);
+    address_check::start(client, metrics.clone(), started.whereabouts, &config.peer_url);
+    tasks::spawn("zone risks", zones::log_risks(client.local(), node.has_zone));
+
+    for keyspace in keyspaces.all() {
+        keyspace.start(&node, &mut parts);
+    }
+    let redis_access = parts.redis_access();
+    let backups = backup::start(member, &mut parts.peer_services, redis_access);
+    let port = http_port(config, node.connections_max);
+    let router = keyspaces.etcd.router(&node, &mut parts, port, backups);
+
+    let NodeParts { peer_services, pending, mut listeners, .. } = parts;
+    readiness::start(member, move || pending.iter().any(|is_pending| is_pending()));
+    tasks::spawn(
+        "ready message",
+        service_manager::announce(member.vitals.clone(), config.listen_client.clone()),
+    );
+    let manager = ServiceManager::start(member, keyspaces.redis.is_loading());
+    let cluster_id = node.cluster_id;
+    answer_each("peer requests", started.peer_calls, move |question| {
+        let answering = peer_services.answer(cluster_id, question);
+        async { Some(answering?.await) }
+    });
+    for port in ports.sockets.http.drain(..) {
+        listeners.spawn(router.serve(node.tls.listener(port), node.stopping()));
+    }
+    for port in ports.metrics.drain(..) {
+        listeners.spawn(router.serve_metrics(node.tls.listener(port), node.stopping()));
+    }
+    let maintenance = maintenance(config, node.member, node.metrics);
+    NodeTasks { listeners, stop, maintenance, manager }
+}
+
+/// Starts the node's copy of the users. Returns the node as its plug-ins see it, and the sender that stops their listeners.
+fn host(
+    config: &Config,
+    keyspaces: &mut Keyspaces,
+    identity: &NodeIdentity,
+    started: &StartedNode,
+    ports: &Ports,
+    parts: &mut NodeParts,
+) -> (PluginHost, watch::Sender<()>) {
+    let users = AuthCache::new(started.client.local(), config.election_timeout);
+    let keeps_lease = keyspaces.needs().iter().any(|it| it.keeps_users_lease);
+    let admits_alone = AdmitsAlone::default();
+    let registered = admits_alone.clone();
+    let check = Arc::new(move || registered.get().is_some_and(|check| check()));
+    let url = config.advertise_client_urls.iter().find_map(|url| url.parse::<HttpUrl>().ok());
+    let (stop, stopped) = watch::channel(());
+    let host = PluginHost {
+        client: started.client.clone(),
+        member: LocalMember {
+            node: started.client.local(),
+            vitals: Vitals { version: config.version, ..Vitals::default() },
+            election_timeout: config.election_timeout,
+            serves_redis: keyspaces.redis.is_served(),
+            removal_checks: quorate_node::REMOVAL_CHECKS,
+        },
+        cluster_id: identity.identity.cluster_id,
+        is_restart: started.is_restart,
+        metrics: started.metrics.clone(),
+        barrier: UsersBarrier::start(users.clone(), &mut parts.peer_services, keeps_lease, check),
+        users,
+        admits_alone,
+        stopped,
+        tls: ports.client_tls.clone(),
+        connections_max: started.connections_max,
+        advertised_host: url.map_or_else(|| config.peer_url.host.clone(), |url| url.host),
+        data_dir: config.data_dir.clone(),
+        has_zone: !config.zone.is_empty(),
+        event_loops: config.event_loops,
+        request_bytes_max: config.max_request_bytes,
+        keep_alive_interval: config.keep_alive_interval,
+        keep_alive_timeout: config.keep_alive_timeout,
+        bcrypt_cost: config.bcrypt_cost,
+        audit: config.audit,
+    };
+    (host, stop)
+}
+
+fn http_port(config: &Config, connections_max: usize) -> Arc<HttpPort> {
+    HttpPort::new(HttpConfig {
+        connections_max,
+        host_whitelist: config.host_whitelist.clone(),
+        cors: config.cors.clone(),
+        calls_per_connection_max: config.calls_per_connection_max,
+        keep_alive_interval: config.keep_alive_interval,
+        keep_alive_timeout: config.keep_alive_timeout,
+        ..HttpConfig::default()
+    })
+}
+
+/// Where the other nodes are, as this one was told.
+fn others(config: &Config) -> Vec<String> {
+    let others = config.members.iter().filter(|member| member.peer_url != config.peer_url);
+    others.flat_map(|member| member.peer_urls()).map(|url| url.address()).collect()
+}
+
+fn callers(config: &Config, node_identity: &NodeIdentity, client: &NodeClient) -> Callers {
+    let is_told = |tls: &TlsConfig| tls.skips_callers_hosts || !tls.port.allowed.is_everyone();
+    Callers {
+        node: client.local(),
+        // A node that joins was told of more members than it was started with.
+        addresses: node_identity
+            .addresses
+            .values()
+            .flatten()
+            .cloned()
+            .chain(others(config))
+            .collect(),
+        is_told: config.peer_tls.as_ref().is_some_and(is_told),
+    }
+}
+
+fn maintenance(config: &Config, local: LocalMember, metrics: Arc<Metrics>) -> MemberMaintenance {
+    MemberMaintenance {
+        local,
+        name: config.name.clone(),
+        zone: config.zone.clone(),
+        client_urls: config.advertise_client_urls.clone(),
+        peer_url: config.peer_url.to_string(),
+        addresses: others(config),
+        auto_compaction: config.auto_compaction,
+        received: Box::new(move || {
+            let peers = metrics.peers().into_iter();
+            peers.map(|(peer, bytes)| (peer, bytes.received.load(Relaxed))).collect()
+        }),
+    }
+}
