@@ -9,12 +9,15 @@
 //! | [`metrics`] | counts, and encodes for Prometheus | an [`ApiMetrics`](metrics::ApiMetrics) |
 //! | [`audit`] | writes the audit log | the method, user, subject and outcome of a change |
 //! | [`spans`] | follows sampled requests through the event loops, and exports all spans | the span of each sampled request |
+//! | [`service_manager`] | reports the node's state to systemd | |
+//! | [`address_check`] | logs the members whose peer URLs are out of date | |
 //!
 //! What must never live here: a dependency on a keyspace or a client API, the name of an API's method, or a listener.
 //! The etcd API identifies users. Probes and metrics keep etcd's formats, so that tools for etcd work.
 //!
 //! Open first: `keyspace.rs`, `endpoints.rs`, `command.rs`.
 
+pub mod address_check;
 pub mod audit;
 pub mod command;
 pub mod console;
@@ -25,6 +28,7 @@ pub mod metrics;
 pub mod private_names;
 mod probes;
 mod recovery;
+pub mod service_manager;
 mod shards;
 pub mod spans;
 pub mod topology;

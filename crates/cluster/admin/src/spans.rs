@@ -9,6 +9,7 @@
 //! | `spans/entries.rs` | follows its entries to each replica's disk and state |
 
 mod entries;
+mod flags;
 mod otlp;
 mod requests;
 mod tracer;
@@ -30,6 +31,7 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
+pub use flags::TraceFlags;
 pub use tracer::observer;
 
 /// The most spans in one request.

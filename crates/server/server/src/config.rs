@@ -32,7 +32,6 @@ mod members;
 mod pages;
 mod settings;
 mod srv;
-mod traces;
 
 #[cfg(test)]
 mod tests;
@@ -43,7 +42,6 @@ pub use limits::{AutoCompaction, read_duration};
 pub use quorate_frontend::ports::Listener;
 pub use quorate_frontend::url::{HttpUrl, UrlFault};
 pub use settings::Settings;
-pub use traces::TraceFlags;
 
 use crate::keyspaces::KeyspaceConfigs;
 use addresses::{client_listeners, parse_listeners, ports_of};

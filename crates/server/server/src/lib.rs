@@ -24,7 +24,6 @@ pub mod node_identity;
 pub mod rebuild;
 pub mod restore;
 
-mod address_check;
 mod backup;
 mod callers;
 mod clocks;
@@ -37,7 +36,6 @@ mod mutant;
 mod ports;
 mod private_dir;
 mod recovery;
-mod service_manager;
 mod wal_dir;
 
 pub use config::{Config, ConfigError, Settings};

@@ -5,10 +5,11 @@ use std::sync::LazyLock;
 
 use clap::builder::TypedValueParser;
 use clap::{ArgAction, Args};
+use quorate_admin::spans::TraceFlags;
 use quorate_frontend::flags::defaults;
 use quorate_frontend::port_tls::TlsFlags;
 
-use super::{HEARTBEATS_PER_ELECTION_TIMEOUT_MIN, TraceFlags};
+use super::HEARTBEATS_PER_ELECTION_TIMEOUT_MIN;
 use crate::keyspaces::KeyspaceFlags;
 
 /// A node's flags, not yet checked. The default is a cluster of one node on this machine.

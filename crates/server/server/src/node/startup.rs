@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_admin::address_check::Whereabouts;
 use quorate_admin::spans::observer;
 use quorate_core::NodeId;
 use quorate_frontend::event_loops::EventLoops;
@@ -27,7 +28,6 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tracing::info;
 
 use super::ServerError;
-use crate::address_check::Whereabouts;
 use crate::codec::NodeCodec;
 use crate::config::{Config, HttpUrl};
 use crate::engines::{EngineResources, EnginesError};

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use quorate_access::{AuthCache, UsersBarrier};
+use quorate_admin::address_check;
+use quorate_admin::service_manager::{self, ServiceManager};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_http::{HttpConfig, HttpPort};
@@ -24,8 +26,7 @@ use crate::config::{Config, HttpUrl};
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
 use crate::ports::Ports;
-use crate::service_manager::{self, ServiceManager};
-use crate::{address_check, backup, clocks, disk_reserve};
+use crate::{backup, clocks, disk_reserve};
 
 /// The tasks that take part in the node's stop.
 pub(super) struct NodeTasks {

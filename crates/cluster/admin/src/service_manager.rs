@@ -11,20 +11,19 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_frontend::ports::Listener;
 use quorate_members::LocalMember;
 use quorate_members::vitals::Vitals;
 use quorate_runtime::tasks;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::config::Listener;
-
 /// How often a node that is catching up asks for more time.
 const EXTEND_EVERY: Duration = Duration::from_secs(10);
 
 /// The service manager that a node reports to.
 #[derive(Debug)]
-pub(crate) struct ServiceManager {
+pub struct ServiceManager {
     socket: UnixDatagram,
     address: SocketAddr,
     /// How often it expects a keep-alive message, if at all.
@@ -33,7 +32,7 @@ pub(crate) struct ServiceManager {
 
 impl ServiceManager {
     /// Begins to report to the manager that the environment names, if there is one.
-    pub(crate) fn start(local: &LocalMember, is_loading: bool) -> Option<Arc<Self>> {
+    pub fn start(local: &LocalMember, is_loading: bool) -> Option<Arc<Self>> {
         let manager = Arc::new(ServiceManager::of_environment()?);
         if is_loading {
             // The node that serves the data starts later, in the same process.
@@ -67,7 +66,7 @@ impl ServiceManager {
     }
 
     /// Sends a state. The node goes on if the manager does not listen.
-    pub(crate) fn tell(&self, state: &str) {
+    pub fn tell(&self, state: &str) {
         if let Err(error) = self.socket.send_to_addr(state.as_bytes(), &self.address) {
             warn!(%error, state, "could not notify the service manager");
         }
@@ -97,7 +96,7 @@ impl ServiceManager {
 }
 
 /// Logs etcd's lines once the node is ready. Test harnesses and scripts wait for these words.
-pub(crate) async fn announce(vitals: Vitals, listeners: Vec<Listener>) {
+pub async fn announce(vitals: Vitals, listeners: Vec<Listener>) {
     if vitals.missing_votes.subscribe().wait_for(Vec::is_empty).await.is_err() {
         return;
     }

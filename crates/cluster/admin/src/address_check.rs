@@ -10,15 +10,15 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_duties::LocalNode;
 use quorate_duties::peers::PeerError;
+use quorate_duties::service::Member;
+use quorate_frontend::ports::Listener;
+use quorate_frontend::url::HttpUrl;
 use quorate_members::calls::ReadClock;
 use quorate_members::known_members;
-use quorate_node::service::Member;
 use quorate_quoting::shell_word;
 use quorate_runtime::Metrics;
 use quorate_tls::LogThrottle;
 use tracing::warn;
-
-use crate::config::{HttpUrl, Listener};
 
 /// Stands for what only the person who runs the node knows.
 const UNKNOWN: &str = "http://ADDRESS:PORT";
@@ -28,11 +28,11 @@ const FIND_SELF_EVERY: Duration = Duration::from_secs(3);
 
 /// Where this node is, as far as it can tell.
 #[derive(Clone, Debug)]
-pub(crate) struct Whereabouts {
+pub struct Whereabouts {
     /// The address that it tells its peers; empty if it has none to tell.
-    pub(crate) announced: String,
+    pub announced: String,
     /// Where it listens for them.
-    pub(crate) listeners: Vec<Listener>,
+    pub listeners: Vec<Listener>,
 }
 
 impl Whereabouts {
@@ -63,7 +63,7 @@ struct AddressCheck {
 }
 
 /// Starts the checks. `peer_url` is this node's, by its flags.
-pub(crate) fn start(
+pub fn start(
     node: &LocalNode,
     metrics: Arc<Metrics>,
     whereabouts: Whereabouts,

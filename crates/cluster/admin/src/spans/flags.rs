@@ -1,7 +1,8 @@
 //! The flags for traces of calls, which go to an OpenTelemetry collector. They are etcd's.
 
 use clap::{ArgAction, Args};
-use quorate_admin::spans::SpanConfig;
+
+use super::SpanConfig;
 
 /// Flags of traces.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -38,7 +39,7 @@ pub struct TraceFlags {
 
 impl TraceFlags {
     /// The exporter's configuration, if traces are on.
-    pub(crate) fn spans(&self) -> Option<SpanConfig> {
+    pub fn spans(&self) -> Option<SpanConfig> {
         self.enable_distributed_tracing.then(|| SpanConfig {
             collector: authority(&self.distributed_tracing_address).into(),
             service: self.distributed_tracing_service_name.clone(),
