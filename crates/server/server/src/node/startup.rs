@@ -47,6 +47,8 @@ const SLEEPS_AFTER: u32 = 10;
 /// The entries that are kept for followers that catch up may take this part of the memory.
 const BACKLOG_PART_OF_MEMORY: u64 = 4;
 
+type FirstLoop = Driver<Node, NodeCodec, DiskVfs>;
+
 /// A recovered node whose event loop has yet to run.
 pub(super) struct StartedNode {
     pub(super) client: NodeClient,
@@ -88,7 +90,7 @@ pub(super) fn start(
     (listeners, routes): (Vec<PeerListener>, Routes),
     spans: Option<Arc<Spans>>,
     files_max: usize,
-) -> Result<(Driver<Node, NodeCodec, DiskVfs>, Threads, StartedNode), ServerError> {
+) -> Result<(FirstLoop, Threads, StartedNode), ServerError> {
     let (me, needs) = (node_identity.node(), keyspaces.needs());
     let metrics = Arc::new(Metrics::default());
     let mut node_config = node_config(config, &needs, node_identity);
