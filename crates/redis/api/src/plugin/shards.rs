@@ -1,0 +1,203 @@
+//! The cluster's shards and members, as the API's [`Keyspace`].
+//!
+//! The directory of shards and the members are read again every second, and when a command has met a shard that has moved or
+//! was redirected. They are only hints: a shard itself knows which slots it owns. If there is no Redis keyspace yet, it is
+//! created then.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_duties::service::Alarm;
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::vitals::Vitals;
+use quorate_multiraft::directory::Kind;
+use quorate_plugin::PluginHost;
+use quorate_redis::{Command, Reply, Slot};
+use quorate_redis_duties::ShardStatus;
+use quorate_redis_duties::SlotsClient;
+use quorate_redis_eventual::EventualClient;
+use quorate_root::error::Error;
+use tokio::sync::{Notify, watch};
+
+use super::RedisConfig;
+use super::leaderships::Leaderships;
+use super::shard_log::ShardLog;
+use crate::Service;
+use crate::acl::{Acl, cluster_store};
+use crate::keyspace::{
+    Asking, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, ShardHealth, Topology,
+    Unavailable,
+};
+
+/// How often the directory and the members are read.
+const REFRESH_EVERY: Duration = Duration::from_secs(1);
+/// How often at most they are read because a client was redirected.
+const REFRESH_AFTER_REDIRECT: Duration = Duration::from_millis(20);
+
+/// Keeps the topology current until the node stops. `refreshed` changes after each round in which clients can be admitted.
+pub(super) async fn maintain(
+    keyspace: Arc<NodeKeyspace>,
+    service: Arc<Service>,
+    acl: Arc<Acl>,
+    me: NodeId,
+    is_restart: bool,
+    refreshed: watch::Sender<()>,
+) {
+    let (mut log, mut surveys) = (ShardLog::default(), keyspace.vitals.survey.subscribe());
+    let mut leaderships = Leaderships::new(me, is_restart);
+    keyspace.vitals.await_survey(|survey| !survey.is_pending).await;
+    loop {
+        if let Err(Error::Stopped) = keyspace.refresh(me, &mut log, &mut leaderships).await {
+            return;
+        }
+        service.announce_primary();
+        // The ports open once the users are known too, and those of the configuration are among them.
+        cluster_store::await_ready(&acl, &keyspace.eventual).await;
+        refreshed.send_replace(());
+        // A new leader that does not know it yet sends clients back to the old one. They give up after a few such rounds.
+        let redirected = async {
+            tokio::time::sleep(REFRESH_AFTER_REDIRECT).await;
+            service.redirected().await;
+        };
+        tokio::select! {
+            () = tokio::time::sleep(REFRESH_EVERY) => {}
+            () = keyspace.is_old.notified() => {}
+            _ = surveys.changed() => {}
+            () = redirected => {}
+        }
+    }
+}
+
+/// The shards of the Redis keyspace.
+pub(super) struct NodeKeyspace {
+    client: NodeClient,
+    topology: Mutex<Arc<Topology>>,
+    /// Told when a shard was not where the topology says.
+    is_old: Notify,
+    vitals: Vitals,
+    eventual: Arc<EventualClient>,
+    ports: RedisConfig,
+    /// With how many shards the Redis keyspace begins.
+    first_shards: u32,
+    has_zone: bool,
+}
+
+impl NodeKeyspace {
+    pub(super) fn new(
+        node: &PluginHost,
+        eventual: Arc<EventualClient>,
+        ports: RedisConfig,
+        first_shards: u32,
+    ) -> Arc<Self> {
+        let me = MemberId(node.client.me().0);
+        Arc::new(NodeKeyspace {
+            client: node.client.clone(),
+            topology: Mutex::new(Arc::new(Topology::new(me, Vec::new(), Vec::new()))),
+            is_old: Notify::new(),
+            vitals: node.member.vitals.clone(),
+            eventual,
+            ports,
+            first_shards,
+            has_zone: node.has_zone,
+        })
+    }
+
+    /// Whether the quota or a disk is used up. The leader that has refused may have known of the alarm before this node.
+    async fn why_no_space(&self) -> Unavailable {
+        let is_over_quota = async |is_linearizable| {
+            let members = self.client.members(is_linearizable).await;
+            let mut members = members.iter().flat_map(|it| &it.members);
+            members.any(|member| member.info.alarms().any(|it| it == Alarm::OverQuota(Kind::SLOTS)))
+        };
+        let is_quota = !self.client.is_disk_full()
+            && (is_over_quota(false).await || is_over_quota(true).await);
+        let why = if is_quota { OVER_QUOTA } else { DISK_FULL };
+        Unavailable::NotDone(format!("{why}, and only reads and deletions are accepted"))
+    }
+
+    async fn refresh(
+        &self,
+        me: NodeId,
+        log: &mut ShardLog,
+        leaderships: &mut Leaderships,
+    ) -> Result<(), Error> {
+        let mut shards = SlotsClient(&self.client).shards().await?;
+        if shards.is_empty() {
+            if self.has_zone {
+                self.client.await_zones().await;
+            }
+            // Another node may be faster, or the cluster may have no leader yet. It is tried again.
+            if let Err(error) = SlotsClient(&self.client).create(self.first_shards, 0).await {
+                tracing::debug!(%error, "the hash keyspace was not created");
+            }
+            shards = SlotsClient(&self.client).shards().await?;
+        }
+        let members = self.client.members(false).await?;
+        log.tell(&shards, &members.members);
+        let survey = self.vitals.survey.borrow().clone();
+        let id = |node: NodeId| MemberId(node.0);
+        let member = |member: quorate_duties::service::Member| {
+            let (host, [port, cluster_port]) =
+                self.ports.address_of(member.node == me, &member.info.client_urls)?;
+            Some(Member { id: id(member.node), host, port, cluster_port })
+        };
+        let is_open = |node: NodeId| node == me || !survey.without_redis.contains(&node);
+        let members: Vec<Member> =
+            members.members.into_iter().filter(|it| is_open(it.node)).filter_map(member).collect();
+        // Cluster clients must be sent to a node that they can reach, for the eventual keys in the shard's slots.
+        let unavailable = survey.health.unavailable();
+        let is_served_here = |status: &ShardStatus| {
+            self.eventual.active_count() > 0
+                && (status.leader.is_none() || unavailable.contains(&status.group))
+        };
+        let shard = |status: &ShardStatus| Shard {
+            id: status.group.0.into(),
+            slots: vec![status.slots],
+            leader: if is_served_here(status) { Some(id(me)) } else { contact(status, &members) },
+            replicas: status.nodes.iter().copied().map(id).collect(),
+            is_moving: status.is_moving,
+        };
+        let shown = shards.iter().map(shard).collect();
+        let numbers = |groups: BTreeSet<GroupId>| groups.iter().map(|it| u64::from(it.0)).collect();
+        let health = ShardHealth {
+            unavailable: numbers(survey.health.unavailable()),
+            under_replicated: numbers(survey.health.under_replicated()),
+        };
+        let topology = Topology::new(id(me), members, shown).with_health(health);
+        let lately_led =
+            leaderships.update(topology.led_by(id(me)), &shards, self.eventual.active_count() > 0);
+        let topology = Arc::new(topology.with_lately_led(lately_led));
+        *self.topology.lock().unwrap_or_else(PoisonError::into_inner) = topology;
+        Ok(())
+    }
+}
+
+impl Keyspace for NodeKeyspace {
+    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+        Box::pin(async move {
+            let reply = match SlotsClient(&self.client).command(slot, command).await {
+                // Boxed, so that the future of every other command stays small.
+                Err(Error::NoSpace) => return Err(Box::pin(self.why_no_space()).await),
+                outcome => outcome.map_err(Unavailable::from)?,
+            };
+            if let Reply::Moved(_) = reply {
+                self.is_old.notify_one();
+            }
+            Ok(reply)
+        })
+    }
+
+    fn topology(&self) -> Arc<Topology> {
+        self.topology.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// The member that cluster clients ask for a shard: its leader, or one that forwards to the leader. `open` are the members
+/// that serve Redis clients. Nodes that know the same choose the same, so they do not redirect a client in a circle.
+fn contact(shard: &ShardStatus, open: &[Member]) -> Option<MemberId> {
+    let holders = shard.leader.iter().chain(&shard.preferred_leader).chain(&shard.nodes);
+    let holder = holders.map(|node| MemberId(node.0)).find(|id| open.iter().any(|it| it.id == *id));
+    holder.or_else(|| Some(open[(shard.group.0 as usize).checked_rem(open.len())?].id))
+}
