@@ -19,6 +19,14 @@ use super::flags::Sources;
 use crate::error::CliError;
 use crate::quoting::{self, printable};
 
+/// The crates that have the level of another crate, unless they are named themselves. Released versions log under that name.
+const PARTS: [(&str, &str); 4] = [
+    ("quorate_access", "quorate_server"),
+    ("quorate_backup", "quorate_server"),
+    ("quorate_members", "quorate_server"),
+    ("quorate_http", "quorate_api_etcd"),
+];
+
 /// Flags of the log.
 #[derive(Debug, Args)]
 pub(crate) struct LogArgs {
@@ -101,7 +109,12 @@ fn filter(text: &str) -> Option<Targets> {
         let part = part.trim();
         part.contains('=') || part.starts_with("quorate") || part.parse::<LevelFilter>().is_ok()
     };
-    text.split(',').all(is_known).then(|| text.parse().ok()).flatten()
+    let named: Targets = text.split(',').all(is_known).then(|| text.parse().ok()).flatten()?;
+    let level_of = |name| named.iter().find(|(target, _)| *target == name).map(|(_, level)| level);
+    let parts = PARTS
+        .iter()
+        .filter_map(|(part, whole)| Some((*part, level_of(*part).or(level_of(*whole))?)));
+    Some(named.clone().with_targets(parts))
 }
 
 /// Writes a field of a line. Whatever it quotes stays in the line.
@@ -220,6 +233,13 @@ mod tests {
         });
         String::from_utf8(lines.lock().expect("no thread panics with the lock").clone())
             .expect("it is text")
+    }
+
+    #[test]
+    fn the_level_of_the_server_also_holds_for_its_duties() {
+        let targets = filter("warn,quorate_server=debug,quorate_backup=info").unwrap();
+        assert!(targets.would_enable("quorate_members::survey", &tracing::Level::DEBUG));
+        assert!(!targets.would_enable("quorate_backup", &tracing::Level::DEBUG));
     }
 
     #[test]

@@ -75,7 +75,7 @@ impl Ranges {
     }
 
     /// Takes the [calls about the shards](crate::client). Unless a call is refused here, [`Ranges::run`] gives the reply.
-    pub fn serve(&mut self, id: RequestId, call: &mut Dispatch, root: &Root) {
+    pub fn on_call(&mut self, id: RequestId, call: &mut Dispatch, root: &Root) {
         let mut it = Calling { ranges: self, id, root };
         call.on(|call: ListRanges| {
             it.start(call, async |task, call| background::list(task, &call.skipped).await)

@@ -353,7 +353,7 @@ fn retention_drops_whole_segments_by_age_and_by_size() {
     let (log, mut topic) =
         (replica.state.volume.log(), quorate_multiraft::directory::Keyspace::default());
     let mut due = |name: &str, value: &str, now_ms: i64| {
-        topic.settings.insert(name.into(), value.into());
+        topic.record_mut().settings.insert(name.into(), value.into());
         match retention::due(log, &Settings::of(&topic), now_ms as u64)? {
             crate::entry::Change::Trim(trim) => trim.offset,
             _ => Some(-1),

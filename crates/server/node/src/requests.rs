@@ -163,7 +163,7 @@ impl Models {
 
     fn call_ranges(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
         if let Some(root) = self.roots.0.get(&ROOT) {
-            self.ranges.serve(id, call, root);
+            self.ranges.on_call(id, call, root);
         }
         call.on(|AwaitParcel(to)| {
             self.ranges.await_parcel(id, to);

@@ -144,7 +144,7 @@ fn retention_and_compaction_stop_at_an_open_transaction() {
     (2..4).for_each(|id| drop(replica.write(ticket(id, 1), 1).unwrap()));
     let due = |policy: &str| {
         let mut topic = quorate_multiraft::directory::Keyspace::default();
-        topic.settings.insert("cleanup.policy".into(), policy.into());
+        topic.record_mut().settings.insert("cleanup.policy".into(), policy.into());
         retention::due(replica.state.volume.log(), &Settings::of(&topic), u64::MAX / 2)
     };
     assert!(matches!(due("delete"), Some(Change::Trim(it)) if it.offset == Some(4)));

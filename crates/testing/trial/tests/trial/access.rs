@@ -36,7 +36,10 @@ fn a_long_cut_catches_each_mutant() {
 #[test]
 fn no_fault_leaves_a_lease_on_old_users() {
     let barriers = (0..crate::sample_of(40)).map(|seed| {
-        let plan = Plan::draw(seed, &database::bounds(seed, "access"));
+        let plan = Plan::draw(
+            seed,
+            &database::bounds(seed, "cargo test -p quorate-trial --test trial access"),
+        );
         tallies(judge(Mutants::NONE, &plan))["barriers passed"]
     });
     assert!(barriers.sum::<u64>() > 0);
