@@ -44,7 +44,10 @@ async fn forward(local: LocalMember, request: NodeRequest) -> Option<NodeRespons
             Err(error) => Err(error),
         },
         RequestBody::GiveUpMember(node) => local.give_up(node).await,
-        body => return local.node.send_to(EventLoop::FIRST, body).await.ok(),
+        body => {
+            let answer = local.node.post_to(EventLoop::FIRST, request.user, body)?;
+            return answer.await.ok();
+        }
     }))
 }
 
