@@ -49,7 +49,7 @@ pub(crate) enum Addition<'a> {
     Eventual,
     /// Change feeds. Their etcd clients replace the others, which must know all writes and compactions.
     Feeds,
-    /// All keyspaces and all duties, with the etcd clients of the feeds.
+    /// All keyspaces with backups, leases and checks, and with the etcd clients of the feeds.
     Everything(&'a kafka::Setting),
 }
 
@@ -107,6 +107,12 @@ impl Setting {
         }
     }
 
+    /// This version rightly refuses the backups of the invented next one, so each upgrade ends at this version.
+    fn with_backups(seed: u64) -> Self {
+        let setting = Setting::of(seed);
+        Setting { upgrade_from: setting.upgrade_from.and(Some(UPGRADE_FROM)), ..setting }
+    }
+
     fn transactions(&self, plan: &Plan) -> Profile {
         let profile = Profile {
             has_mishaps: !self.is_calm,
@@ -150,7 +156,15 @@ pub fn bounds(seed: u64, command: &str) -> Bounds {
 
 /// What a seed decides beside its plan, in words.
 pub fn describe(seed: u64) -> String {
-    let setting = Setting::of(seed);
+    describe_setting(seed, Setting::of(seed))
+}
+
+pub(crate) fn describe_everything(seed: u64) -> String {
+    let setting = Setting { has_users: false, ..Setting::with_backups(seed) };
+    describe_setting(seed, setting) + ", Kafka, tasks, change feeds, eventual keys, duties"
+}
+
+fn describe_setting(seed: u64, setting: Setting) -> String {
     let timeout = slots::election_timeout(seed).as_millis();
     let mut text =
         format!("{} nodes, all keyspaces, elections after {timeout} ms", setting.machines);
@@ -216,7 +230,10 @@ pub(crate) fn run(
     addition: Addition<'_>,
 ) -> Outcome<Tallies> {
     let seed = plan.replay.seed;
-    let setting = Setting::of(seed);
+    let setting = match addition {
+        Addition::Everything(_) => Setting::with_backups(seed),
+        _ => Setting::of(seed),
+    };
     let plan = &if setting.is_calm { PlannedStops::calm_plan(plan) } else { plan.clone() };
     let level = setting.upgrade_from.unwrap_or(LEVEL);
     let mut testbed = Testbed::new(plan, setting.loops, level);

@@ -94,9 +94,7 @@ impl Suite {
             Suite::Eventual => eventual::describe(seed),
             Suite::Tasks => database::describe(seed) + ", tasks and events",
             Suite::Feeds => database::describe(seed).replace(", users", "") + ", change feeds",
-            Suite::Everything => {
-                Suite::Feeds.describe(seed) + ", Kafka, tasks, eventual keys and all duties"
-            }
+            Suite::Everything => database::describe_everything(seed),
             _ if self.is_database(seed) => database::describe(seed),
             _ => campaign::describe(seed),
         }

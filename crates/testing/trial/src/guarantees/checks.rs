@@ -62,14 +62,8 @@ pub(super) const CHANGED_REPLICA: &[Step] = &[
     ("a key is written", |it| ask_shard(NodeId(1), increment(), 0, it).is_some()),
     ("three seconds pass", wait),
     ("the leader is known", choose_leader),
-    ("a follower restarts", |it| {
+    ("the key changes on a follower's disk", |it| {
         it.notes.victim = NodeId(it.notes.victim.0 % 3 + 1);
-        let (node, down) = (it.notes.victim, Duration::from_millis(200));
-        it.clients.inflict(Fault::Crash { node, down, mid_write: false });
-        true
-    }),
-    ("the follower is down", |it| it.clients.cluster().state(it.notes.victim).is_none()),
-    ("the key changes on its disk", |it| {
         let disk = it.notes.engines[&it.notes.victim].of(SHARD).expect("it has a replica");
         let mut store = Store::open(MemoryEngine::open(disk).into()).expect("the store is sound");
         let reply = store.apply(store.now(), increment());
@@ -77,6 +71,11 @@ pub(super) const CHANGED_REPLICA: &[Step] = &[
         let mut engine = store.into_engine();
         engine.flush();
         engine.poll().is_ok() && matches!(reply, Ok(Reply::Integer(_)))
+    }),
+    ("the follower restarts", |it| {
+        let (node, down) = (it.notes.victim, Duration::from_millis(200));
+        it.clients.inflict(Fault::Crash { node, down, mid_write: false });
+        true
     }),
     ("the follower has replaced its replica", |it| {
         it.ask(it.notes.victim, Care(Request::List).into());

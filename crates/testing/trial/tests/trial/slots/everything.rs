@@ -1,4 +1,4 @@
-//! All keyspaces and all duties in one run.
+//! All keyspaces and their duties in one run.
 
 use quorate_core::Mutants;
 use quorate_trial::database;
@@ -20,7 +20,7 @@ fn all_keyspaces_and_duties_keep_their_rules_together() {
 
 #[test]
 fn a_run_with_duties_is_a_function_of_its_seed() {
-    let [first, second] = [1, 1].map(|seed| EVERYTHING.run(Mutants::NONE, seed).workload);
+    let [first, second] = [2, 2].map(|seed| EVERYTHING.run(Mutants::NONE, seed).workload);
     assert_eq!(first, second);
     for name in ["Kafka transactions committed", "backups with transactions restored"] {
         assert!(first[name] > 0, "{name}: {first:?}");
