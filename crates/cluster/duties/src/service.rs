@@ -81,7 +81,7 @@ pub enum RequestBody {
     /// Change the members, or what is known of one. Only the leader can, and this is the only request that a node doesn't
     /// pass on.
     ChangeMembers(MemberChange),
-    /// The same for a removal that may lose keys which are in no shard. The process checks for those before a removal reaches the node.
+    /// The same for a removal that may lose keys which are in no shard. The process checks for those first.
     GiveUpMember(NodeId),
     /// Move a replica of a shard of either keyspace to another node, and pin the shard. The plan is made when the answer comes.
     MoveReplica {

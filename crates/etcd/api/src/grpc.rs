@@ -338,13 +338,8 @@ async fn carry_out_rare(
         }
         Method::Downgrade => unary(message, |request| face.downgrade(request)).await,
         Method::Admin(command) => {
-            let call = CommandCall {
-                command,
-                message,
-                endpoints: &face.admin,
-                node: &face.node,
-                redis_user: face.redis_user.as_deref(),
-            };
+            let (endpoints, redis_user) = (&face.admin, face.redis_user.as_deref());
+            let call = CommandCall { command, message, endpoints, node: &face.node, redis_user };
             frame_encoded(&call.execute(&face.leading_node).await?)
         }
     };

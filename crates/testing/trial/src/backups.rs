@@ -148,7 +148,12 @@ async fn back_up(service: BackupService, ledger: SharedLedger, is_healed: bool) 
     let before = lock(&ledger).acknowledged.clone();
     let file = save(&service).await.map_err(|why| lock(&ledger).last_error = why).ok()?;
     let mut ledger = lock(&ledger);
-    match check(&file, &before) {
+    let checked = match file {
+        Some(file) => check(&file, &before),
+        None if before.increments == 0 && before.producers.is_empty() => Ok(()),
+        None => Err("all shards are missing without a warning".into()),
+    };
+    match checked {
         Err(why) => {
             ledger.violation = Some(format!("in a backup through {}, {why}", service.node().me()))
         }
@@ -161,11 +166,12 @@ async fn back_up(service: BackupService, ledger: SharedLedger, is_healed: bool) 
     Some(())
 }
 
-/// The appendix of a cut.
-async fn save(service: &BackupService) -> Result<Vec<u8>, String> {
+/// The appendix of a cut; none if the backup has only etcd's keys.
+async fn save(service: &BackupService) -> Result<Option<Vec<u8>>, String> {
     let backup = service.take(BackupScope::All).await?;
-    if backup.manifest.as_ref().is_none_or(|it| it.is_salvaged()) {
-        return Err("the backup is salvaged, or has no shards".into());
+    let Some(manifest) = &backup.manifest else { return Ok(None) };
+    if manifest.is_salvaged() {
+        return Err("the backup is salvaged".into());
     }
     let (pieces, mut received) = channel(1);
     let sending = backup.send_appendix(&pieces);
@@ -174,7 +180,7 @@ async fn save(service: &BackupService) -> Result<Vec<u8>, String> {
         while let Some(piece) = received.recv().await.expect("the sender is not dropped")? {
             file.extend_from_slice(&piece);
         }
-        Ok(file)
+        Ok(Some(file))
     };
     join(sending, receiving).await.1
 }
