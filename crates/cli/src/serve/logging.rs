@@ -19,11 +19,19 @@ use super::flags::Sources;
 use crate::error::CliError;
 use crate::quoting::{self, printable};
 
-/// The crates that have the level of another crate, unless they are named themselves. Released versions log under that name.
-const PARTS: [(&str, &str); 4] = [
+/// The modules that have the level of another crate, unless they or their crate are named. Released versions log under that name.
+const PARTS: &[(&str, &str)] = &[
     ("quorate_access", "quorate_server"),
+    ("quorate_admin::address_check", "quorate_server"),
+    ("quorate_admin::service_manager", "quorate_server"),
+    ("quorate_api_etcd::plugin", "quorate_server"),
+    ("quorate_api_redis::acl::cluster_store", "quorate_server"),
+    ("quorate_api_redis::plugin", "quorate_server"),
     ("quorate_backup", "quorate_server"),
+    ("quorate_kafka_keyspace::brokers", "quorate_server"),
     ("quorate_members", "quorate_server"),
+    ("quorate_redis_duties", "quorate_server"),
+    ("quorate_duties::replicas", "quorate_frontend"),
     ("quorate_http", "quorate_api_etcd"),
 ];
 
@@ -111,9 +119,10 @@ fn filter(text: &str) -> Option<Targets> {
     };
     let named: Targets = text.split(',').all(is_known).then(|| text.parse().ok()).flatten()?;
     let level_of = |name| named.iter().find(|(target, _)| *target == name).map(|(_, level)| level);
-    let parts = PARTS
-        .iter()
-        .filter_map(|(part, whole)| Some((*part, level_of(*part).or(level_of(*whole))?)));
+    let parts = PARTS.iter().filter_map(|&(part, whole)| {
+        let is_named = named.iter().any(|(it, _)| part.starts_with(it) && !whole.starts_with(it));
+        level_of(whole).filter(|_| !is_named).map(|level| (part, level))
+    });
     Some(named.clone().with_targets(parts))
 }
 
@@ -240,6 +249,12 @@ mod tests {
         let targets = filter("warn,quorate_server=debug,quorate_backup=info").unwrap();
         assert!(targets.would_enable("quorate_members::survey", &tracing::Level::DEBUG));
         assert!(!targets.would_enable("quorate_backup", &tracing::Level::DEBUG));
+        let targets = filter("quorate=warn,quorate_server=info,quorate_api_etcd=warn").unwrap();
+        // Scripts wait for the lines of these modules.
+        for module in ["quorate_admin::service_manager", "quorate_api_redis::plugin::start"] {
+            assert!(targets.would_enable(module, &tracing::Level::INFO), "{module}");
+        }
+        assert!(!targets.would_enable("quorate_api_etcd::plugin", &tracing::Level::INFO));
     }
 
     #[test]
