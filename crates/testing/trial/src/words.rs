@@ -1,5 +1,7 @@
 //! The text form of the database's messages, records and requests, for the logs of runs.
 
+use std::io::{Cursor, Write};
+
 use bytes::Bytes;
 use quorate_core::GroupId;
 use quorate_kafka_keyspace::{AskCoordinator, AskPartitions, log};
@@ -138,7 +140,10 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
 
 /// Some calls and replies hold a whole directory, so only their beginning is shown.
 fn abridged(payload: &quorate_duties::call::Payload) -> Label {
-    format!("{payload:?}").chars().take(400).collect::<String>().into()
+    let mut text = Cursor::new([0; 400]);
+    // The formatting fails, and so stops, when the buffer is full.
+    write!(text, "{payload:?}").ok();
+    String::from_utf8_lossy(&text.get_ref()[..text.position() as usize]).into_owned().into()
 }
 
 fn partitions(request: &log::Request) -> String {
