@@ -15,7 +15,7 @@ use crate::output::{bytes, print_json};
 use crate::print;
 use crate::quoting::printable;
 use crate::shard_health::ShardReport;
-use crate::survey::{Seen, reason, survey};
+use crate::survey::{SurveyedNode, reason, survey};
 use crate::table::{self, Align};
 use crate::topology::Topology;
 use versions::Versions;
@@ -115,7 +115,7 @@ pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
 }
 
 /// A client of a node that has answered, so that a silent one is not waited for twice.
-fn answering_client(nodes: &Nodes, seen: &[Seen]) -> Option<Client> {
+fn answering_client(nodes: &Nodes, seen: &[SurveyedNode]) -> Option<Client> {
     let answering = seen.iter().find(|seen| seen.status.is_ok());
     let endpoints = answering.and_then(|seen| nodes.at(std::slice::from_ref(&seen.endpoint)).ok());
     endpoints.and_then(|endpoints| nodes.client_of_found(&endpoints, nodes.options).ok())
@@ -133,10 +133,10 @@ fn standing(error: &ClientError) -> &'static str {
     }
 }
 
-fn as_table(seen: &[Seen], topology: &Topology, versions: &Versions) -> String {
+fn as_table(seen: &[SurveyedNode], topology: &Topology, versions: &Versions) -> String {
     let rows: Vec<Vec<String>> = seen
         .iter()
-        .map(|Seen { endpoint, member, status }| {
+        .map(|SurveyedNode { endpoint, member, status }| {
             let name = member.as_ref().map(|member| member.name.clone());
             let name = name.filter(|name| !name.is_empty()).unwrap_or("-".into());
             let mut row = vec![endpoint.clone(), name];
@@ -184,7 +184,7 @@ fn as_table(seen: &[Seen], topology: &Topology, versions: &Versions) -> String {
 const NO_SPACE_ADVICE: &str = "a disk is full, or a keyspace is above its quota; the member's log says which. Delete data, or give it room\n";
 
 /// What the nodes say is wrong, each thing once, a line each.
-fn complaints(seen: &[Seen]) -> String {
+fn complaints(seen: &[SurveyedNode]) -> String {
     let answered = seen.iter().filter_map(|seen| seen.status.as_ref().ok());
     let said: BTreeSet<&str> =
         answered.flat_map(|status| status.errors.iter().map(|said| said.trim())).collect();
@@ -194,7 +194,7 @@ fn complaints(seen: &[Seen]) -> String {
 }
 
 /// An alarm names its member in decimal, as etcd does; the table has names, and ids in hexadecimal.
-fn in_words(said: &str, seen: &[Seen]) -> String {
+fn in_words(said: &str, seen: &[SurveyedNode]) -> String {
     let name = |id| {
         let mut members = seen.iter().filter_map(|seen| seen.member.as_ref());
         let named = members.find(|member| member.id == id && !member.name.is_empty());
@@ -207,7 +207,7 @@ fn in_words(said: &str, seen: &[Seen]) -> String {
     }
 }
 
-fn as_json(Seen { endpoint, member, status }: &Seen, versions: &Versions) -> Value {
+fn as_json(SurveyedNode { endpoint, member, status }: &SurveyedNode, versions: &Versions) -> Value {
     let mut fields = match status {
         Ok(status) => {
             let header = status.header.unwrap_or_default();
@@ -267,8 +267,8 @@ mod tests {
         let member = Member { id: 254, name: "n2".into(), ..Member::default() };
         let text = as_table(
             &[
-                Seen { endpoint: "a:1".into(), member: None, status: Ok(node(255, 255)) },
-                Seen { endpoint: "b:2".into(), member: Some(member), status: Err(dead) },
+                SurveyedNode { endpoint: "a:1".into(), member: None, status: Ok(node(255, 255)) },
+                SurveyedNode { endpoint: "b:2".into(), member: Some(member), status: Err(dead) },
             ],
             &Topology::default(),
             &Versions::default(),
@@ -286,7 +286,7 @@ mod tests {
         let code = tonic::Code::InvalidArgument;
         let refused = ClientError::Refused { endpoint: "a:1".into(), code, message };
         let text = as_table(
-            &[Seen { endpoint: "a:1".into(), member: None, status: Err(refused) }],
+            &[SurveyedNode { endpoint: "a:1".into(), member: None, status: Err(refused) }],
             &Topology::default(),
             &Versions::default(),
         );
@@ -299,7 +299,7 @@ mod tests {
         let errors = vec!["memberID:255 alarm:NOSPACE ".to_string()];
         let seen = |at: &str, errors: &Vec<String>| {
             let status = StatusResponse { errors: errors.clone(), ..node(7, 8) };
-            Seen { endpoint: at.into(), member: None, status: Ok(status) }
+            SurveyedNode { endpoint: at.into(), member: None, status: Ok(status) }
         };
         let said = |at: &str| seen(at, &errors);
         let lost = seen("c:3", &vec!["etcdserver: no leader".to_string()]);
@@ -310,7 +310,7 @@ mod tests {
         );
         let member = Some(Member { id: 255, name: "n2".into(), ..Member::default() });
         assert_eq!(
-            complaints(&[Seen { member, ..said("a:1") }]),
+            complaints(&[SurveyedNode { member, ..said("a:1") }]),
             format!("alarm NOSPACE of member ff (n2)\n{NO_SPACE_ADVICE}")
         );
     }

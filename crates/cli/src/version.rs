@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use quorate_frontend::version::Version;
+use quorate_frontend::version::BuildVersion;
 
 static COMMIT: OnceLock<&'static str> = OnceLock::new();
 
@@ -11,17 +11,17 @@ pub(crate) fn set_commit(commit: &'static str) {
     COMMIT.get_or_init(|| commit);
 }
 
-pub(crate) fn own() -> Version {
-    let default = Version::default();
+pub(crate) fn own() -> BuildVersion {
+    let default = BuildVersion::default();
     let commit = COMMIT.get().copied().unwrap_or(default.commit);
-    Version { commit, has_lab: cfg!(feature = "lab"), ..default }
+    BuildVersion { commit, has_lab: cfg!(feature = "lab"), ..default }
 }
 
 /// What `--version` and the first log line have after the program's name.
 pub(crate) fn own_text() -> &'static str {
     static TEXT: OnceLock<String> = OnceLock::new();
     TEXT.get_or_init(|| {
-        let Version { number, commit, feature_level_known: level, has_lab } = own();
+        let BuildVersion { number, commit, feature_level_known: level, has_lab } = own();
         let with = if has_lab { "with" } else { "without" };
         format!("{number} (commit {commit}, feature level {level}, {with} the lab)")
     })

@@ -10,8 +10,8 @@ use quorate_quoting::printable;
 
 use crate::endpoints::Nodes;
 use crate::error::CliError;
-use crate::survey::{Seen, reason, survey};
-use probe::Found;
+use crate::survey::{SurveyedNode, reason, survey};
+use probe::ProbeResult;
 
 /// Adds the cause to an error, if it can be found.
 pub async fn explain(error: ClientError, nodes: &Nodes) -> CliError {
@@ -83,9 +83,9 @@ async fn about_ports(error: &ClientError, nodes: &Nodes) -> Option<String> {
         };
         let endpoint = nodes.endpoints.iter().find(|known| known.to_string() == *endpoint)?;
         match probe::look(endpoint, nodes.dialer.as_ref()).await {
-            Found::Closed => {}
-            Found::NoFault => return None,
-            Found::Fault(fault) => causes.push(format!("{endpoint}: {fault}")),
+            ProbeResult::Closed => {}
+            ProbeResult::NoFault => return None,
+            ProbeResult::Fault(fault) => causes.push(format!("{endpoint}: {fault}")),
         }
     }
     (!causes.is_empty()).then(|| causes.join("\n"))
@@ -96,8 +96,8 @@ async fn about_members(nodes: &Nodes) -> Option<String> {
     missing_majority(&survey(nodes).await.ok()?)
 }
 
-fn missing_majority(seen: &[Seen]) -> Option<String> {
-    let voters: Vec<&Seen> = seen.iter().filter(|seen| seen.votes()).collect();
+fn missing_majority(seen: &[SurveyedNode]) -> Option<String> {
+    let voters: Vec<&SurveyedNode> = seen.iter().filter(|seen| seen.votes()).collect();
     let needed = voters.len() / 2 + 1;
     let answering = voters.iter().filter(|seen| seen.answers()).count();
     if voters.is_empty() || answering >= needed {
@@ -108,7 +108,7 @@ fn missing_majority(seen: &[Seen]) -> Option<String> {
         "no majority: {needed} of {} members must answer; {answering} {verb}:",
         voters.len()
     );
-    for Seen { endpoint, member, status } in voters {
+    for SurveyedNode { endpoint, member, status } in voters {
         let name = member.as_ref().map_or("", |member| &member.name);
         let how = match status {
             Ok(_) | Err(ClientError::Refused { .. }) => "answers".to_string(),
@@ -126,11 +126,11 @@ mod tests {
 
     use super::*;
 
-    fn seen(name: &str, is_learner: bool, answers: bool) -> Seen {
+    fn seen(name: &str, is_learner: bool, answers: bool) -> SurveyedNode {
         let endpoint = format!("{name}:1");
         let silence =
             ClientError::Unreachable { endpoint: endpoint.clone(), reason: "refused".into() };
-        Seen {
+        SurveyedNode {
             endpoint,
             member: Some(Member { name: name.into(), is_learner, ..Member::default() }),
             status: if answers { Ok(StatusResponse::default()) } else { Err(silence) },

@@ -12,7 +12,7 @@ use crate::endpoints::Nodes;
 const MEMBER_WITHIN: Duration = Duration::from_secs(2);
 
 /// One node: a member, or an endpoint that no known member has.
-pub struct Seen {
+pub struct SurveyedNode {
     /// The endpoint that was asked; `-` for a member without a client URL.
     pub endpoint: String,
     /// The member at that endpoint, if it is known.
@@ -21,7 +21,7 @@ pub struct Seen {
     pub status: Result<StatusResponse, ClientError>,
 }
 
-impl Seen {
+impl SurveyedNode {
     /// Whether the node runs. It may refuse to tell this user its status.
     pub fn answers(&self) -> bool {
         matches!(self.status, Ok(_) | Err(ClientError::Refused { .. }))
@@ -35,7 +35,7 @@ impl Seen {
 
 /// Asks the endpoints, and then the members that are behind none of them. The endpoints come first, in their order. A default
 /// endpoint is left out if it has no node of its own.
-pub async fn survey(nodes: &Nodes) -> Result<Vec<Seen>, ClientError> {
+pub async fn survey(nodes: &Nodes) -> Result<Vec<SurveyedNode>, ClientError> {
     let asked = nodes.client()?.statuses().await;
     let answering: Vec<Endpoint> =
         asked.iter().filter(|(_, status)| status.is_ok()).map(|(at, _)| at.clone()).collect();
@@ -51,11 +51,11 @@ pub async fn survey(nodes: &Nodes) -> Result<Vec<Seen>, ClientError> {
         let member = members.iter().position(is_it).map(|place| members.remove(place));
         // A node of another cluster.
         let is_stranger = || {
-            let is_it = |one: &Seen| one.member.as_ref().map(|member| member.id) == id;
+            let is_it = |one: &SurveyedNode| one.member.as_ref().map(|member| member.id) == id;
             id.is_some() && !seen.iter().any(is_it)
         };
         if member.is_some() || nodes.are_named || !is_known || is_stranger() {
-            seen.push(Seen { endpoint: endpoint.to_string(), member, status });
+            seen.push(SurveyedNode { endpoint: endpoint.to_string(), member, status });
         }
     }
     seen.extend(join_all(members.into_iter().map(|member| find(nodes, member))).await);
@@ -78,7 +78,7 @@ async fn members(nodes: &Nodes, answering: &[Endpoint]) -> Vec<Member> {
 }
 
 /// Asks a member at its client URLs.
-async fn find(nodes: &Nodes, member: Member) -> Seen {
+async fn find(nodes: &Nodes, member: Member) -> SurveyedNode {
     let urls = nodes.at(&member.client_ur_ls).unwrap_or_default();
     let timeout = nodes.options.timeout.min(MEMBER_WITHIN);
     let answers = match nodes.client_of_found(&urls, Options { connect_timeout: timeout, timeout })
@@ -94,12 +94,16 @@ async fn find(nodes: &Nodes, member: Member) -> Seen {
     for (at, status) in answers {
         match status {
             Ok(status) => {
-                return Seen { endpoint: at.to_string(), member: Some(member), status: Ok(status) };
+                return SurveyedNode {
+                    endpoint: at.to_string(),
+                    member: Some(member),
+                    status: Ok(status),
+                };
             }
             Err(error) => silence = error,
         }
     }
-    Seen { endpoint, member: Some(member), status: Err(silence) }
+    SurveyedNode { endpoint, member: Some(member), status: Err(silence) }
 }
 
 /// The error without the endpoint, for a line that begins with the endpoint.

@@ -7,7 +7,7 @@ use quorate_client::proto::shards::VersionResponse;
 use serde_json::{Value, json};
 
 use crate::endpoints::Nodes;
-use crate::survey::Seen;
+use crate::survey::SurveyedNode;
 
 /// The answers by endpoint. A node that does not know the call has `None`, and a node that gave no answer has no entry.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(super) struct Versions(BTreeMap<String, Option<VersionResponse>>);
 
 impl Versions {
     /// Asks the nodes that have told their status.
-    pub(super) async fn of(nodes: &Nodes, seen: &[Seen]) -> Self {
+    pub(super) async fn of(nodes: &Nodes, seen: &[SurveyedNode]) -> Self {
         let answering = seen.iter().filter(|seen| seen.status.is_ok());
         let answers = join_all(answering.map(|seen| ask(nodes, seen.endpoint.clone()))).await;
         Versions(answers.into_iter().flatten().collect())

@@ -7,7 +7,7 @@ use quorate_root::error::Error;
 
 use crate::AuthCache;
 use crate::password::Passwords;
-use crate::users::{Credential, LoggingIn, Login, Users, Waiting};
+use crate::users::{AccessFuture, Credential, LoggingIn, UserSource, VerifiedLogin};
 
 /// Checks the logins of one API.
 pub struct NodeUsers {
@@ -20,12 +20,12 @@ pub struct NodeUsers {
 impl NodeUsers {
     /// A login without a request to root, if the password is remembered. Under its lease the copy has every revocation, but it
     /// may lack a role that was just granted.
-    pub fn recall(&self, user: &str, password: &str) -> Option<Login> {
+    pub fn recall(&self, user: &str, password: &str) -> Option<VerifiedLogin> {
         let table = self.cache.has_lease().then(|| self.cache.table())??;
         let is_right =
             table.is_enabled() && self.passwords.remembers(password, table.password(user)?);
         let (revision, credential) = (table.revision(), Credential::Cluster);
-        is_right.then(|| Login { user: user.to_owned(), revision, credential })
+        is_right.then(|| VerifiedLogin { user: user.to_owned(), revision, credential })
     }
 
     /// A login, if this is the user's password. `source` is the client's host, or empty.
@@ -34,7 +34,7 @@ impl NodeUsers {
         user: String,
         password: String,
         source: &str,
-    ) -> Result<Option<Login>, Error> {
+    ) -> Result<Option<VerifiedLogin>, Error> {
         let read = self.cache.query(AuthQuery::Password(user.clone())).await?;
         let hash = match read.answer {
             AuthAnswer::Password(hash) => hash,
@@ -51,7 +51,8 @@ impl NodeUsers {
         }
         // The user or its role may be newer than the cache.
         self.cache.refresh().await?;
-        let login = Login { user, revision: read.auth_revision, credential: Credential::Cluster };
+        let login =
+            VerifiedLogin { user, revision: read.auth_revision, credential: Credential::Cluster };
         Ok(self.permits(Some(&login)).then_some(login))
     }
 
@@ -61,7 +62,7 @@ impl NodeUsers {
         user: String,
         password: String,
         source: &str,
-    ) -> Result<Option<Login>, Error> {
+    ) -> Result<Option<VerifiedLogin>, Error> {
         let table = self.cache.table().ok_or(Error::NoLeader)?;
         let hash = table.password(&user).cloned();
         let is_right = self
@@ -69,7 +70,7 @@ impl NodeUsers {
             .check(password, hash, source)
             .await
             .map_err(|_| Error::TooManyRequests)?;
-        Ok(is_right.then(|| Login {
+        Ok(is_right.then(|| VerifiedLogin {
             user,
             revision: table.revision(),
             credential: Credential::Cluster,
@@ -77,14 +78,14 @@ impl NodeUsers {
     }
 }
 
-impl Users for NodeUsers {
+impl UserSource for NodeUsers {
     fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
         Box::pin(self.check(name, password, ""))
     }
 
-    fn permits(&self, login: Option<&Login>) -> bool {
+    fn permits(&self, login: Option<&VerifiedLogin>) -> bool {
         let Some(table) = self.cache.table() else { return false };
-        let is_permitted = |Login { user, revision, .. }: &Login| {
+        let is_permitted = |VerifiedLogin { user, revision, .. }: &VerifiedLogin| {
             table.is_valid(&Principal { user: user.clone(), checked_at: Some(*revision) })
         };
         !table.is_enabled() || login.is_some_and(is_permitted)
@@ -94,7 +95,7 @@ impl Users for NodeUsers {
         self.cache.version()
     }
 
-    fn changed(&self, version: u64) -> Waiting<'_> {
+    fn changed(&self, version: u64) -> AccessFuture<'_> {
         Box::pin(self.cache.changed(version))
     }
 
@@ -102,7 +103,7 @@ impl Users for NodeUsers {
         self.cache.has_lease()
     }
 
-    fn leased(&self) -> Waiting<'_> {
+    fn leased(&self) -> AccessFuture<'_> {
         Box::pin(self.cache.leased())
     }
 }

@@ -22,8 +22,8 @@ use quorate_kv::auth::PasswordHash;
 use ring::digest;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::scram::{self, ITERATIONS_MIN, Keys, Mechanism, Verifier};
-use memory::Memory;
+use crate::scram::{self, ITERATIONS_MIN, Mechanism, ScramKeys, Verifier};
+use memory::HashingMemory;
 use queues::Queues;
 
 /// bcrypt's cost unless the node is told otherwise: as in etcd.
@@ -51,7 +51,7 @@ pub enum PasswordError {
 pub struct Passwords {
     cost: u32,
     turns: Arc<Semaphore>,
-    memory: Memory,
+    memory: HashingMemory,
     by_source: Queues<(String, String)>,
     by_hash: Queues<String>,
     /// How long the last check with bcrypt took; 0 before the first.
@@ -65,7 +65,7 @@ impl Passwords {
         Passwords {
             cost,
             turns: Arc::new(Semaphore::new(UNDER_WAY_MAX)),
-            memory: Memory::new(),
+            memory: HashingMemory::new(),
             by_source: Queues::default(),
             by_hash: Queues::default(),
             last_check_us: AtomicU64::new(0),
@@ -98,7 +98,7 @@ impl Passwords {
     pub async fn verifiers(&self, password: String) -> Result<Vec<Verifier>, PasswordError> {
         let verifier = move |mechanism| {
             let salt = scram::random().ok_or(PasswordError::Hash("no random bytes".into()))?;
-            let keys = Keys::of_password(mechanism, &password, &salt, ITERATIONS_MIN);
+            let keys = ScramKeys::of_password(mechanism, &password, &salt, ITERATIONS_MIN);
             Ok(keys.verifier(&salt, ITERATIONS_MIN))
         };
         self.on_thread(move || Mechanism::ALL.into_iter().map(verifier).collect()).await?

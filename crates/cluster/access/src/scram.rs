@@ -1,6 +1,6 @@
 //! The keys and signatures of SCRAM (RFC 5802, section 3), for servers and clients.
 //!
-//! A password is taken as its bytes, without SASLprep. Only [`Keys::of_password`] is slow.
+//! A password is taken as its bytes, without SASLprep. Only [`ScramKeys::of_password`] is slow.
 
 use std::num::NonZeroU32;
 
@@ -13,13 +13,13 @@ use ring::{digest, hmac, pbkdf2};
 const RANDOM_BYTES: usize = 24;
 
 /// The keys that follow from a salted password. They are enough to log in, so they are never stored.
-pub struct Keys {
+pub struct ScramKeys {
     mechanism: Mechanism,
     client_key: Vec<u8>,
     server_key: Vec<u8>,
 }
 
-impl Keys {
+impl ScramKeys {
     /// Derives the keys, in time that grows with `iterations`.
     pub fn of_password(mechanism: Mechanism, password: &str, salt: &[u8], iterations: u32) -> Self {
         let function = match mechanism {
@@ -29,13 +29,13 @@ impl Keys {
         let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
         let mut salted = vec![0; mechanism.key_bytes()];
         pbkdf2::derive(function, iterations, salt, password.as_bytes(), &mut salted);
-        Keys::of_salted_password(mechanism, &salted)
+        ScramKeys::of_salted_password(mechanism, &salted)
     }
 
     /// The keys for a result of PBKDF2.
     pub fn of_salted_password(mechanism: Mechanism, salted: &[u8]) -> Self {
         let key = |name| sign(mechanism, salted, name);
-        Keys { mechanism, client_key: key(b"Client Key"), server_key: key(b"Server Key") }
+        ScramKeys { mechanism, client_key: key(b"Client Key"), server_key: key(b"Server Key") }
     }
 
     /// What a server stores. The salt and the iterations must be those that the keys were made with.
@@ -74,7 +74,7 @@ pub fn decoy(mechanism: Mechanism, user: &str, secret: &[u8]) -> Verifier {
     // The secret also signs tokens, so it must not sign a text that a client chooses.
     let secret = sign(mechanism, secret, b"SCRAM decoys");
     let salt = sign(mechanism, &secret, user.as_bytes());
-    Keys::of_salted_password(mechanism, &sign(mechanism, &secret, &[0xff]))
+    ScramKeys::of_salted_password(mechanism, &sign(mechanism, &secret, &[0xff]))
         .verifier(&salt[..RANDOM_BYTES], ITERATIONS_MIN)
 }
 

@@ -1,6 +1,6 @@
 //! The cluster's users, for protocols whose clients log in once for each connection.
 //!
-//! A connection may stay open for long after its login. So its [`Admission`] is checked for each request, and tells when it
+//! A connection may stay open for long after its login. So its [`AccessGrant`] is checked for each request, and tells when it
 //! ends. While the users do not change, a check takes no lock.
 
 use std::future::pending;
@@ -18,35 +18,36 @@ const LEASE_WITHIN: Duration = Duration::from_secs(5);
 const UNCHECKED: u64 = u64::MAX;
 
 /// A wait that may be sent to another thread.
-pub type Waiting<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+pub type AccessFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
 /// The check of a password. After an error, the client may try again.
-pub type LoggingIn<'a> = Pin<Box<dyn Future<Output = Result<Option<Login>, Error>> + Send + 'a>>;
+pub type LoggingIn<'a> =
+    Pin<Box<dyn Future<Output = Result<Option<VerifiedLogin>, Error>> + Send + 'a>>;
 
 /// This node's copy of the users, as one API sees it. `version` and `has_lease` are called for each request, and must be cheap.
-pub trait Users: Send + Sync + 'static {
+pub trait UserSource: Send + Sync + 'static {
     /// A login, if this is the password of that user, and the user may use the API.
     fn log_in(&self, name: String, password: String) -> LoggingIn<'_>;
 
     /// Whether a client with this login, or without one, may use the API.
-    fn permits(&self, login: Option<&Login>) -> bool;
+    fn permits(&self, login: Option<&VerifiedLogin>) -> bool;
 
-    /// Rises whenever an answer of [`Users::permits`] may have changed.
+    /// Rises whenever an answer of [`UserSource::permits`] may have changed.
     fn version(&self) -> u64;
 
     /// Waits for a version above this one.
-    fn changed(&self, version: u64) -> Waiting<'_>;
+    fn changed(&self, version: u64) -> AccessFuture<'_>;
 
     /// Whether the copy is known to have every acknowledged revocation. No data is served without this lease.
     fn has_lease(&self) -> bool;
 
     /// Waits until the copy has its lease.
-    fn leased(&self) -> Waiting<'_>;
+    fn leased(&self) -> AccessFuture<'_>;
 }
 
 /// A successful check of a password.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Login {
+pub struct VerifiedLogin {
     /// The user's name.
     pub user: String,
     /// The revision of the users at the check. It tells the user from a later one with the same name.
@@ -55,7 +56,7 @@ pub struct Login {
     pub credential: Credential,
 }
 
-/// What a [`Login`] rests on.
+/// What a [`VerifiedLogin`] rests on.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Credential {
     /// The password of one of the cluster's users.
@@ -74,7 +75,7 @@ impl std::fmt::Debug for Credential {
 
 /// Why a connection may not use data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Denial {
+pub enum AccessDenial {
     /// The node's copy of the users may be out of date.
     #[error("this node cannot confirm access with a majority of the members")]
     NoLease,
@@ -84,38 +85,38 @@ pub enum Denial {
 }
 
 /// One connection's right to use an API.
-pub struct Admission {
-    users: Option<Arc<dyn Users>>,
-    login: Mutex<Option<Login>>,
+pub struct AccessGrant {
+    users: Option<Arc<dyn UserSource>>,
+    login: Mutex<Option<VerifiedLogin>>,
     /// The version of the users that last permitted the login.
     permitted_at: AtomicU64,
 }
 
-impl Admission {
+impl AccessGrant {
     /// For a connection that has not logged in. Without `users`, it need not.
-    pub fn new(users: Option<Arc<dyn Users>>) -> Self {
-        Admission { users, login: Mutex::new(None), permitted_at: AtomicU64::new(UNCHECKED) }
+    pub fn new(users: Option<Arc<dyn UserSource>>) -> Self {
+        AccessGrant { users, login: Mutex::new(None), permitted_at: AtomicU64::new(UNCHECKED) }
     }
 
     /// The connection's login.
-    pub fn login(&self) -> MutexGuard<'_, Option<Login>> {
+    pub fn login(&self) -> MutexGuard<'_, Option<VerifiedLogin>> {
         self.login.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The [version](Users::version) of the users.
+    /// The [version](UserSource::version) of the users.
     #[inline]
     pub fn version(&self) -> u64 {
         self.users.as_ref().map_or(0, |users| users.version())
     }
 
-    /// See [`Users::has_lease`].
+    /// See [`UserSource::has_lease`].
     #[inline]
     pub fn has_lease(&self) -> bool {
         self.users.as_ref().is_none_or(|users| users.has_lease())
     }
 
     /// Replaces the login.
-    pub fn set_login(&self, login: Option<Login>) {
+    pub fn set_login(&self, login: Option<VerifiedLogin>) {
         *self.login() = login;
         self.permitted_at.store(UNCHECKED, Ordering::Relaxed);
     }
@@ -142,15 +143,15 @@ impl Admission {
         self.has_lease() && self.is_permitted()
     }
 
-    /// As [`Admission::is_confirmed`], but waits for the node's lease if that has expired.
+    /// As [`AccessGrant::is_confirmed`], but waits for the node's lease if that has expired.
     ///
     /// # Errors
-    /// See [`Denial`].
-    pub async fn confirm(&self) -> Result<(), Denial> {
+    /// See [`AccessDenial`].
+    pub async fn confirm(&self) -> Result<(), AccessDenial> {
         if let Some(users) = self.users.as_ref().filter(|users| !users.has_lease()) {
-            timeout(LEASE_WITHIN, users.leased()).await.map_err(|_| Denial::NoLease)?;
+            timeout(LEASE_WITHIN, users.leased()).await.map_err(|_| AccessDenial::NoLease)?;
         }
-        if self.is_permitted() { Ok(()) } else { Err(Denial::Revoked) }
+        if self.is_permitted() { Ok(()) } else { Err(AccessDenial::Revoked) }
     }
 
     /// Ends when the users have changed since this call.

@@ -1,11 +1,11 @@
 //! The handler of the command that asks a node for its version.
 
 use quorate_admin_proto::shards as wire;
-use quorate_frontend::version::Version;
+use quorate_frontend::version::BuildVersion;
 use quorate_root::error::Error;
 
 pub(crate) async fn version(
-    own: Version,
+    own: BuildVersion,
     _: wire::VersionRequest,
 ) -> Result<wire::VersionResponse, Error> {
     Ok(wire::VersionResponse {

@@ -67,7 +67,7 @@ pub struct Manifest {
 
 /// A keyspace of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyspaceSummary {
+pub struct BackedUpKeyspace {
     /// The keyspace's name.
     pub name: String,
     /// How many shards the keyspace had.
@@ -118,7 +118,7 @@ impl Manifest {
     }
 
     /// The keyspaces other than etcd's.
-    pub fn keyspaces(&self) -> Vec<KeyspaceSummary> {
+    pub fn keyspaces(&self) -> Vec<BackedUpKeyspace> {
         let keyspaces = self.directory.keyspaces().filter(|it| it.kind != Kind::RANGES);
         let (used, is_overlapping) = self.directory.used_for_slots(&self.states);
         let summaries = keyspaces.map(|keyspace| {
@@ -126,7 +126,7 @@ impl Manifest {
                 Kind::SLOTS => used.contains(place),
                 _ => keyspace.shards.iter().any(|shard| shard.group().0 == state.group),
             };
-            KeyspaceSummary {
+            BackedUpKeyspace {
                 name: keyspace.name.into(),
                 shards: keyspace.shards.len(),
                 keys: sum(self

@@ -25,7 +25,7 @@ mod views;
 use quorate_multiraft::directory::Directory;
 use quorate_root::backup::Backup;
 
-pub use appendix::{Appendix, AppendixError, KeyspaceSummary, Manifest};
+pub use appendix::{Appendix, AppendixError, BackedUpKeyspace, Manifest};
 pub use cut::{BackupScope, BackupService, ClusterBackup};
 pub use part::{BackupPart, BackupStep, CutPart, LeaseRenewal};
 pub use session::{BackupSession, MemberView};

@@ -15,7 +15,7 @@ use quorate_duties::tickets::PeerTicket;
 use quorate_multiraft::backup::StateInfo;
 use quorate_root::backup::Backup;
 
-use crate::views::{ChunkId, ViewAnswer, ViewCall, ViewOperation, ViewRequest};
+use crate::views::{BackupViewRequest, ChunkId, ViewAnswer, ViewCall, ViewOperation};
 use crate::{BackupService, BackupStep, KeptViews, LeaseRenewal, text};
 
 /// For how long a backup waits for members that hang. They join it with a later request.
@@ -45,7 +45,7 @@ struct MemberLeases {
 struct SessionMember {
     local: KeptViews,
     member: Member,
-    renewal: ViewRequest,
+    renewal: BackupViewRequest,
 }
 
 impl BackupSession {
@@ -97,7 +97,7 @@ impl BackupSession {
         let (node, kept_revision) = (service.node(), root.compact_revision().0);
         let (ticket, members) =
             (node.open_ticket(), node.members(false).await.map_err(text)?.members);
-        let renewal = ViewRequest {
+        let renewal = BackupViewRequest {
             from: node.me().0,
             number: ticket.number,
             kept_revision,
@@ -180,7 +180,7 @@ impl Drop for MemberLeases {
 
 impl SessionMember {
     fn ask(self: &Arc<Self>, operation: Option<ViewOperation>) -> BackupStep<'static, ViewAnswer> {
-        let (this, request) = (self.clone(), ViewRequest { operation, ..self.renewal });
+        let (this, request) = (self.clone(), BackupViewRequest { operation, ..self.renewal });
         Box::pin(async move {
             let SessionMember { local, member, .. } = &*this;
             if member.node == local.node.me() {

@@ -53,7 +53,7 @@ struct ViewLease {
 #[derive(prost::Message)]
 pub(crate) struct ViewCall {
     #[prost(message, required, tag = "16")]
-    pub(crate) request: ViewRequest,
+    pub(crate) request: BackupViewRequest,
 }
 
 #[derive(prost::Message)]
@@ -65,7 +65,7 @@ pub(crate) struct ViewReply {
 
 /// A request to a member. Without an operation it only begins or renews the backup's lease.
 #[derive(Clone, Copy, prost::Message)]
-pub(crate) struct ViewRequest {
+pub(crate) struct BackupViewRequest {
     /// The member that takes the backup.
     #[prost(uint64, tag = "1")]
     pub(crate) from: u64,
@@ -102,7 +102,7 @@ pub(crate) struct ChunkId {
     pub(crate) number: u64,
 }
 
-/// The answer to a [`ViewRequest`].
+/// The answer to a [`BackupViewRequest`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct ViewAnswer {
     /// The views that were taken.
@@ -133,7 +133,7 @@ impl KeptViews {
         views
     }
 
-    pub(crate) async fn answer(&self, request: ViewRequest) -> Result<ViewAnswer, Error> {
+    pub(crate) async fn answer(&self, request: BackupViewRequest) -> Result<ViewAnswer, Error> {
         let mut answer = ViewAnswer::default();
         if request.operation == Some(ViewOperation::Close(())) {
             self.change(|backups| drop(backups.remove(&request.number))).await;
@@ -171,7 +171,7 @@ impl KeptViews {
         Ok(states)
     }
 
-    async fn renew(&self, request: &ViewRequest) -> Result<(), Error> {
+    async fn renew(&self, request: &BackupViewRequest) -> Result<(), Error> {
         let (number, until) = (request.number, self.node.uptime() + LEASE);
         if let Some(held) = self.backups.lock().await.get_mut(&number) {
             held.until = until;

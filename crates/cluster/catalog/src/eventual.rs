@@ -7,7 +7,7 @@ use crate::ClusterRecord;
 
 /// The prefixes and the ring.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct EventualKeys {
+pub struct EventualCatalog {
     /// Counts the changes of this record. A restore does not set it back.
     #[prost(uint64, tag = "1")]
     pub version: u64,
@@ -80,7 +80,7 @@ impl EventualPrefix {
     }
 }
 
-impl EventualKeys {
+impl EventualCatalog {
     /// The nodes on the ring.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.members.iter().copied().map(NodeId)
@@ -109,7 +109,7 @@ impl EventualKeys {
     }
 
     pub(crate) fn restored(&self, (members, off_ring): (Vec<u64>, Vec<u64>)) -> Self {
-        EventualKeys {
+        EventualCatalog {
             version: self.version + 1,
             prefixes: self.prefixes.clone(),
             members,

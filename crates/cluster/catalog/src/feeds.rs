@@ -11,7 +11,7 @@ const TOPIC_RECOVERED: &str = "a partition of its topic was recovered, and may h
 
 /// One feed.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct Feed {
+pub struct FeedEntry {
     /// A later feed has a higher one.
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -47,7 +47,7 @@ pub struct Feed {
     pub redis_user: Option<String>,
 }
 
-impl Feed {
+impl FeedEntry {
     /// Whether the feed has not stopped.
     pub fn is_live(&self) -> bool {
         self.error.is_none()
@@ -60,7 +60,7 @@ impl Feed {
 
 impl KeyspaceRecord {
     /// The feed that writes to the keyspace, unless it has stopped.
-    pub fn live_feed(&self) -> Option<&Feed> {
+    pub fn live_feed(&self) -> Option<&FeedEntry> {
         self.feed.as_deref().filter(|it| it.is_live())
     }
 

@@ -29,8 +29,8 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{DecodeContext, WireType};
 use prost::{DecodeError, Message};
 
-use eventual::EventualKeys;
-use feeds::Feed;
+use eventual::EventualCatalog;
+use feeds::FeedEntry;
 pub use kind::{Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
 use topics::BrokerRegistry;
 
@@ -42,7 +42,7 @@ pub struct ClusterRecord {
     pub registry: Option<Box<BrokerRegistry>>,
     /// The prefixes of Redis keys that are eventual, and their ring. Since level 12.
     #[prost(message, optional, boxed, tag = "38")]
-    pub eventual: Option<Box<EventualKeys>>,
+    pub eventual: Option<Box<EventualCatalog>>,
 }
 
 /// What a data model keeps about one keyspace. The directory's `Keyspace` must list the tag of each field.
@@ -65,7 +65,7 @@ pub struct KeyspaceRecord {
     pub epoch_floor: u64,
     /// The change feed that writes to a topic. Since level 12.
     #[prost(message, optional, boxed, tag = "24")]
-    pub feed: Option<Box<Feed>>,
+    pub feed: Option<Box<FeedEntry>>,
 }
 
 impl ClusterRecord {

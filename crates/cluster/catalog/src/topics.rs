@@ -20,7 +20,7 @@ const RESTORE_MARGIN: u64 = 1 << 44;
 pub struct BrokerRegistry {
     /// The brokers, in the order of their ids.
     #[prost(message, repeated, tag = "1")]
-    pub brokers: Vec<Broker>,
+    pub brokers: Vec<BrokerEntry>,
     /// The highest broker id so far. None is used twice.
     #[prost(uint32, tag = "2")]
     pub last_broker_id: u32,
@@ -55,7 +55,7 @@ pub struct BrokerRegistry {
 
 /// A member that serves Kafka clients, or has done so.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct Broker {
+pub struct BrokerEntry {
     /// Its number for clients, from 1. It stays for as long as the node is a member.
     #[prost(uint32, tag = "1")]
     pub id: u32,
@@ -110,12 +110,12 @@ impl ClusterRecord {
     }
 
     /// The brokers that are not closed.
-    pub fn brokers(&self) -> impl Iterator<Item = &Broker> {
+    pub fn brokers(&self) -> impl Iterator<Item = &BrokerEntry> {
         self.registry.iter().flat_map(|it| &it.brokers).filter(|broker| !broker.is_closed)
     }
 
     /// The broker that answers ListGroups.
-    pub fn lister(&self) -> Option<&Broker> {
+    pub fn lister(&self) -> Option<&BrokerEntry> {
         let id = self.registry.as_ref()?.lister;
         self.brokers().find(|broker| broker.id == id)
     }

@@ -1,6 +1,6 @@
 //! A call is a request whose type names its reply. Each keyspace declares its own calls with [`calls!`](crate::calls).
 //!
-//! A call travels to the event loop as a [`Payload`], so the channel knows no keyspace.
+//! A call travels to the event loop as a [`CallPayload`], so the channel knows no keyspace.
 
 use std::any::Any;
 use std::fmt;
@@ -17,7 +17,7 @@ pub trait Call: Into<RequestBody> + Send + 'static {
 }
 
 /// A call or a reply of any type.
-pub struct Payload(Box<dyn Value>);
+pub struct CallPayload(Box<dyn Value>);
 
 trait Value: Any + fmt::Debug + Send + Sync {
     fn duplicate(&self) -> Box<dyn Value>;
@@ -28,7 +28,7 @@ trait Value: Any + fmt::Debug + Send + Sync {
 #[expect(clippy::large_enum_variant, reason = "it stays on the stack of one step")]
 pub enum Dispatch {
     /// No handler has taken the call yet.
-    Open(Payload),
+    Open(CallPayload),
     /// A handler has taken the call, and has perhaps answered it already.
     Taken(Option<NodeResponse>),
 }
@@ -58,7 +58,7 @@ macro_rules! calls {
         impl From<$name> for $crate::service::RequestBody {
             #[inline(never)]
             fn from(call: $name) -> Self {
-                Self::Call($crate::call::Payload::new(call))
+                Self::Call($crate::call::CallPayload::new(call))
             }
         }
 
@@ -67,7 +67,7 @@ macro_rules! calls {
 
             #[inline(never)]
             fn answer(reply: $reply) -> $crate::service::NodeResponse {
-                $crate::service::NodeResponse::Reply($crate::call::Payload::new(reply))
+                $crate::service::NodeResponse::Reply($crate::call::CallPayload::new(reply))
             }
         }
     };
@@ -77,10 +77,10 @@ macro_rules! calls {
     )*};
 }
 
-impl Payload {
+impl CallPayload {
     /// Hides the type of a value.
     pub fn new(value: impl Any + Clone + fmt::Debug + Eq + Send + Sync) -> Self {
-        Payload(Box::new(value))
+        CallPayload(Box::new(value))
     }
 
     /// The value, if it has this type.
@@ -123,21 +123,21 @@ impl<T: Any + Clone + fmt::Debug + Eq + Send + Sync> Value for T {
     }
 }
 
-impl Clone for Payload {
+impl Clone for CallPayload {
     fn clone(&self) -> Self {
-        Payload(self.0.duplicate())
+        CallPayload(self.0.duplicate())
     }
 }
 
-impl PartialEq for Payload {
+impl PartialEq for CallPayload {
     fn eq(&self, other: &Self) -> bool {
         self.0.equals(&*other.0)
     }
 }
 
-impl Eq for Payload {}
+impl Eq for CallPayload {}
 
-impl fmt::Debug for Payload {
+impl fmt::Debug for CallPayload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }

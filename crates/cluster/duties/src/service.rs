@@ -14,7 +14,7 @@ use quorate_root::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 pub use quorate_root::members::{Alarm, Member, MemberChange, Members};
 pub use quorate_root::{Role, Status};
 
-use crate::call::{Call, Payload};
+use crate::call::{Call, CallPayload};
 
 /// A request to one node. Any node takes any request: if only the leader can execute it, the node passes it on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +102,7 @@ pub enum RequestBody {
         replicas: u32,
     },
     /// A [`Call`].
-    Call(Payload),
+    Call(CallPayload),
 }
 
 /// The answer to a [`NodeRequest`].
@@ -138,7 +138,7 @@ pub enum NodeResponse {
     /// To a request for what was changed.
     History(Result<History, Error>),
     /// To a [`Call`].
-    Reply(Payload),
+    Reply(CallPayload),
     /// To a call whose shard is in another event loop. The call did not happen, and is given back.
     OtherLoop(Box<RequestBody>),
 }

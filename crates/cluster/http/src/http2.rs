@@ -34,9 +34,9 @@ use tokio::time::{Instant, Sleep};
 
 use crate::ResponseBody;
 pub(crate) use body::{Closed, StreamBody};
-use connection::Connection;
+use connection::Http2Connection;
 use frame::Violation;
-pub use head::Head;
+pub use head::RequestHead;
 pub use hpack::ResponseDecoder;
 
 /// The size of the buffer for reading. It grows from the first to the second while reads fill it.
@@ -48,7 +48,7 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The limits of a connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct Http2Limits {
     /// How many requests may be in flight.
     pub(crate) streams_max: u32,
     /// When a silent client is sent a ping, and how long it may take to answer.
@@ -65,10 +65,11 @@ pub enum Http2Reply {
 }
 
 /// A request in flight. It is dropped if the client resets the request or leaves.
-pub type Replying = Pin<Box<dyn Future<Output = Http2Reply> + Send>>;
+pub type ResponseFuture = Pin<Box<dyn Future<Output = Http2Reply> + Send>>;
 
 /// Begins to reply to a request.
-pub(crate) type Service = Box<dyn FnMut(&Head<'_>, StreamBody) -> Replying + Send>;
+pub(crate) type Http2Service =
+    Box<dyn FnMut(&RequestHead<'_>, StreamBody) -> ResponseFuture + Send>;
 
 /// Why a connection broke.
 #[derive(Debug, thiserror::Error)]
@@ -85,13 +86,13 @@ pub(crate) enum Broken {
 /// no more requests, and the connection ends after the last reply.
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     socket: S,
-    limits: Limits,
-    service: Service,
+    limits: Http2Limits,
+    service: Http2Service,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Broken> {
     let mut task = Task {
         socket,
-        connection: Connection::new(limits.streams_max, service),
+        connection: Http2Connection::new(limits.streams_max, service),
         input: Vec::with_capacity(INPUT_BYTES.start),
         pinger: limits.keep_alive.map(Pinger::new),
     };
@@ -123,7 +124,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
 /// A connection with its socket.
 struct Task<S> {
     socket: S,
-    connection: Connection,
+    connection: Http2Connection,
     /// Between two reads, the beginning of a frame.
     input: Vec<u8>,
     pinger: Option<Pinger>,

@@ -24,7 +24,7 @@ mod serve;
 pub mod status;
 
 pub use body::{BoxedStream, HttpBody, MessageStream, ResponseBody, ResponseBodyOf, next_piece};
-pub use http2::{Head, Http2Reply, Replying, ResponseDecoder};
-pub use port::{HttpConfig, HttpPort, OpenConnection};
+pub use http2::{Http2Reply, RequestHead, ResponseDecoder, ResponseFuture};
+pub use port::{CountedConnection, HttpConfig, HttpPort};
 pub use router::{GrpcService, HttpRoute, HttpRouter, RouteRequest, RouteResponse, is_grpc};
-pub use serve::{METRICS_CONNECTIONS_MAX, Serving};
+pub use serve::{METRICS_CONNECTIONS_MAX, ServeFuture};

@@ -52,7 +52,7 @@ pub struct HttpPort {
 
 /// Counts a connection for as long as it is open.
 #[derive(Debug)]
-pub struct OpenConnection {
+pub struct CountedConnection {
     port: Arc<HttpPort>,
     _permit: OwnedSemaphorePermit,
 }
@@ -91,7 +91,7 @@ impl HttpPort {
     }
 
     /// Counts one more connection; none if clients have all that they may have.
-    pub fn try_open_connection(self: &Arc<Self>) -> Option<OpenConnection> {
+    pub fn try_open_connection(self: &Arc<Self>) -> Option<CountedConnection> {
         Some(self.open_connection(self.permits.clone().try_acquire_owned().ok()?))
     }
 
@@ -129,13 +129,13 @@ impl HttpPort {
     pub(crate) fn open_connection(
         self: &Arc<Self>,
         permit: OwnedSemaphorePermit,
-    ) -> OpenConnection {
+    ) -> CountedConnection {
         self.connections.fetch_add(1, Relaxed);
-        OpenConnection { port: self.clone(), _permit: permit }
+        CountedConnection { port: self.clone(), _permit: permit }
     }
 }
 
-impl Drop for OpenConnection {
+impl Drop for CountedConnection {
     fn drop(&mut self) {
         self.port.connections.fetch_sub(1, Relaxed);
     }

@@ -12,7 +12,7 @@ use quorate_frontend::head_timeout::UnderWay;
 use quorate_frontend::listener::Caller;
 use quorate_frontend::plain_http::HttpApi;
 
-use crate::{Head, HttpBody, HttpPort, Replying, ResponseBody, pages, plain_api};
+use crate::{HttpBody, HttpPort, RequestHead, ResponseBody, ResponseFuture, pages, plain_api};
 
 /// The APIs of a port. A request goes to the first one that takes it, in the order of these fields.
 #[derive(Clone, Debug)]
@@ -32,7 +32,12 @@ pub struct HttpRouter {
 /// Answers gRPC calls from the connection's buffer, so that a call needs no map of headers.
 pub trait GrpcService: Debug + Send + Sync {
     /// Begins a call.
-    fn call(self: Arc<Self>, head: &Head<'_>, caller: &Caller, body: HttpBody) -> Replying;
+    fn call(
+        self: Arc<Self>,
+        head: &RequestHead<'_>,
+        caller: &Caller,
+        body: HttpBody,
+    ) -> ResponseFuture;
 }
 
 /// Answers some of the requests that have passed the checks of host and origin.

@@ -21,7 +21,7 @@ use quorate_tls::{LogThrottle, Stream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::http2::{self, Head, Http2Reply, Limits, Replying};
+use crate::http2::{self, Http2Limits, Http2Reply, RequestHead, ResponseFuture};
 use crate::{HttpBody, HttpRouter, ResponseBody, RouteRequest, is_grpc, pages};
 
 /// How long a client may take to send the preface of HTTP/2, or the head of an HTTP/1.1 request.
@@ -38,7 +38,7 @@ this port speaks TLS only; write https:// for it\n";
 pub const METRICS_CONNECTIONS_MAX: usize = 64;
 
 /// The future of [`HttpRouter::serve`]. It fails if the listener is lost.
-pub type Serving = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
+pub type ServeFuture = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
 
 impl HttpRouter {
     /// Serves clients at a listener until `shutdown` is ready, then lets calls in flight end for
@@ -49,7 +49,7 @@ impl HttpRouter {
         &self,
         listener: impl Into<ClientListener>,
         shutdown: impl Future<Output = ()> + Send + 'static,
-    ) -> Serving {
+    ) -> ServeFuture {
         boxed(listener.into(), Arc::new(self.clone()), Box::pin(shutdown), false)
     }
 
@@ -58,7 +58,7 @@ impl HttpRouter {
         &self,
         listener: ClientListener,
         shutdown: impl Future<Output = ()> + Send + 'static,
-    ) -> Serving {
+    ) -> ServeFuture {
         boxed(listener, Arc::new(self.clone()), Box::pin(shutdown), true)
     }
 }
@@ -70,7 +70,7 @@ fn boxed(
     router: Arc<HttpRouter>,
     shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
     is_for_metrics: bool,
-) -> Serving {
+) -> ServeFuture {
     Box::pin(accept_all(client_listener, router, shutdown, is_for_metrics))
 }
 
@@ -91,7 +91,7 @@ async fn accept_all(
         .keep_alive_interval
         .map(|interval| KeepAlive { interval, timeout: port.config.keep_alive_timeout });
     let accepting = client_listener.accept_with(permits, keep_alive, log_throttle.clone());
-    let limits = Limits { streams_max: port.config.calls_per_connection_max, keep_alive };
+    let limits = Http2Limits { streams_max: port.config.calls_per_connection_max, keep_alive };
     let is_closing = watch::Sender::new(false);
     // Dropping the set ends every connection, and with it every call.
     let mut connections = JoinSet::new();
@@ -150,7 +150,7 @@ impl Client {
     async fn serve(
         self: Arc<Self>,
         stream: Stream,
-        limits: Limits,
+        limits: Http2Limits,
         closing: impl Future<Output = ()>,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let mut closing = pin!(closing);
@@ -161,8 +161,9 @@ impl Client {
             () = &mut closing => return Ok(()),
         };
         if is_http2 {
-            let service =
-                Box::new(move |head: &Head<'_>, body| self.reply(head, HttpBody::Http2(body)));
+            let service = Box::new(move |head: &RequestHead<'_>, body| {
+                self.reply(head, HttpBody::Http2(body))
+            });
             return Ok(http2::serve(stream, limits, service, closing).await?);
         }
         let service = service_fn(move |mut request: Request<Incoming>| {
@@ -188,7 +189,7 @@ impl Client {
     }
 
     /// Begins to reply to a request over HTTP/2.
-    fn reply(self: &Arc<Self>, head: &Head<'_>, body: HttpBody) -> Replying {
+    fn reply(self: &Arc<Self>, head: &RequestHead<'_>, body: HttpBody) -> ResponseFuture {
         let other = |response| Http2Reply::Other(Box::new(response));
         if self.is_for_metrics || !is_grpc(head.content_type) {
             // Such a request keeps its head, and HPACK lets a few bytes of a client stand for a long one.

@@ -1,4 +1,4 @@
-//! Log lines while a node waits for the other founding members of a new cluster.
+//! Log lines while a node waits for the other initial members of a new cluster.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ const SAY_EVERY: Duration = Duration::from_secs(60);
 
 /// Remembers for whom the node waits, and what was said of it.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct BootstrapWait {
     awaited: Vec<NodeId>,
     say_at: Duration,
     was_said: bool,
 }
 
-impl Waiting {
+impl BootstrapWait {
     pub(crate) fn new(now: Duration) -> Self {
-        Waiting { awaited: Vec::new(), say_at: now + SAY_AFTER, was_said: false }
+        BootstrapWait { awaited: Vec::new(), say_at: now + SAY_AFTER, was_said: false }
     }
 
     /// Notes the members that the node waits for. Returns what is to be said now, if anything.
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn who_is_awaited_is_said_after_a_while_and_again_when_that_changes_and_so_is_the_end() {
         let began = Duration::ZERO;
-        let mut waiting = Waiting::new(began);
+        let mut waiting = BootstrapWait::new(began);
         let (two, one) = ([NodeId(2), NodeId(3)], [NodeId(3)]);
         assert_eq!(waiting.tick(&two, began), None, "they may be there at any moment");
         assert_eq!(waiting.tick(&two, began + SAY_AFTER), Some(Say::Waits));
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn what_is_over_before_it_was_said_is_not_mentioned() {
         let began = Duration::ZERO;
-        let mut waiting = Waiting::new(began);
+        let mut waiting = BootstrapWait::new(began);
         assert_eq!(waiting.tick(&[NodeId(2)], began), None);
         assert_eq!(waiting.tick(&[], began + SAY_AFTER), None);
     }

@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use crate::calls::{ListMembers, read_member_list};
 use crate::compactor::{AutoCompaction, Compactor};
-use crate::founding::{self, Waiting};
+use crate::founding::{self, BootstrapWait};
 use crate::leader_log::LeaderLog;
 use crate::recent_lines::is_news;
 use crate::{LocalMember, known_members};
@@ -77,7 +77,7 @@ impl MemberMaintenance {
         let (node, began) = (&self.local.node, self.local.node.uptime());
         let (mut is_waiting, mut is_introduced) = (false, false);
         let (mut was_over_quota, mut was_receiving) = (false, false);
-        let mut founding = Waiting::new(began);
+        let mut founding = BootstrapWait::new(began);
         let mut leader_log = LeaderLog::new(node.me(), self.local.election_timeout, began);
         let mut member_log = MemberLog::default();
         let mut trouble = Trouble::default();

@@ -1,4 +1,4 @@
-//! Finds out the [health of all shards](quorate_multiraft::health), and keeps it in the node's [vitals](crate::vitals).
+//! Finds out the [health of all shards](quorate_multiraft::health), and keeps it in the node's [health state](crate::vitals).
 //!
 //! Root's leader asks every member for its replicas, and the other nodes fetch its result. So the traffic grows only with the
 //! number of members. A node that cannot reach a leader asks all members itself. A cluster without shards has no such traffic.
@@ -22,7 +22,7 @@ use tracing::{info, warn};
 
 use crate::LocalMember;
 use crate::calls::call_until;
-use crate::vitals::{Reports, Survey};
+use crate::vitals::{ReplicaSurvey, Reports};
 
 const PAUSE: Duration = Duration::from_secs(1);
 /// The pause while a shard is unavailable. Some requests skip such a shard, so its return must be noticed soon.
@@ -161,7 +161,8 @@ impl LocalMember {
     /// The result of the last survey, for another node. A new leader passes on none of its predecessor's, which would not show
     /// that the predecessor has died.
     fn last_survey(&self) -> WireSurvey {
-        let Survey { is_own, health, without_redis, .. } = self.vitals.survey.borrow().clone();
+        let ReplicaSurvey { is_own, health, without_redis, .. } =
+            self.vitals.survey.borrow().clone();
         let without_redis = without_redis.iter().map(|node| node.0).collect();
         WireSurvey { health: is_own.then_some(health), without_redis }
     }
@@ -177,7 +178,7 @@ impl LocalMember {
             };
             let previous = self.vitals.survey.borrow().clone();
             let survey = if directory.keyspaces().next().is_none() || members.is_empty() {
-                Survey::default()
+                ReplicaSurvey::default()
             } else if let Some(survey) = self.fetch_from_leader(&members).await {
                 assessor = None;
                 survey
@@ -191,7 +192,7 @@ impl LocalMember {
                 for check in self.removal_checks {
                     health.keyspaces.extend(check.assess_unsharded(&directory, &nodes));
                 }
-                Survey { is_pending: false, is_own: true, health, without_redis }
+                ReplicaSurvey { is_pending: false, is_own: true, health, without_redis }
             };
             let pause =
                 if survey.health.unavailable().is_empty() { PAUSE } else { PAUSE_IN_OUTAGE };
@@ -221,7 +222,7 @@ impl LocalMember {
         }
     }
 
-    async fn fetch_from_leader(&self, members: &[Member]) -> Option<Survey> {
+    async fn fetch_from_leader(&self, members: &[Member]) -> Option<ReplicaSurvey> {
         let leader =
             self.node.status().await.ok()?.leader.filter(|leader| *leader != self.node.me())?;
         let leader = members.iter().find(|member| member.node == leader)?;
@@ -229,7 +230,7 @@ impl LocalMember {
         let answer = self.node.timeout(self.answer_time(), asked).await;
         let WireSurvey { health, without_redis } = answer?.ok()?.survey?;
         let without_redis = without_redis.into_iter().map(NodeId).collect();
-        Some(Survey { is_pending: false, is_own: false, health: health?, without_redis })
+        Some(ReplicaSurvey { is_pending: false, is_own: false, health: health?, without_redis })
     }
 
     async fn ask_each(
@@ -247,7 +248,7 @@ impl LocalMember {
     async fn ask_all(
         &self,
         members: Vec<Member>,
-        previous: &Survey,
+        previous: &ReplicaSurvey,
     ) -> (Reports, BTreeSet<NodeId>) {
         let (mut reports, mut without_redis) = (BTreeMap::new(), BTreeSet::new());
         for (node, answer) in self.ask_each(members).await {

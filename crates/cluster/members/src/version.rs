@@ -4,7 +4,7 @@ use quorate_root::levels::LEVEL;
 
 /// Only the binary knows its commit and whether it has the lab. The default has neither.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Version {
+pub struct BuildVersion {
     /// The release, such as `0.4.0`.
     pub number: &'static str,
     /// The commit of the source, or `unknown`. Metrics show it without quoting.
@@ -15,9 +15,9 @@ pub struct Version {
     pub has_lab: bool,
 }
 
-impl Default for Version {
+impl Default for BuildVersion {
     fn default() -> Self {
-        Version {
+        BuildVersion {
             number: env!("CARGO_PKG_VERSION"),
             commit: "unknown",
             feature_level_known: LEVEL.0,

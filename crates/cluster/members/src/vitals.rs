@@ -7,7 +7,7 @@ use quorate_multiraft::clock::ClockStatus;
 use quorate_multiraft::health::{Health, NodeReport};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::version::Version;
+use crate::version::BuildVersion;
 
 /// What each member says of its replicas.
 pub type Reports = BTreeMap<NodeId, NodeReport>;
@@ -16,28 +16,28 @@ pub type Reports = BTreeMap<NodeId, NodeReport>;
 #[derive(Clone, Debug, Default)]
 pub struct Vitals {
     /// The version that the node runs.
-    pub version: Version,
+    pub version: BuildVersion,
     /// The groups in which the node has yet to regain its vote since its start. Once empty, it stays so.
     pub missing_votes: watch::Sender<Vec<GroupId>>,
     /// The last comparison of the members' clocks.
     pub clocks: watch::Sender<ClockStatus>,
     /// The last survey of all shards.
-    pub survey: watch::Sender<Survey>,
+    pub survey: watch::Sender<ReplicaSurvey>,
     /// Takes the requests of [`Vitals::ask_members`], once the node's surveys run.
     pub surveyor: watch::Sender<Option<mpsc::Sender<oneshot::Sender<Reports>>>>,
     /// The keyspaces that can have a quota of their own, by name.
     pub keyspaces: watch::Sender<BTreeMap<&'static str, KeyspaceSize>>,
     /// The disk of the data directory.
-    pub disk: watch::Sender<Disk>,
+    pub disk: watch::Sender<DiskCapacity>,
     /// Whether the node has Redis ports, and they have begun to admit clients.
     pub admits_redis_clients: watch::Sender<bool>,
     /// What is known of damage on this node.
-    pub integrity: watch::Sender<Integrity>,
+    pub integrity: watch::Sender<IntegrityResults>,
 }
 
 /// The result of asking all members for their replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Survey {
+pub struct ReplicaSurvey {
     /// Whether the node's first survey is still running. Nothing is known then.
     pub is_pending: bool,
     /// Whether this node has asked the members itself, and has not fetched the result from root's leader.
@@ -50,7 +50,7 @@ pub struct Survey {
 
 /// The results of the checks of a node's replicas, since its start.
 #[derive(Clone, Debug, Default)]
-pub struct Integrity {
+pub struct IntegrityResults {
     /// How often a replica was found damaged.
     pub damage_found: u64,
     /// The replicas that have given their state up, and wait for another.
@@ -69,7 +69,7 @@ pub struct Integrity {
     pub mismatched: BTreeSet<GroupId>,
 }
 
-impl Integrity {
+impl IntegrityResults {
     /// How many replicas are damaged now, or may be.
     pub fn damaged(&self) -> usize {
         (&(&self.unusable | &self.irreplaceable) | &self.disputed).len()
@@ -78,7 +78,7 @@ impl Integrity {
 
 /// The space of a disk. The sizes are 0 while they are not known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Disk {
+pub struct DiskCapacity {
     /// The free space, with the reserve.
     pub free_bytes: u64,
     /// The size of the file system.
@@ -111,7 +111,7 @@ impl Vitals {
     }
 
     /// Waits until the survey is as described.
-    pub async fn await_survey(&self, is_so: impl FnMut(&Survey) -> bool) {
+    pub async fn await_survey(&self, is_so: impl FnMut(&ReplicaSurvey) -> bool) {
         // This fails only without a sender, and `self` has one.
         let _ = self.survey.subscribe().wait_for(is_so).await;
     }

@@ -35,8 +35,8 @@ enum Answer {
     HungUp(io::Error),
 }
 
-/// The result of a look at an endpoint.
-pub(super) enum Found {
+/// The result of probing an endpoint.
+pub(super) enum ProbeResult {
     /// No connection is possible.
     Closed,
     /// No fault was found.
@@ -46,10 +46,10 @@ pub(super) enum Found {
 }
 
 /// Looks at an endpoint. `dialer` makes the TLS connections of this command.
-pub(super) async fn look(endpoint: &Endpoint, dialer: Option<&Dialer>) -> Found {
+pub(super) async fn look(endpoint: &Endpoint, dialer: Option<&Dialer>) -> ProbeResult {
     let address = endpoint.to_string();
     let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
-    let Ok(tcp) = connect(&address).await else { return Found::Closed };
+    let Ok(tcp) = connect(&address).await else { return ProbeResult::Closed };
     let fault = match dialer.filter(|_| endpoint.has_tls()) {
         Some(dialer) => {
             let answer = match shake_hands(dialer, host, tcp).await {
@@ -69,7 +69,7 @@ pub(super) async fn look(endpoint: &Endpoint, dialer: Option<&Dialer>) -> Found 
             answer => fault(&answer).map(String::from),
         },
     };
-    fault.map_or(Found::NoFault, Found::Fault)
+    fault.map_or(ProbeResult::NoFault, ProbeResult::Fault)
 }
 
 fn fault_behind_tls(answer: Answer) -> Option<String> {

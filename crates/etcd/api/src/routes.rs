@@ -10,8 +10,8 @@ use quorate_frontend::listener::Caller;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_http::{
-    GrpcService, Head, Http2Reply, HttpBody, HttpConfig, HttpPort, HttpRoute, HttpRouter, Replying,
-    RouteRequest, RouteResponse,
+    GrpcService, Http2Reply, HttpBody, HttpConfig, HttpPort, HttpRoute, HttpRouter, RequestHead,
+    ResponseFuture, RouteRequest, RouteResponse,
 };
 use quorate_runtime::{Handle, Metrics};
 
@@ -21,7 +21,12 @@ use crate::metadata::Metadata;
 use crate::{gateway, websocket};
 
 impl GrpcService for EtcdService {
-    fn call(self: Arc<Self>, head: &Head<'_>, caller: &Caller, body: HttpBody) -> Replying {
+    fn call(
+        self: Arc<Self>,
+        head: &RequestHead<'_>,
+        caller: &Caller,
+        body: HttpBody,
+    ) -> ResponseFuture {
         let refusal = |error| Http2Reply::Other(Box::new(grpc::refusal(error).map(Payload::erase)));
         let method = match grpc::method_at(&self, head.path()) {
             Ok(method) => method,

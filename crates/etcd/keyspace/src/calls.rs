@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId};
-use quorate_duties::call::Payload;
+use quorate_duties::call::CallPayload;
 use quorate_duties::service::NodeResponse;
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{LeaseId, Query, Response, Revision};
@@ -77,7 +77,7 @@ impl Ranges {
             Some(Polled::Done(Output::Reply(id, reply))) => return Progress::Reply(id, reply),
             Some(Polled::Done(Output::LongRange(id, mut read))) => {
                 self.begin_long_read(&mut read, root);
-                return Progress::Reply(id, NodeResponse::Reply(Payload::new(*read)));
+                return Progress::Reply(id, NodeResponse::Reply(CallPayload::new(*read)));
             }
             Some(Polled::Done(Output::Background(job))) => self.background.end(job),
             Some(Polled::Done(Output::Batch(sent))) => self.on_sent(sent),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
-use quorate_duties::call::Payload;
+use quorate_duties::call::CallPayload;
 use quorate_duties::{BoxFuture, KeyShards, LocalNode, calls};
 use quorate_kv::request::{KeyRange, Revision};
 use quorate_kv::reserved::PrefixCompaction;
@@ -158,7 +158,7 @@ impl KeyShards for RangeReader {
         Box::pin(async move { node.call(FindSilent).await.ok()?.ok() })
     }
 
-    fn long_read(&self, node: &LocalNode, reply: Payload) -> Option<LongRead> {
+    fn long_read(&self, node: &LocalNode, reply: CallPayload) -> Option<LongRead> {
         Some(reply.take::<LongRange>()?.read_by(RangesClient(node).fetch()))
     }
 }

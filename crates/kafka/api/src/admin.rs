@@ -12,7 +12,7 @@ use quorate_admin::command::{Command, CommandCall, Executing};
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::keyspace::{KeyspaceAdmin, MetricsSection, PrivateNames};
 use quorate_admin::{private_names, wire};
-use quorate_feed::Survey;
+use quorate_feed::FeedSurvey;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_catalog::TOPIC_PREFIX;
 use quorate_kafka_keyspace::KafkaClient;
@@ -28,7 +28,7 @@ pub use transactions::TransactionMetrics;
 #[derive(Debug)]
 pub struct KafkaAdmin {
     /// The feeds as this node last found them.
-    pub feeds: Survey,
+    pub feeds: FeedSurvey,
 }
 
 impl KeyspaceAdmin for KafkaAdmin {

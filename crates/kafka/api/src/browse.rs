@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use quorate_access::users::Login;
+use quorate_access::users::VerifiedLogin;
 use quorate_core::NodeId;
 use quorate_kafka_wire::messages::{
     ListGroupsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -79,7 +79,7 @@ impl Browser {
     pub async fn open(
         service: Arc<Service>,
         address: SocketAddr,
-        login: Option<Login>,
+        login: Option<VerifiedLogin>,
     ) -> Result<Self, BrowseError> {
         let session = Session::new(service, address);
         if let Some(login) = login {

@@ -3,7 +3,7 @@
 //! A setting closes a topic. It is there from the topic's creation, so no node knows the topic as open before it is closed.
 
 use quorate_kafka_catalog::FEED_SETTING as FEED_CONFIG;
-use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::FOLLOWS_CONFIG;
 
@@ -28,7 +28,7 @@ pub(crate) fn check(settings: &Settings) -> Result<(), Refused> {
 }
 
 /// Whether a catalog has a topic as closed. An old catalog is no reason to refuse: the topic may just have been opened.
-pub(crate) fn is_closed(catalog: &Catalog, name: &str) -> bool {
+pub(crate) fn is_closed(catalog: &TopicCatalog, name: &str) -> bool {
     catalog.topic(name).is_some_and(|topic| check(&topic.settings).is_err())
 }
 

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_access::users::{Admission, Denial, Login};
+use quorate_access::users::{AccessDenial, AccessGrant, VerifiedLogin};
 use quorate_frontend::memory_budget::Reservation;
 use quorate_frontend::request_stats::OpenConnection;
-use quorate_kafka_keyspace::Catalog;
 use quorate_kafka_keyspace::KafkaClient;
+use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_wire::{ErrorCode, RequestHeader, Response};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -37,7 +37,7 @@ const OBJECT_BYTES_MAX: usize = 1024;
 /// The state of one connection.
 pub(crate) struct Session {
     pub(crate) service: Arc<Service>,
-    pub(crate) admission: Admission,
+    pub(crate) admission: AccessGrant,
     /// Whether ApiVersions has named Kafka's own Java client.
     pub(crate) is_java: AtomicBool,
     address: SocketAddr,
@@ -69,7 +69,7 @@ pub(crate) struct Reply {
 impl Session {
     pub(crate) fn new(service: Arc<Service>, address: SocketAddr) -> Self {
         Session {
-            admission: Admission::new(Some(service.users.clone())),
+            admission: AccessGrant::new(Some(service.users.clone())),
             is_java: AtomicBool::new(false),
             address,
             login_state: Mutex::default(),
@@ -84,7 +84,7 @@ impl Session {
         self.login_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn set_login(&self, login: Login) {
+    pub(crate) fn set_login(&self, login: VerifiedLogin) {
         self.admission.set_login(Some(login));
         *self.rights.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
@@ -105,11 +105,11 @@ impl Session {
     pub(crate) async fn confirm(&self) -> Result<(), Close> {
         match self.admission.confirm().await {
             Ok(()) => self.was_admitted.store(true, Ordering::Relaxed),
-            Err(Denial::NoLease) => return Err(Close::NoLease),
-            Err(Denial::Revoked) if self.was_admitted.load(Ordering::Relaxed) => {
+            Err(AccessDenial::NoLease) => return Err(Close::NoLease),
+            Err(AccessDenial::Revoked) if self.was_admitted.load(Ordering::Relaxed) => {
                 return Err(Close::Revoked);
             }
-            Err(Denial::Revoked) => return Err(Close::NoLogin),
+            Err(AccessDenial::Revoked) => return Err(Close::NoLogin),
         }
         Ok(())
     }
@@ -175,17 +175,20 @@ impl Context {
     }
 
     /// The topics and brokers with every acknowledged change; none if root does not confirm them soon.
-    pub(crate) async fn confirmed_catalog(&self) -> Option<Arc<Catalog>> {
+    pub(crate) async fn confirmed_catalog(&self) -> Option<Arc<TopicCatalog>> {
         timeout(CATALOG_WITHIN, self.node().catalog(true)).await.ok()?.ok()
     }
 
     /// The same, or else what this node knows.
-    pub(crate) async fn cluster(&self) -> Arc<Catalog> {
+    pub(crate) async fn cluster(&self) -> Arc<TopicCatalog> {
         self.confirmed_catalog().await.unwrap_or_else(|| self.node().cached_catalog())
     }
 
     /// The cached catalog if it `suffices`. Otherwise a topic may just have been created through another node.
-    pub(crate) async fn catalog_that(&self, suffices: impl Fn(&Catalog) -> bool) -> Arc<Catalog> {
+    pub(crate) async fn catalog_that(
+        &self,
+        suffices: impl Fn(&TopicCatalog) -> bool,
+    ) -> Arc<TopicCatalog> {
         let cached = self.node().cached_catalog();
         if suffices(&cached) { cached } else { self.cluster().await }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_log::{Command, Reply, Stretch};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::batch::{self, BatchError};
@@ -53,7 +53,7 @@ pub(crate) async fn copy(cx: &Context, request: CopyRecordsRequest) -> CopyRecor
 /// `bytes` counts what the request has sent to partitions. Long gaps make that more than the request's size.
 async fn send(
     cx: &Context,
-    catalog: &Catalog,
+    catalog: &TopicCatalog,
     wanted: CopiedPartition,
     bytes: &mut usize,
 ) -> Result<Appending, Refused> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join_all, ready, select_all};
-use quorate_kafka_keyspace::{Catalog, Shard};
+use quorate_kafka_keyspace::{KafkaShard, TopicCatalog};
 use quorate_kafka_log::{Aborted, Command, Records, Reply, Request};
 use quorate_kafka_wire::messages::{
     AbortedTransaction, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
@@ -33,7 +33,7 @@ const TOPIC_IDS_VERSION: i16 = 13;
 struct Wanted<'a> {
     topic: &'a FetchTopic,
     partition: &'a FetchPartition,
-    shard: Result<&'a Shard, ErrorCode>,
+    shard: Result<&'a KafkaShard, ErrorCode>,
 }
 
 /// What a partition has.
@@ -52,7 +52,7 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
     }
     let wait_ms = request.max_wait_ms.clamp(0, WAIT_MS_MAX);
     let deadline = Instant::now() + Duration::from_millis(wait_ms as u64);
-    let is_known = |catalog: &Catalog| {
+    let is_known = |catalog: &TopicCatalog| {
         request
             .topics
             .iter()
@@ -109,7 +109,7 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
 /// Replaces what was found in the partitions that the connection may not read any more.
 fn withhold(
     cx: &Context,
-    catalog: &Catalog,
+    catalog: &TopicCatalog,
     wanted: &[Wanted<'_>],
     found: &mut [Result<Found, ErrorCode>],
 ) {
@@ -121,7 +121,11 @@ fn withhold(
 }
 
 /// The partitions of a request in its order, each once.
-fn wanted<'a>(cx: &Context, catalog: &'a Catalog, request: &'a FetchRequest) -> Vec<Wanted<'a>> {
+fn wanted<'a>(
+    cx: &Context,
+    catalog: &'a TopicCatalog,
+    request: &'a FetchRequest,
+) -> Vec<Wanted<'a>> {
     let (mut seen, mut wanted) = (BTreeSet::new(), Vec::new());
     for topic in &request.topics {
         for partition in &topic.partitions {
@@ -136,10 +140,10 @@ fn wanted<'a>(cx: &Context, catalog: &'a Catalog, request: &'a FetchRequest) -> 
 
 fn shard<'a>(
     cx: &Context,
-    catalog: &'a Catalog,
+    catalog: &'a TopicCatalog,
     topic: &FetchTopic,
     wanted: &FetchPartition,
-) -> Result<&'a Shard, ErrorCode> {
+) -> Result<&'a KafkaShard, ErrorCode> {
     if cx.version < TOPIC_IDS_VERSION {
         cx.check(Operation::Read, Resource::Topic(&topic.topic))?;
         return partition(catalog, &topic.topic, wanted.partition).map(|(_, shard)| shard);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_core::{CollectMap, GroupId, NodeId};
 use quorate_kafka_catalog::is_topic_name;
-use quorate_kafka_keyspace::{Broker, Catalog, Leader, Shard, Topic};
+use quorate_kafka_keyspace::{CatalogBroker, CatalogTopic, KafkaLeader, KafkaShard, TopicCatalog};
 use quorate_kafka_wire::messages::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
@@ -75,7 +75,7 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
     }
     let topics = if named.is_some() { &found } else { &catalog.topics };
     let topics: Vec<_> = topics.values().filter(|topic| is_visible(cx, &topic.name)).collect();
-    let shards: Vec<&Shard> = topics.iter().flat_map(|topic| &topic.partitions).collect();
+    let shards: Vec<&KafkaShard> = topics.iter().flat_map(|topic| &topic.partitions).collect();
     let leaders = cx.node().leaders(shards).await;
     let broken = broken_replicas(cx);
     for topic in topics {
@@ -109,9 +109,9 @@ pub(crate) fn is_visible(cx: &Context, topic: &str) -> bool {
 
 fn find<'a>(
     cx: &Context,
-    catalog: &'a Catalog,
+    catalog: &'a TopicCatalog,
     wanted: &MetadataRequestTopic,
-) -> Result<&'a Arc<Topic>, ErrorCode> {
+) -> Result<&'a Arc<CatalogTopic>, ErrorCode> {
     let name = match &wanted.name {
         Some(name) if wanted.topic_id == Uuid::ZERO => name,
         _ => &catalog.topic_with_id(wanted.topic_id.0).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.name,
@@ -133,12 +133,12 @@ fn broken_replicas(cx: &Context) -> BTreeSet<(GroupId, NodeId)> {
 
 fn describe(
     cx: &Context,
-    catalog: &Catalog,
-    topic: &Topic,
-    leaders: &BTreeMap<GroupId, Leader>,
+    catalog: &TopicCatalog,
+    topic: &CatalogTopic,
+    leaders: &BTreeMap<GroupId, KafkaLeader>,
     broken: &BTreeSet<(GroupId, NodeId)>,
 ) -> MetadataResponseTopic {
-    let partition = |(partition_index, shard): (i32, &Shard)| {
+    let partition = |(partition_index, shard): (i32, &KafkaShard)| {
         let mut answer = MetadataResponsePartition { partition_index, ..Default::default() };
         let leader = leaders.get(&shard.group);
         match leader.and_then(|it| Some((catalog.broker_of(it.node)?.id, it.epoch))) {
@@ -149,8 +149,8 @@ fn describe(
         let mut replicas: Vec<_> =
             shard.replicas.iter().filter_map(|node| catalog.broker_of(*node)).collect();
         // To Kafka's tools, the first replica is the preferred leader.
-        let order = |it: &Broker| (Some(it.node) != shard.preferred_leader, it.id);
-        let works = |it: &Broker| {
+        let order = |it: &CatalogBroker| (Some(it.node) != shard.preferred_leader, it.id);
+        let works = |it: &CatalogBroker| {
             let is_broken = broken.contains(&(shard.group, it.node));
             is_up(cx, it) && shard.joining != Some(it.node) && !is_broken
         };
@@ -248,10 +248,10 @@ pub(crate) async fn log_dirs(
     DescribeLogDirsResponse { results: vec![result], ..Default::default() }
 }
 
-fn is_up(cx: &Context, broker: &Broker) -> bool {
+fn is_up(cx: &Context, broker: &CatalogBroker) -> bool {
     broker.is_available || broker.node == cx.config().me
 }
 
-fn own_id(cx: &Context, catalog: &Catalog) -> i32 {
+fn own_id(cx: &Context, catalog: &TopicCatalog) -> i32 {
     catalog.broker_of(cx.config().me).map_or(-1, |broker| broker.id)
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use quorate_engine::EngineError;
-use quorate_kafka_keyspace::{Catalog, Failure, Shard, Topic};
+use quorate_kafka_keyspace::{CatalogTopic, Failure, KafkaShard, TopicCatalog};
 use quorate_kafka_log::{Command, Found, Reply, Target};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
@@ -31,7 +31,7 @@ const LATEST_TIERED: i64 = -5;
 pub(crate) const READ_COMMITTED: i8 = 1;
 
 pub(crate) async fn list(cx: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
-    let is_known = |catalog: &Catalog| {
+    let is_known = |catalog: &TopicCatalog| {
         let mut topics = request.topics.iter();
         topics
             .all(|it| has_all(catalog, &it.name, it.partitions.iter().map(|it| it.partition_index)))
@@ -118,7 +118,7 @@ pub(crate) async fn epoch_ends(
     cx: &Context,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let is_known = |catalog: &Catalog| {
+    let is_known = |catalog: &TopicCatalog| {
         let mut topics = request.topics.iter();
         topics.all(|it| has_all(catalog, &it.topic, it.partitions.iter().map(|it| it.partition)))
     };
@@ -197,10 +197,10 @@ pub(crate) async fn delete_records(
 }
 
 fn deletion<'a>(
-    catalog: &'a Catalog,
+    catalog: &'a TopicCatalog,
     name: &str,
     wanted: &DeleteRecordsPartition,
-) -> Result<(&'a Shard, Command), ErrorCode> {
+) -> Result<(&'a KafkaShard, Command), ErrorCode> {
     let (topic, shard) = partition(catalog, name, wanted.partition_index)?;
     match wanted.offset {
         _ if has_policy(&topic.settings, "delete") == Some(false) => {
@@ -214,17 +214,17 @@ fn deletion<'a>(
 
 /// The partition that a client names.
 pub(crate) fn partition<'a>(
-    catalog: &'a Catalog,
+    catalog: &'a TopicCatalog,
     topic: &str,
     number: i32,
-) -> Result<(&'a Topic, &'a Shard), ErrorCode> {
+) -> Result<(&'a CatalogTopic, &'a KafkaShard), ErrorCode> {
     let found = catalog.topic(topic).and_then(|topic| Some((&**topic, topic.partition(number)?)));
     found.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
 /// Whether a catalog has these partitions of a topic.
 pub(crate) fn has_all(
-    catalog: &Catalog,
+    catalog: &TopicCatalog,
     topic: &str,
     mut numbers: impl Iterator<Item = i32>,
 ) -> bool {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_kafka_groups::transactions::Producer;
-use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_log::{Command, Reply};
 use quorate_kafka_wire::batch::{self, BatchError, BatchHeader, Compression, Rules, Validated};
 use quorate_kafka_wire::messages::{
@@ -60,7 +60,7 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
         (-1..=1, id) => cx.check_producer(id).err(),
         _ => Some(ErrorCode::INVALID_REQUIRED_ACKS),
     };
-    let is_known = |catalog: &Catalog| {
+    let is_known = |catalog: &TopicCatalog| {
         let mut topics = topic_data.iter();
         topics.all(|it| has_all(catalog, &it.name, it.partition_data.iter().map(|it| it.index)))
             && !topic_data.iter().any(|it| closed::is_closed(catalog, &it.name))
@@ -110,7 +110,7 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
 
 async fn send(
     cx: &Context,
-    catalog: &Catalog,
+    catalog: &TopicCatalog,
     name: &str,
     data: PartitionProduceData,
     tickets: Option<&Tickets>,

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_access::users::Users;
+use quorate_access::users::UserSource;
 use quorate_core::NodeId;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory_budget::MemoryBudget;
@@ -49,7 +49,7 @@ pub struct Config {
 pub struct Service {
     pub(crate) node: NodeClient,
     pub(crate) topics: KafkaClient,
-    pub(crate) users: Arc<dyn Users>,
+    pub(crate) users: Arc<dyn UserSource>,
     pub(crate) table: Arc<dyn UserTable>,
     pub(crate) config: Config,
     pub(crate) permits: Arc<Semaphore>,
@@ -65,7 +65,7 @@ impl Service {
     /// Serves the topics of a node to the clients that `users` permits, as far as the ACLs in `table` allow.
     pub fn new(
         node: NodeClient,
-        users: Arc<dyn Users>,
+        users: Arc<dyn UserSource>,
         table: Arc<dyn UserTable>,
         config: Config,
     ) -> Self {

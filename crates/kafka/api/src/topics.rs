@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_kafka_catalog::TOPIC_REPLICAS;
-use quorate_kafka_keyspace::{Catalog, NewTopic, Shard, Topic, TopicError, TopicRefusal};
+use quorate_kafka_keyspace::{
+    CatalogTopic, KafkaShard, NewTopic, TopicCatalog, TopicError, TopicRefusal,
+};
 use quorate_kafka_wire::messages::{
     CreatableTopic, CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse,
     CreatePartitionsTopicResult, CreateTopicsRequest, CreateTopicsResponse, DeletableTopicResult,
@@ -66,7 +68,7 @@ async fn create_one(
     cx: &Context,
     wanted: &CreatableTopic,
     validate_only: bool,
-) -> Result<Arc<Topic>, Refused> {
+) -> Result<Arc<CatalogTopic>, Refused> {
     if !wanted.assignments.is_empty() {
         return Err(no_assignments());
     }
@@ -229,20 +231,20 @@ pub(crate) async fn attempt<T>(
 }
 
 /// The catalog with every acknowledged change.
-pub(crate) async fn current_catalog(cx: &Context) -> Result<Arc<Catalog>, Refused> {
+pub(crate) async fn current_catalog(cx: &Context) -> Result<Arc<TopicCatalog>, Refused> {
     cx.node().catalog(true).await.map_err(|error| TopicError::Node(error).into())
 }
 
 /// The topic with a name.
 pub(crate) fn named(
-    catalog: &Result<Arc<Catalog>, Refused>,
+    catalog: &Result<Arc<TopicCatalog>, Refused>,
     name: &str,
-) -> Result<Arc<Topic>, Refused> {
+) -> Result<Arc<CatalogTopic>, Refused> {
     catalog.clone()?.topic(name).cloned().ok_or_else(|| TopicRefusal::NotFound.into())
 }
 
 /// How many replicas each partition of a topic has.
-pub(crate) fn replicas(topic: &Topic) -> usize {
+pub(crate) fn replicas(topic: &CatalogTopic) -> usize {
     let fewest = topic.partitions.iter().map(|shard| shard.replicas.len()).min();
     fewest.unwrap_or(0).min(topic.replicas as usize)
 }
@@ -266,9 +268,9 @@ pub(crate) fn check_once(is_repeated: bool) -> Result<(), Refused> {
     }
 }
 
-async fn await_leaders(cx: &Context, topics: &[Arc<Topic>]) {
+async fn await_leaders(cx: &Context, topics: &[Arc<CatalogTopic>]) {
     let deadline = Instant::now() + LEADERS_WITHIN;
-    let mut waiting: Vec<&Shard> = topics.iter().flat_map(|topic| &topic.partitions).collect();
+    let mut waiting: Vec<&KafkaShard> = topics.iter().flat_map(|topic| &topic.partitions).collect();
     while !waiting.is_empty() && Instant::now() < deadline {
         sleep(LEADERS_EVERY).await;
         let leaders = cx.node().leaders(waiting.clone()).await;

@@ -2,7 +2,7 @@
 //!
 //! No node forwards requests to a partition. So a member without the Kafka API may have replicas, but should lead none.
 
-use quorate_catalog::topics::Broker;
+use quorate_catalog::topics::BrokerEntry;
 use quorate_core::NodeId;
 use quorate_multiraft::directory::Directory;
 use quorate_raft::Membership;
@@ -10,10 +10,10 @@ use quorate_raft::Membership;
 /// Reads and changes the brokers of a directory.
 pub trait BrokerDirectory {
     /// The brokers that were last started with the Kafka API, in the order of their ids. Some may be members no more.
-    fn brokers(&self) -> impl Iterator<Item = &Broker>;
+    fn brokers(&self) -> impl Iterator<Item = &BrokerEntry>;
 
     /// The broker that answers ListGroups. It changes only when that broker fails, and not back.
-    fn lister(&self) -> Option<&Broker>;
+    fn lister(&self) -> Option<&BrokerEntry>;
 
     /// The next directory, in which a member is a broker at an address, and former members are none. None if nothing changes.
     fn register_broker(
@@ -28,11 +28,11 @@ pub trait BrokerDirectory {
 }
 
 impl BrokerDirectory for Directory {
-    fn brokers(&self) -> impl Iterator<Item = &Broker> {
+    fn brokers(&self) -> impl Iterator<Item = &BrokerEntry> {
         self.catalog().brokers()
     }
 
-    fn lister(&self) -> Option<&Broker> {
+    fn lister(&self) -> Option<&BrokerEntry> {
         self.catalog().lister()
     }
 
@@ -45,13 +45,17 @@ impl BrokerDirectory for Directory {
         let mut next = self.successor();
         let registry = next.catalog_mut().registry_mut();
         registry.brokers.retain(|broker| root.get(NodeId(broker.node)).is_some());
-        let broker =
-            Broker { node: node.0, host: host.into(), port: port.into(), ..Broker::default() };
+        let broker = BrokerEntry {
+            node: node.0,
+            host: host.into(),
+            port: port.into(),
+            ..BrokerEntry::default()
+        };
         match registry.brokers.iter_mut().find(|known| known.node == node.0) {
-            Some(known) => *known = Broker { id: known.id, ..broker },
+            Some(known) => *known = BrokerEntry { id: known.id, ..broker },
             None if root.get(node).is_some() => {
                 registry.last_broker_id += 1;
-                registry.brokers.push(Broker { id: registry.last_broker_id, ..broker });
+                registry.brokers.push(BrokerEntry { id: registry.last_broker_id, ..broker });
             }
             None => {}
         }

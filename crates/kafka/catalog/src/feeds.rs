@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_catalog::KeyspaceRecord;
-use quorate_catalog::feeds::Feed;
+use quorate_catalog::feeds::FeedEntry;
 use quorate_multiraft::directory::{Directory, Keyspace};
 use thiserror::Error;
 
@@ -55,7 +55,7 @@ pub enum FeedRefusal {
 /// Reads and changes the feeds of a directory.
 pub trait FeedDirectory {
     /// All feeds, each with the name of its topic.
-    fn feeds(&self) -> impl Iterator<Item = (&str, &Feed)>;
+    fn feeds(&self) -> impl Iterator<Item = (&str, &FeedEntry)>;
 
     /// Rises when a feed is added, stopped or removed, also across a restore. It is 0 until there was one.
     fn feeds_version(&self) -> u64;
@@ -67,7 +67,7 @@ pub trait FeedDirectory {
     ///
     /// # Errors
     /// See [`FeedRefusal`].
-    fn with_feed(&self, topic: &str, feed: &Feed) -> Result<(Directory, u64), FeedRefusal>;
+    fn with_feed(&self, topic: &str, feed: &FeedEntry) -> Result<(Directory, u64), FeedRefusal>;
 
     /// The next directory, without a feed. Its topic stays, and is open to producers again. None if it is gone already.
     fn delete_feed(&self, id: u64) -> Option<Directory>;
@@ -83,7 +83,7 @@ pub trait FeedDirectory {
 }
 
 impl FeedDirectory for Directory {
-    fn feeds(&self) -> impl Iterator<Item = (&str, &Feed)> {
+    fn feeds(&self) -> impl Iterator<Item = (&str, &FeedEntry)> {
         self.partitioned().iter().filter_map(|it| Some((it.topic_name()?, it.feed.as_deref()?)))
     }
 
@@ -96,7 +96,7 @@ impl FeedDirectory for Directory {
         feeds.any(|(_, it)| it.hold < self.deferred_compaction())
     }
 
-    fn with_feed(&self, topic: &str, feed: &Feed) -> Result<(Directory, u64), FeedRefusal> {
+    fn with_feed(&self, topic: &str, feed: &FeedEntry) -> Result<(Directory, u64), FeedRefusal> {
         let keyspace = self.topic(topic).ok_or(FeedRefusal::NoTopic)?;
         let eventual = self.catalog().eventual_overlap(&feed.prefix).filter(|_| feed.is_redis);
         let refusals = [
@@ -117,7 +117,8 @@ impl FeedDirectory for Directory {
             next.partitioned_mut().iter_mut().filter(|it| it.topic_name() == Some(topic))
         {
             let partitions = keyspace.shards.len() as u32;
-            let feed = Feed { id, partitions, start: None, hold: 0, error: None, ..feed.clone() };
+            let feed =
+                FeedEntry { id, partitions, start: None, hold: 0, error: None, ..feed.clone() };
             keyspace.record_mut().feed = Some(Box::new(feed));
             keyspace.record_mut().settings.insert(FEED_SETTING.into(), topic.into());
         }
@@ -161,12 +162,12 @@ fn keyspace_of_feed(directory: &mut Directory, id: u64) -> Option<&mut KeyspaceR
         .map(Keyspace::record_mut)
 }
 
-fn live_feed(directory: &mut Directory, id: u64) -> Option<&mut Feed> {
+fn live_feed(directory: &mut Directory, id: u64) -> Option<&mut FeedEntry> {
     keyspace_of_feed(directory, id)?.feed.as_deref_mut().filter(|it| it.is_live())
 }
 
 /// Whether a topic with these settings keeps all that the consumers of its feed need.
-pub(crate) fn permits(feed: &Feed, settings: &BTreeMap<String, String>) -> bool {
+pub(crate) fn permits(feed: &FeedEntry, settings: &BTreeMap<String, String>) -> bool {
     !feed.is_redis || settings.get("cleanup.policy").is_none_or(|it| !it.contains("compact"))
 }
 
@@ -195,8 +196,8 @@ mod tests {
         directory.with_feed("e", &feed(false, "cart:")).unwrap().0
     }
 
-    fn feed(is_redis: bool, prefix: &'static str) -> Feed {
-        Feed { is_redis, prefix: prefix.into(), ..Feed::default() }
+    fn feed(is_redis: bool, prefix: &'static str) -> FeedEntry {
+        FeedEntry { is_redis, prefix: prefix.into(), ..FeedEntry::default() }
     }
 
     fn live(directory: &Directory) -> Vec<&str> {

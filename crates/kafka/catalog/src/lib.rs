@@ -14,8 +14,10 @@ mod brokers;
 mod feeds;
 mod topics;
 
-pub use quorate_catalog::feeds::Feed;
-pub use quorate_catalog::topics::{Broker, COORDINATOR_KEYSPACE, TOPIC_PREFIX, TOPIC_REPLICAS};
+pub use quorate_catalog::feeds::FeedEntry;
+pub use quorate_catalog::topics::{
+    BrokerEntry, COORDINATOR_KEYSPACE, TOPIC_PREFIX, TOPIC_REPLICAS,
+};
 
 pub use brokers::BrokerDirectory;
 pub use feeds::{FEED_SETTING, FeedDirectory, FeedRefusal};

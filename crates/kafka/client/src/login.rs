@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 pub use quorate_access::scram::Mechanism as ScramHash;
-use quorate_access::scram::{self, ITERATIONS_MAX, ITERATIONS_MIN, Keys};
+use quorate_access::scram::{self, ITERATIONS_MAX, ITERATIONS_MIN, ScramKeys};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use quorate_tls::Stream;
@@ -45,7 +45,7 @@ async fn prove(
     let (nonces, salt, iterations) =
         parse(&challenge, &nonce).ok_or_else(|| failure("the broker's challenge is invalid"))?;
     let last = format!("c={},r={nonces}", BASE64.encode("n,,"));
-    let keys = Keys::of_password(hash, password, &salt, iterations);
+    let keys = ScramKeys::of_password(hash, password, &salt, iterations);
     let (proof, signature) = keys.prove(&format!("{first},{challenge},{last}"));
     let answer = send(stream, format!("{last},p={}", BASE64.encode(proof))).await?;
     match answer.split(',').next() == Some(&format!("v={}", BASE64.encode(signature))) {

@@ -102,7 +102,7 @@ struct IdleConnection {
 }
 
 /// A topic with its leaders and offsets, by partition. A partition whose leader does not answer has no offsets.
-pub(crate) struct Description {
+pub(crate) struct TopicDetails {
     pub(crate) topic: MetadataResponseTopic,
     pub(crate) leaders: BTreeMap<i32, String>,
     pub(crate) starts: BTreeMap<i32, i64>,
@@ -110,7 +110,7 @@ pub(crate) struct Description {
 }
 
 /// Paces the attempts of a request that may be repeated.
-pub(crate) struct Retry(Instant);
+pub(crate) struct RetryPacer(Instant);
 
 impl KafkaArgs {
     /// Connects to the first broker that answers.
@@ -246,8 +246,8 @@ impl Brokers {
     pub(crate) async fn describe(
         &mut self,
         name: &str,
-        retry: &Retry,
-    ) -> Result<Description, CliError> {
+        retry: &RetryPacer,
+    ) -> Result<TopicDetails, CliError> {
         let (mut topic, mut leaders) = self.topic(name).await?;
         loop {
             let starts = self.offsets_at(name, &leaders, EARLIEST).await;
@@ -256,12 +256,12 @@ impl Brokers {
             answering.retain(|partition, _| starts.contains_key(partition));
             let ends = self.offsets_at(name, &answering, LATEST).await;
             if ends.len() == topic.partitions.len() || retry.is_over() {
-                return Ok(Description { topic, leaders, starts, ends });
+                return Ok(TopicDetails { topic, leaders, starts, ends });
             }
             sleep(RETRY_PAUSE).await;
             match self.topic(name).await {
                 Ok(newer) => (topic, leaders) = newer,
-                Err(_) => return Ok(Description { topic, leaders, starts, ends }),
+                Err(_) => return Ok(TopicDetails { topic, leaders, starts, ends }),
             }
         }
     }
@@ -273,7 +273,7 @@ impl Brokers {
         only: Option<i32>,
         timestamp: i64,
     ) -> Result<Vec<(i32, i64)>, CliError> {
-        let retry = Retry::begin();
+        let retry = RetryPacer::begin();
         let is_wanted = |partition: &i32| only.is_none_or(|it| it == *partition);
         loop {
             let (topic, mut leaders) = self.topic(name).await?;
@@ -375,14 +375,14 @@ impl Brokers {
     }
 }
 
-impl Retry {
+impl RetryPacer {
     pub(crate) fn begin() -> Self {
-        Retry(Instant::now() + RETRY_FOR)
+        RetryPacer(Instant::now() + RETRY_FOR)
     }
 
     /// For [`Brokers::describe`].
     pub(crate) fn for_description() -> Self {
-        Retry(Instant::now() + DESCRIBE_WITHIN)
+        RetryPacer(Instant::now() + DESCRIBE_WITHIN)
     }
 
     fn is_over(&self) -> bool {

@@ -16,8 +16,8 @@ use quorate_quoting::printable;
 use quorate_terminal::table::{self, Align};
 use serde_json::json;
 
-use crate::brokers::{Brokers, EARLIEST, KafkaArgs, LATEST, Retry, address, check};
-use crate::rows::{self, Format};
+use crate::brokers::{Brokers, EARLIEST, KafkaArgs, LATEST, RetryPacer, address, check};
+use crate::rows::{self, RowFormat};
 
 /// A topic, and the number of a partition.
 type Partition = (String, i32);
@@ -37,13 +37,13 @@ pub struct GroupArgs {
 #[derive(Debug, Subcommand)]
 enum GroupCommand {
     /// List the groups
-    List(Format),
+    List(RowFormat),
     /// Show a group's members, offsets and lag
     Describe {
         /// The group
         group: String,
         #[command(flatten)]
-        format: Format,
+        format: RowFormat,
     },
     /// Delete a group that has no members, with its offsets
     Delete {
@@ -107,8 +107,8 @@ pub fn run(GroupArgs { command, cluster }: GroupArgs) -> Result<(), CliError> {
     })
 }
 
-async fn list(brokers: &mut Brokers, format: Format) -> Result<(), CliError> {
-    let retry = Retry::begin();
+async fn list(brokers: &mut Brokers, format: RowFormat) -> Result<(), CliError> {
+    let retry = RetryPacer::begin();
     let rows = loop {
         match list_once(brokers).await {
             Ok(rows) => break rows,
@@ -135,7 +135,7 @@ async fn list_once(brokers: &mut Brokers) -> Result<BTreeSet<[String; 3]>, CliEr
     Ok(rows)
 }
 
-async fn describe(brokers: &mut Brokers, name: &str, format: Format) -> Result<(), CliError> {
+async fn describe(brokers: &mut Brokers, name: &str, format: RowFormat) -> Result<(), CliError> {
     let (group, committed) = (description(brokers, name).await?, committed(brokers, name).await?);
     let members = || group.members.iter().filter(|_| group.protocol_type == "consumer");
     let owners: BTreeMap<Partition, &DescribedGroupMember> = members()
@@ -147,7 +147,7 @@ async fn describe(brokers: &mut Brokers, name: &str, format: Format) -> Result<(
         })
         .collect();
     let partitions: BTreeSet<_> = committed.keys().chain(owners.keys()).collect();
-    let (mut ends, retry) = (BTreeMap::new(), Retry::for_description());
+    let (mut ends, retry) = (BTreeMap::new(), RetryPacer::for_description());
     for topic in partitions.iter().map(|(topic, _)| topic).collect::<BTreeSet<_>>() {
         // A member may still have a topic that was deleted.
         if let Ok(described) = brokers.describe(topic, &retry).await {
@@ -320,7 +320,7 @@ async fn ask<R: Request>(
     request: &R,
     code_of: impl Fn(&R::Response) -> Option<ErrorCode>,
 ) -> Result<R::Response, CliError> {
-    let (retry, what) = (Retry::begin(), format!("group {}", printable(group)));
+    let (retry, what) = (RetryPacer::begin(), format!("group {}", printable(group)));
     loop {
         let response = brokers.any(version, request).await?;
         let why = match code_of(&response).unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR) {

@@ -7,13 +7,13 @@ use quorate_terminal::table::{self, Align};
 use serde_json::Value;
 
 #[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct Format {
+pub(crate) struct RowFormat {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-impl Format {
+impl RowFormat {
     /// Prints objects as a JSON array, or as a table.
     pub(crate) fn print(self, columns: &[(&str, Align)], rows: Vec<Value>) -> Result<(), CliError> {
         print(&if self.json { format!("{}\n", Value::Array(rows)) } else { render(columns, &rows) })

@@ -18,8 +18,8 @@ use quorate_kafka_wire::messages::{
 use quorate_terminal::table::{self, Align};
 use serde_json::{Value, json};
 
-use crate::brokers::{Brokers, Description, KafkaArgs, Retry, TIMEOUT_MS, check_message};
-use crate::rows::{self, Format};
+use crate::brokers::{Brokers, KafkaArgs, RetryPacer, TIMEOUT_MS, TopicDetails, check_message};
+use crate::rows::{self, RowFormat};
 
 /// Kafka's numbers for a topic among resources, for a topic's own config among sources, and for two changes of a config.
 const TOPIC_RESOURCE: i8 = 2;
@@ -44,7 +44,7 @@ enum TopicCommand {
     /// Create a topic
     Create(CreateArgs),
     /// List the topics
-    List(Format),
+    List(RowFormat),
     /// Show a topic's partitions, offsets and configs
     Describe {
         /// The topic
@@ -53,7 +53,7 @@ enum TopicCommand {
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        format: Format,
+        format: RowFormat,
     },
     /// Add partitions to a topic, or change its configs
     Alter(AlterArgs),
@@ -156,7 +156,7 @@ async fn create(brokers: &mut Brokers, args: CreateArgs) -> Result<(), CliError>
     print(&format!("Topic {name} created\n"))
 }
 
-async fn list(brokers: &mut Brokers, format: Format) -> Result<(), CliError> {
+async fn list(brokers: &mut Brokers, format: RowFormat) -> Result<(), CliError> {
     let mut topics = brokers.metadata(None).await?.topics;
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     let rows = topics.iter().map(|topic| {
@@ -171,10 +171,10 @@ async fn describe(
     brokers: &mut Brokers,
     name: &str,
     all: bool,
-    format: Format,
+    format: RowFormat,
 ) -> Result<(), CliError> {
-    let Description { topic, leaders, starts, ends } =
-        brokers.describe(name, &Retry::for_description()).await?;
+    let TopicDetails { topic, leaders, starts, ends } =
+        brokers.describe(name, &RetryPacer::for_description()).await?;
     let partitions = topic.partitions.iter().map(|partition| {
         let (index, id) = (partition.partition_index, partition.leader_id);
         let leader = leaders.get(&index).map(|at| match format.json {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_kafka_catalog::{Feed, FeedDirectory};
+use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::acl::ClientAcls;
 use quorate_kv::auth::acl::{Operation, ResourceType};
@@ -15,13 +15,13 @@ use quorate_kv::store::AuthTable;
 use crate::{Interruption, etcd};
 
 /// Says whether the creator of a Redis feed may still read its keys.
-pub type RedisCheck = Arc<dyn Fn(&AuthTable, &Feed) -> bool + Send + Sync>;
+pub type RedisCheck = Arc<dyn Fn(&AuthTable, &FeedEntry) -> bool + Send + Sync>;
 
 /// To be called between a read and the delivery of its records. `may_read` is asked with the newest users.
 pub(crate) async fn check(
     node: &KafkaClient,
-    feed: &Feed,
-    may_read: &(dyn Fn(&AuthTable, &Feed) -> bool + Send + Sync),
+    feed: &FeedEntry,
+    may_read: &(dyn Fn(&AuthTable, &FeedEntry) -> bool + Send + Sync),
 ) -> Result<(), Interruption> {
     let known = node.history(None).await?.auth;
     if feed.creator.is_none() && known.redis().users.is_empty() {
@@ -47,7 +47,7 @@ pub(crate) async fn check(
 }
 
 /// Whether the creator of an etcd feed may still read its keys.
-pub(crate) fn may_read_etcd(users: &AuthTable, feed: &Feed) -> bool {
+pub(crate) fn may_read_etcd(users: &AuthTable, feed: &FeedEntry) -> bool {
     let Some(creator) = creator_of(feed).filter(|_| users.is_enabled()) else { return true };
     let KeyRange { mut start, end } = etcd::with_prefix(&feed.prefix);
     let is_beyond = |key: &Bytes| matches!(&end, RangeEnd::Before(end) if key >= end);
@@ -77,6 +77,6 @@ pub(crate) fn may(
 }
 
 /// No password is checked, so a new one changes nothing.
-fn creator_of(feed: &Feed) -> Option<Principal> {
+fn creator_of(feed: &FeedEntry) -> Option<Principal> {
     feed.creator.clone().map(|user| Principal { user, checked_at: None })
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_duties::LocalNode;
 use quorate_kafka_catalog::{
-    Feed, FeedDirectory, FeedRefusal, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX, is_topic_name,
+    FeedDirectory, FeedEntry, FeedRefusal, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX, is_topic_name,
 };
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::{NewTopic, TopicError, TopicRefusal};
@@ -35,23 +35,23 @@ pub struct NewFeed {
     pub partitions: Option<u32>,
     /// Whether the keys are those of the Redis API. The caller has checked that the user may read those.
     pub is_redis: bool,
-    /// See [`Feed::redis_user`].
+    /// See [`FeedEntry::redis_user`].
     pub redis_user: Option<String>,
     /// What the keys begin with.
     pub prefix: Bytes,
     /// Whether the feed begins with the keys that exist.
     pub has_contents: bool,
-    /// See [`Feed::backlog_max`]; none for the default.
+    /// See [`FeedEntry::backlog_max`]; none for the default.
     pub backlog_max: Option<u64>,
 }
 
 /// A feed at one moment.
 #[derive(Clone, Debug)]
-pub struct Status {
+pub struct FeedSnapshot {
     /// Its topic.
     pub topic: String,
     /// What the directory says.
-    pub feed: Feed,
+    pub feed: FeedEntry,
     /// Its lag, or why that is not known. None unless it has started and is live.
     pub lag: Option<Result<Lag, String>>,
 }
@@ -86,7 +86,7 @@ pub enum FeedError {
     Node(#[from] Error),
 }
 
-impl Status {
+impl FeedSnapshot {
     /// Its state in a word.
     pub fn state(&self) -> &'static str {
         match &self.lag {
@@ -185,14 +185,14 @@ pub async fn create(node: &LocalNode, new: NewFeed) -> Result<u64, FeedError> {
     let replicas = catalog.directory().own_replicas();
     let new = NewTopic { name: topic.clone(), partitions, replicas, settings: [].into() };
     let creator = node.user().filter(|_| users.is_enabled()).map(|it| it.user.clone());
-    let feed = Feed {
+    let feed = FeedEntry {
         is_redis,
         prefix,
         has_contents,
         backlog_max,
         creator,
         redis_user,
-        ..Feed::default()
+        ..FeedEntry::default()
     };
     let id =
         match KafkaClient::new(node).add_feed(&topic, &feed, may_create.then_some(&new)).await? {
@@ -232,7 +232,7 @@ pub async fn delete(node: &LocalNode, topic: &str) -> Result<(), FeedError> {
 ///
 /// # Errors
 /// See [`FeedError`].
-pub async fn list(node: &LocalNode, topic: Option<&str>) -> Result<Vec<Status>, FeedError> {
+pub async fn list(node: &LocalNode, topic: Option<&str>) -> Result<Vec<FeedSnapshot>, FeedError> {
     // Without a majority, an operator gets what this node knows.
     let has_leader = node.status().await?.leader.is_some();
     let (catalog, users) =
@@ -249,9 +249,9 @@ pub async fn list(node: &LocalNode, topic: Option<&str>) -> Result<Vec<Status>, 
 /// Without `is_linearizable` it wakes no idle shard, and a deposed leader may answer.
 pub(crate) async fn inspect(
     node: &LocalNode,
-    feeds: Vec<(&str, &Feed)>,
+    feeds: Vec<(&str, &FeedEntry)>,
     is_linearizable: bool,
-) -> Vec<Status> {
+) -> Vec<FeedSnapshot> {
     let mut all = Vec::new();
     for (topic, feed) in feeds {
         all.push(status(node, topic, feed, is_linearizable));
@@ -259,7 +259,12 @@ pub(crate) async fn inspect(
     join_all(all).await
 }
 
-async fn status(node: &LocalNode, topic: &str, feed: &Feed, is_linearizable: bool) -> Status {
+async fn status(
+    node: &LocalNode,
+    topic: &str,
+    feed: &FeedEntry,
+    is_linearizable: bool,
+) -> FeedSnapshot {
     let lag = match feed.start.filter(|_| feed.is_live()) {
         None => None,
         Some(start) => {
@@ -272,12 +277,12 @@ async fn status(node: &LocalNode, topic: &str, feed: &Feed, is_linearizable: boo
             })
         }
     };
-    Status { topic: topic.to_owned(), feed: feed.clone(), lag }
+    FeedSnapshot { topic: topic.to_owned(), feed: feed.clone(), lag }
 }
 
 async fn lag(
     node: &LocalNode,
-    feed: &Feed,
+    feed: &FeedEntry,
     start: i64,
     is_linearizable: bool,
 ) -> Result<Lag, Interruption> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_core::{GroupId, Mutants};
 use quorate_duties::event_loops::EventLoop;
-use quorate_kafka_catalog::{Feed, FeedDirectory, TopicDirectory};
+use quorate_kafka_catalog::{FeedDirectory, FeedEntry, TopicDirectory};
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_log::{Delivery, Reply, Request, Routed, Source};
 use quorate_kafka_wire::batch::{Builder, Compression, partition_of_key};
@@ -22,7 +22,7 @@ const RECORD_BYTES: usize = 32;
 
 /// One record of a topic.
 #[derive(Clone, Debug)]
-pub(crate) struct Record {
+pub(crate) struct FeedRecord {
     /// Above that of all earlier records of its source, and not empty.
     pub(crate) position: Bytes,
     /// A record without a key goes to all partitions.
@@ -32,7 +32,7 @@ pub(crate) struct Record {
 }
 
 /// The partitions of a topic.
-pub(crate) trait Topic: Sync {
+pub(crate) trait FeedTopic: Sync {
     /// The deliberate bugs that are switched on.
     fn mutants(&self) -> Mutants;
 
@@ -45,20 +45,20 @@ pub(crate) trait Topic: Sync {
 }
 
 /// A live feed, as this node's directory has it.
-pub(crate) struct Target<'a> {
+pub(crate) struct LiveFeed<'a> {
     node: &'a KafkaClient,
-    pub(crate) feed: Feed,
+    pub(crate) feed: FeedEntry,
     partitions: Vec<(EventLoop, GroupId)>,
 }
 
 /// See the module.
-pub(crate) struct Writer {
+pub(crate) struct FeedWriter {
     source: Source,
     /// No partition's cursor is below this one.
     cursors: Vec<Bytes>,
 }
 
-impl<'a> Target<'a> {
+impl<'a> LiveFeed<'a> {
     /// A relay calls this between each read and its delivery. The change that recovers a shard also stops its feeds, so nothing
     /// of the recovered shard is delivered.
     pub(crate) async fn of(node: &'a KafkaClient, id: u64) -> Result<Self, Interruption> {
@@ -68,7 +68,7 @@ impl<'a> Target<'a> {
         let topic = directory.topic(name).ok_or(Interruption::Ended)?;
         let partitions =
             topic.shards.iter().map(|it| (directory.event_loop_of(it), it.group())).collect();
-        Ok(Target { node, feed: feed.clone(), partitions })
+        Ok(LiveFeed { node, feed: feed.clone(), partitions })
     }
 
     /// A cursor of the first partition. It may be an earlier one.
@@ -89,7 +89,7 @@ impl<'a> Target<'a> {
     }
 }
 
-impl Topic for Target<'_> {
+impl FeedTopic for LiveFeed<'_> {
     fn mutants(&self) -> Mutants {
         self.node.mutants()
     }
@@ -99,17 +99,17 @@ impl Topic for Target<'_> {
     }
 }
 
-impl Writer {
-    pub(crate) fn new(feed: &Feed, number: u32) -> Self {
+impl FeedWriter {
+    pub(crate) fn new(feed: &FeedEntry, number: u32) -> Self {
         let cursors = vec![Bytes::new(); feed.partitions.max(1) as usize];
-        Writer { source: Source { feed: feed.id, number }, cursors }
+        FeedWriter { source: Source { feed: feed.id, number }, cursors }
     }
 
     /// When this succeeds, the topic has the records.
     pub(crate) async fn write(
         &mut self,
-        topic: &impl Topic,
-        records: &[Record],
+        topic: &impl FeedTopic,
+        records: &[FeedRecord],
     ) -> Result<(), Interruption> {
         let mut shares = vec![Vec::new(); self.cursors.len()];
         for record in records {
@@ -130,7 +130,7 @@ impl Writer {
     /// Raises the cursor of the first partition to a position, without records. Returns that cursor, which may be higher.
     pub(crate) async fn mark(
         &mut self,
-        topic: &impl Topic,
+        topic: &impl FeedTopic,
         position: &Bytes,
     ) -> Result<Bytes, Interruption> {
         loop {
@@ -146,9 +146,9 @@ impl Writer {
 }
 
 async fn write_share(
-    topic: &impl Topic,
+    topic: &impl FeedTopic,
     (partition, source): (usize, Source),
-    share: Vec<&Record>,
+    share: Vec<&FeedRecord>,
     cursor: &mut Bytes,
 ) -> Result<(), Interruption> {
     while let Some((mut batch, to)) = next_batch(&share, cursor) {
@@ -163,7 +163,7 @@ async fn write_share(
 
 /// Sends a delivery, and checks the cursor that comes back.
 async fn advance(
-    topic: &impl Topic,
+    topic: &impl FeedTopic,
     partition: usize,
     delivery: Delivery,
 ) -> Result<Bytes, Interruption> {
@@ -180,7 +180,7 @@ async fn advance(
 }
 
 /// A batch of the first records after a cursor, and the position of its last one.
-fn next_batch(records: &[&Record], cursor: &Bytes) -> Option<(Bytes, Bytes)> {
+fn next_batch(records: &[&FeedRecord], cursor: &Bytes) -> Option<(Bytes, Bytes)> {
     let (mut batch, mut bytes, mut last) = (Builder::default(), 0, None);
     for record in &records[records.partition_point(|it| it.position <= cursor)..] {
         bytes += RECORD_BYTES + record.key.as_ref().map_or(0, Bytes::len) + record.value.len();
@@ -233,7 +233,7 @@ mod tests {
         }
     }
 
-    impl Topic for Faulty {
+    impl FeedTopic for Faulty {
         fn mutants(&self) -> Mutants {
             Mutants::NONE
         }
@@ -262,13 +262,13 @@ mod tests {
         }
     }
 
-    fn record(number: u8) -> Record {
+    fn record(number: u8) -> FeedRecord {
         let key = (!number.is_multiple_of(11)).then(|| vec![number % 7].into());
-        Record { position: vec![number].into(), key, value: vec![number], time_ms: 0 }
+        FeedRecord { position: vec![number].into(), key, value: vec![number], time_ms: 0 }
     }
 
-    fn feed(id: u64) -> Feed {
-        Feed { id, partitions: PARTITIONS as u32, ..Feed::default() }
+    fn feed(id: u64) -> FeedEntry {
+        FeedEntry { id, partitions: PARTITIONS as u32, ..FeedEntry::default() }
     }
 
     /// Two relays read pages of any length, also old ones, and begin again at any time. Returns whether each partition ends with
@@ -278,12 +278,12 @@ mod tests {
             Network { seed, mutants, partitions: Default::default(), delayed: Vec::new() };
         let topic = Faulty(Mutex::new(network));
         let below = |end| topic.0.lock().unwrap().below(end);
-        let records: Vec<Record> = (0..RECORDS as u8).map(record).collect();
-        let (mut writers, mut floor) = ([0, 1].map(|_| Writer::new(&feed(1), 0)), 0);
+        let records: Vec<FeedRecord> = (0..RECORDS as u8).map(record).collect();
+        let (mut writers, mut floor) = ([0, 1].map(|_| FeedWriter::new(&feed(1), 0)), 0);
         while floor < RECORDS {
             let writer = &mut writers[below(2)];
             if below(8) == 0 {
-                *writer = Writer::new(&feed(1), 0);
+                *writer = FeedWriter::new(&feed(1), 0);
             }
             let first = floor.saturating_sub(below(4));
             let end = RECORDS.min(first + 1 + below(9));

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use quorate_kafka_catalog::{Feed, FeedDirectory};
+use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::request::{Command, CompactRequest, Revision};
 use quorate_kv::reserved;
 
-use crate::delivery::Target;
+use crate::delivery::LiveFeed;
 use crate::relay::stop;
 use crate::{Interruption, etcd, redis};
 
@@ -44,7 +44,7 @@ pub(crate) async fn run(node: &KafkaClient) {
 /// If the feed has ended, or a shard does not answer. Root's leader starts it later then.
 pub async fn start_feed(node: &KafkaClient, id: u64) -> Result<(), Interruption> {
     let directory = node.cluster(true).await?.directory;
-    let is_redis = Target::of(node, id).await?.feed.is_redis;
+    let is_redis = LiveFeed::of(node, id).await?.feed.is_redis;
     let revision = match is_redis {
         true if node.mutants().has("starts_before_the_shards_have_it") => 0,
         true => redis::configure(node, &directory).await.map(|()| 0)?,
@@ -94,7 +94,7 @@ async fn release_history(node: &KafkaClient, releases_registry: bool) -> Result<
 
 async fn move_hold(
     node: &KafkaClient,
-    feed: &Feed,
+    feed: &FeedEntry,
     now: i64,
     deferred: i64,
 ) -> Result<(), Interruption> {

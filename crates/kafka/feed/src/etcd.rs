@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::UnixMillis;
-use quorate_kafka_catalog::Feed;
+use quorate_kafka_catalog::FeedEntry;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::request::{KeyRange, KeyValue, Query, RangeEnd, RangeRequest, Response, Revision};
 use quorate_kv::store::{Changes, Portion};
 use quorate_kv::watch::{History, Known, Wanted};
 use quorate_root::error::Error;
 
-use crate::delivery::{Record, Target, Writer};
+use crate::delivery::{FeedRecord, FeedWriter, LiveFeed};
 use crate::{Interruption, access, json};
 
 const RECORDS: u32 = 0;
@@ -39,19 +39,19 @@ const PAUSE_AFTER_OTHERS: Duration = Duration::from_millis(100);
 /// A feed's writers.
 struct Relay<'a> {
     node: &'a KafkaClient,
-    feed: &'a Feed,
-    records: Writer,
-    floor: Writer,
+    feed: &'a FeedEntry,
+    records: FeedWriter,
+    floor: FeedWriter,
 }
 
 /// Delivers until something goes wrong.
-pub(crate) async fn run(node: &KafkaClient, feed: &Feed) -> Result<Infallible, Interruption> {
+pub(crate) async fn run(node: &KafkaClient, feed: &FeedEntry) -> Result<Infallible, Interruption> {
     let start = feed.start.ok_or(Interruption::Ended)?;
-    let (records, floor) = (Writer::new(feed, RECORDS), Writer::new(feed, FLOOR));
+    let (records, floor) = (FeedWriter::new(feed, RECORDS), FeedWriter::new(feed, FLOOR));
     let mut relay = Relay { node, feed, records, floor };
     // In this order, because another relay may be raising the floor.
     let compacted = node.status().await?.compact_revision;
-    let floor = relay.floor.mark(&Target::of(node, feed.id).await?, &Bytes::new()).await?;
+    let floor = relay.floor.mark(&LiveFeed::of(node, feed.id).await?, &Bytes::new()).await?;
     let done = revision_at(&floor);
     if done.unwrap_or(start) < compacted.0 {
         let why = format!(
@@ -71,7 +71,7 @@ pub(crate) async fn run(node: &KafkaClient, feed: &Feed) -> Result<Infallible, I
 /// # Errors
 /// If the feed has ended, or its first partition does not answer.
 pub(crate) async fn delivered(node: &KafkaClient, feed: u64) -> Result<Option<i64>, Interruption> {
-    let target = Target::of(node, feed).await?;
+    let target = LiveFeed::of(node, feed).await?;
     let without_contents = target.feed.start.filter(|_| !target.feed.has_contents);
     Ok(revision_at(&target.peek(FLOOR).await?).or(without_contents))
 }
@@ -152,11 +152,11 @@ impl Relay<'_> {
         }
     }
 
-    async fn deliver(&mut self, records: &[Record], floor: &Bytes) -> Result<(), Interruption> {
+    async fn deliver(&mut self, records: &[FeedRecord], floor: &Bytes) -> Result<(), Interruption> {
         if !records.is_empty() && self.feed.creator.is_some() {
             access::check(self.node, self.feed, &access::may_read_etcd).await?;
         }
-        let target = Target::of(self.node, self.feed.id).await?;
+        let target = LiveFeed::of(self.node, self.feed.id).await?;
         if self.node.mutants().has("raises_the_floor_before_delivery") {
             self.floor.mark(&target, floor).await?;
         }
@@ -168,10 +168,10 @@ impl Relay<'_> {
 /// The records of some whole revisions, and the last of those.
 fn read(
     history: &History,
-    feed: &Feed,
+    feed: &FeedEntry,
     from: Revision,
     time: UnixMillis,
-) -> Result<(Vec<Record>, Revision), Interruption> {
+) -> Result<(Vec<FeedRecord>, Revision), Interruption> {
     let (hull, holds) = (|| with_prefix(&feed.prefix), |key: &Bytes| key.starts_with(&feed.prefix));
     let wanted = Wanted::new(&hull, &holds);
     let Changes { mut events, upto } =
@@ -189,8 +189,8 @@ fn read(
 }
 
 /// The history has no times, so a record has that of its delivery.
-fn record(kv: &KeyValue, position: Bytes, value: Vec<u8>, time: UnixMillis) -> Record {
-    Record { position, key: Some(kv.key.clone()), value, time_ms: time.0 }
+fn record(kv: &KeyValue, position: Bytes, value: Vec<u8>, time: UnixMillis) -> FeedRecord {
+    FeedRecord { position, key: Some(kv.key.clone()), value, time_ms: time.0 }
 }
 
 fn position_in_contents(kv: &KeyValue) -> Bytes {

@@ -31,15 +31,15 @@ use quorate_kafka_keyspace::KafkaClient;
 use quorate_kv::auth::{Principal, ROOT};
 
 pub use access::RedisCheck;
-pub use commands::{FeedError, Lag, NewFeed, Status, create, delete, list};
+pub use commands::{FeedError, FeedSnapshot, Lag, NewFeed, create, delete, list};
 pub use duties::start_feed;
 pub use relay::Interruption;
 pub use supervisor::supervise;
-pub use survey::Survey;
+pub use survey::FeedSurvey;
 
 /// Runs this node's part in all feeds, until the node stops. Returns what it measures.
-pub fn start(node: &LocalNode, redis_check: RedisCheck) -> Survey {
-    let survey = Survey::default();
+pub fn start(node: &LocalNode, redis_check: RedisCheck) -> FeedSurvey {
+    let survey = FeedSurvey::default();
     supervise(node, redis_check, |_, is_leader| is_leader);
     node.spawn("feed survey", survey.clone().run(as_root(node)));
     survey

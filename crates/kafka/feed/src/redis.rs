@@ -16,7 +16,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use quorate_duties::until;
-use quorate_kafka_catalog::{Feed, FeedDirectory};
+use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_multiraft::directory::Directory;
 use quorate_redis::capture::{Capture, Change, Effect, Glance, Page, Wanted, Write};
@@ -25,7 +25,7 @@ use quorate_redis_duties::SlotsClient;
 use quorate_tls::LogThrottle;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::delivery::{Record, Target, Writer};
+use crate::delivery::{FeedRecord, FeedWriter, LiveFeed};
 use crate::relay::{RETRY_AFTER, report_retry};
 use crate::{Interruption, RedisCheck, access, json};
 
@@ -45,7 +45,7 @@ const TRIES_MAX: usize = 50;
 /// What the tasks of a feed share.
 struct Relay<'a> {
     node: &'a KafkaClient,
-    feed: &'a Feed,
+    feed: &'a FeedEntry,
     may_read: &'a RedisCheck,
     throttle: &'a LogThrottle,
     cleared: Mutex<BTreeSet<Slot>>,
@@ -65,7 +65,7 @@ enum Round {
 /// Delivers until the feed must stop.
 pub(crate) async fn run(
     node: &KafkaClient,
-    feed: &Feed,
+    feed: &FeedEntry,
     may_read: &RedisCheck,
     throttle: &LogThrottle,
 ) -> Result<Infallible, Interruption> {
@@ -118,7 +118,8 @@ pub(crate) async fn inspect(
 impl Relay<'_> {
     /// Delivers the changes of one shard. Other shards go on while it fails.
     async fn follow(&self, shard: Slot) -> Interruption {
-        let (mut writer, mut pause) = (Writer::new(self.feed, shard.number().into()), PAUSE_MIN);
+        let (mut writer, mut pause) =
+            (FeedWriter::new(self.feed, shard.number().into()), PAUSE_MIN);
         loop {
             let split = self.has_split.notified();
             pause = match self.round(shard, &mut writer).await {
@@ -161,7 +162,7 @@ impl Relay<'_> {
         }
     }
 
-    async fn round(&self, shard: Slot, writer: &mut Writer) -> Result<Round, Interruption> {
+    async fn round(&self, shard: Slot, writer: &mut FeedWriter) -> Result<Round, Interruption> {
         let (feed, _permit) = (self.feed.id, self.pages.acquire().await);
         let Page { slots, outbox, changes, .. } = read(self.node, shard, feed, PAGE_BYTES).await?;
         let SlotRange { first, last } = slots;
@@ -176,7 +177,7 @@ impl Relay<'_> {
         if !changes.is_empty() {
             let records = self.node.run_blocking(move || render(feed, number, &changes)).await??;
             access::check(self.node, self.feed, &**self.may_read).await?;
-            let written = writer.write(&Target::of(self.node, feed).await?, &records).await;
+            let written = writer.write(&LiveFeed::of(self.node, feed).await?, &records).await;
             if !self.node.mutants().has("drops_changes_before_delivery") {
                 written?;
             }
@@ -227,7 +228,7 @@ async fn ask_for_page(node: &KafkaClient, command: Capture) -> Result<Page, Inte
 }
 
 /// The records for the changes from a number on.
-fn render(feed: u64, first: u64, changes: &[Bytes]) -> Result<Vec<Record>, Interruption> {
+fn render(feed: u64, first: u64, changes: &[Bytes]) -> Result<Vec<FeedRecord>, Interruption> {
     let record = |(number, change): (u64, Bytes)| {
         let unknown =
             || Interruption::Retry("this version does not know a change; upgrade this node".into());
@@ -237,14 +238,19 @@ fn render(feed: u64, first: u64, changes: &[Bytes]) -> Result<Vec<Record>, Inter
             Effect::Flush { .. } | Effect::Swap { .. } => None,
         };
         let position = Bytes::copy_from_slice(&number.to_be_bytes());
-        Ok(Record { position, key, value: json::redis_change(feed, &change), time_ms: change.at.0 })
+        Ok(FeedRecord {
+            position,
+            key,
+            value: json::redis_change(feed, &change),
+            time_ms: change.at.0,
+        })
     };
     (first..).zip(changes.iter().cloned()).map(record).collect()
 }
 
 fn wanted(directory: &Directory) -> Vec<Wanted> {
     let feeds = directory.feeds().map(|(_, feed)| feed).filter(|it| it.is_redis && it.is_live());
-    let wanted = |feed: &Feed| Wanted {
+    let wanted = |feed: &FeedEntry| Wanted {
         id: feed.id,
         prefix: feed.prefix.clone(),
         bytes_max: feed.backlog_max,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_kafka_catalog::{Feed, FeedDirectory};
+use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_multiraft::Failure;
 use quorate_root::error::Error;
@@ -40,7 +40,7 @@ impl From<Failure> for Interruption {
 }
 
 /// Delivers the changes of a feed that has started, until the feed ends.
-pub(crate) async fn run(node: KafkaClient, feed: Feed, redis_check: RedisCheck) {
+pub(crate) async fn run(node: KafkaClient, feed: FeedEntry, redis_check: RedisCheck) {
     let (node, feed, throttle) = (&node, &feed, LogThrottle::default());
     loop {
         let Err(interruption) = match feed.is_redis {

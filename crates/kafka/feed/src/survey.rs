@@ -6,17 +6,17 @@ use std::time::Duration;
 use quorate_kafka_catalog::FeedDirectory;
 use quorate_kafka_keyspace::KafkaClient;
 
-use crate::commands::{self, Status};
+use crate::commands::{self, FeedSnapshot};
 
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
 
 /// The feeds as this node last found them.
 #[derive(Clone, Debug, Default)]
-pub struct Survey(Arc<Mutex<Vec<Status>>>);
+pub struct FeedSurvey(Arc<Mutex<Vec<FeedSnapshot>>>);
 
-impl Survey {
+impl FeedSurvey {
     /// See the type.
-    pub fn feeds(&self) -> Vec<Status> {
+    pub fn feeds(&self) -> Vec<FeedSnapshot> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

@@ -89,7 +89,7 @@ fn with_prefixes_of<'a, T>(
     })
 }
 
-/// The operations that an ACL allows or denies. Only an allowance implies another operation.
+/// The operations that an ACL allows or denies. Only an ACL that allows implies another operation.
 fn operations_of(acl: &Acl) -> i32 {
     use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     let own = 1 << acl.operation() as i32;

@@ -21,20 +21,20 @@ use quorate_root::error::Certainty;
 use quorate_root::error::Error;
 
 use crate::{AskCoordinator, AskPartitions, GetLeaders, groups, log};
-pub use catalog::{Broker, Catalog, Shard, Topic, TopicId};
+pub use catalog::{CatalogBroker, CatalogTopic, KafkaShard, TopicCatalog, TopicId};
 pub use changes::TopicError;
 
 /// A node as a client of topics and coordinators. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct KafkaClient {
     node: LocalNode,
-    kafka: Arc<Shared>,
+    kafka: Arc<KafkaClientState>,
 }
 
 /// The leader of a partition or of a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leader {
-    /// The node. [`Catalog::broker_of`] has its address.
+pub struct KafkaLeader {
+    /// The node. [`TopicCatalog::broker_of`] has its address.
     pub node: NodeId,
     /// Its leader epoch.
     pub epoch: i32,
@@ -42,9 +42,9 @@ pub struct Leader {
 
 /// What the clones of a [`KafkaClient`] share.
 #[derive(Debug, Default)]
-pub(crate) struct Shared {
-    catalog: RwLock<Arc<Catalog>>,
-    producer_ids: tokio::sync::Mutex<Option<changes::Block>>,
+pub(crate) struct KafkaClientState {
+    catalog: RwLock<Arc<TopicCatalog>>,
+    producer_ids: tokio::sync::Mutex<Option<changes::ProducerIdBlock>>,
 }
 
 impl KafkaClient {
@@ -54,7 +54,7 @@ impl KafkaClient {
     }
 
     /// The newest catalog that was read, without asking the node. A broker's server reads one several times a second.
-    pub fn cached_catalog(&self) -> Arc<Catalog> {
+    pub fn cached_catalog(&self) -> Arc<TopicCatalog> {
         self.kafka.catalog.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -62,13 +62,13 @@ impl KafkaClient {
     ///
     /// # Errors
     /// See [`LocalNode`].
-    pub async fn catalog(&self, is_linearizable: bool) -> Result<Arc<Catalog>, Error> {
+    pub async fn catalog(&self, is_linearizable: bool) -> Result<Arc<TopicCatalog>, Error> {
         let cluster = self.cluster(is_linearizable).await?;
         let cached = self.cached_catalog();
         if cached.is_of(&cluster) {
             return Ok(cached);
         }
-        let catalog = Arc::new(Catalog::of(cluster, &cached, self.uptime()));
+        let catalog = Arc::new(TopicCatalog::of(cluster, &cached, self.uptime()));
         let mut cached = self.kafka.catalog.write().unwrap_or_else(PoisonError::into_inner);
         // Another thread may have read a newer one meanwhile.
         if catalog.version() >= cached.version() {
@@ -80,8 +80,8 @@ impl KafkaClient {
     /// The leaders of some shards, as far as this node knows them. It asks no other node.
     pub async fn leaders<'a>(
         &self,
-        shards: impl IntoIterator<Item = &'a Shard>,
-    ) -> BTreeMap<GroupId, Leader> {
+        shards: impl IntoIterator<Item = &'a KafkaShard>,
+    ) -> BTreeMap<GroupId, KafkaLeader> {
         let (mut by_loop, mut bases) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
         for shard in shards {
             by_loop.entry(shard.event_loop).or_default().push(shard.group);
@@ -93,7 +93,7 @@ impl KafkaClient {
             for (group, leader) in known {
                 let epoch = leader.term.saturating_add(bases.get(&group).copied().unwrap_or(0));
                 let epoch = i32::try_from(epoch).unwrap_or(i32::MAX);
-                leaders.insert(group, Leader { node: leader.node, epoch });
+                leaders.insert(group, KafkaLeader { node: leader.node, epoch });
             }
         }
         leaders
@@ -105,7 +105,7 @@ impl KafkaClient {
     /// As [`KafkaClient::ask_partitions`].
     pub fn command_partition(
         &self,
-        shard: &Shard,
+        shard: &KafkaShard,
         command: log::Command,
     ) -> impl Future<Output = Result<log::Reply, Failure>> + use<> {
         self.ask_partitions(shard.event_loop, log::Request::Partition(shard.group, command))

@@ -24,7 +24,10 @@ pub mod verdicts;
 
 pub use backup::KafkaBackup;
 pub use calls::{AskCoordinator, AskPartitions, GetLeaders, GetUnfinished, Unfinished};
-pub use client::{Broker, Catalog, KafkaClient, Leader, Shard, Topic, TopicError, TopicId};
+pub use client::{
+    CatalogBroker, CatalogTopic, KafkaClient, KafkaLeader, KafkaShard, TopicCatalog, TopicError,
+    TopicId,
+};
 pub use quorate_kafka_catalog::{NewTopic, TopicRefusal};
 pub use quorate_kafka_groups as groups;
 pub use quorate_kafka_log as log;

@@ -7,14 +7,16 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use quorate_access::users::Admission;
+use quorate_access::users::AccessGrant;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_transaction::ScriptSite;
 
 use crate::acl::Acl;
 use crate::acl::rights::{Rights, are_reduced};
-use crate::keyspace::{Asking, Keyspace, Login, REDUCED, Topology, Unavailable, Users};
+use crate::keyspace::{
+    Asking, Keyspace, REDUCED, Topology, Unavailable, UserSource, VerifiedLogin,
+};
 use crate::mutex::lock;
 use crate::no_touch;
 
@@ -27,7 +29,7 @@ const BROKEN: &str = "an earlier write of this pipeline has failed";
 /// The keyspace as one connection may use it.
 pub(crate) struct Access {
     keyspace: Arc<dyn Keyspace>,
-    admission: Admission,
+    admission: AccessGrant,
     acl: Option<Arc<Acl>>,
     /// The rights that the requests in flight were checked against; none if the user could do everything.
     rights: Mutex<Option<Arc<Rights>>>,
@@ -42,12 +44,12 @@ pub(crate) struct Access {
 impl Access {
     pub(crate) fn new(
         keyspace: Arc<dyn Keyspace>,
-        users: Option<Arc<dyn Users>>,
+        users: Option<Arc<dyn UserSource>>,
         acl: Option<Arc<Acl>>,
     ) -> Self {
         Access {
             keyspace,
-            admission: Admission::new(users),
+            admission: AccessGrant::new(users),
             acl,
             rights: Mutex::new(None),
             valid_at: AtomicU64::new(UNCHECKED),
@@ -90,7 +92,7 @@ impl Access {
     }
 
     /// Replaces the login.
-    pub(crate) fn set_login(&self, login: Option<Login>) {
+    pub(crate) fn set_login(&self, login: Option<VerifiedLogin>) {
         self.admission.set_login(login);
         self.valid_at.store(UNCHECKED, Ordering::Relaxed);
     }
@@ -150,9 +152,9 @@ impl Access {
 }
 
 impl Deref for Access {
-    type Target = Admission;
+    type Target = AccessGrant;
 
-    fn deref(&self) -> &Admission {
+    fn deref(&self) -> &AccessGrant {
         &self.admission
     }
 }

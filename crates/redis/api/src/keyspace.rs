@@ -5,7 +5,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
-pub use quorate_access::users::{Credential, LoggingIn, Login, Users, Waiting};
+pub use quorate_access::users::{AccessFuture, Credential, LoggingIn, UserSource, VerifiedLogin};
 use quorate_redis::extended::BEFORE_UPGRADE;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot, SlotRange};

@@ -19,7 +19,7 @@ use crate::batcher::Batchers;
 use crate::clients::{Client, Clients};
 use crate::coordination::Coordinated;
 use crate::error_code;
-use crate::keyspace::{Keyspace, Users};
+use crate::keyspace::{Keyspace, UserSource};
 use crate::loads::Loads;
 use crate::messages::hub::Hub;
 use crate::messages::link;
@@ -73,7 +73,7 @@ pub struct Service {
     pub(crate) coordinated: Arc<Coordinated>,
     pub(crate) eventual: Option<Arc<EventualClient>>,
     pub(crate) batchers: Batchers,
-    pub(crate) users: Option<Arc<dyn Users>>,
+    pub(crate) users: Option<Arc<dyn UserSource>>,
     pub(crate) acl: Option<Arc<Acl>>,
     pub(crate) config: Config,
     pub(crate) clients: Clients,
@@ -99,7 +99,11 @@ pub struct Service {
 
 impl Service {
     /// Serves a keyspace. Without `users`, no client needs to log in.
-    pub fn new(keyspace: Arc<dyn Keyspace>, users: Option<Arc<dyn Users>>, config: Config) -> Self {
+    pub fn new(
+        keyspace: Arc<dyn Keyspace>,
+        users: Option<Arc<dyn UserSource>>,
+        config: Config,
+    ) -> Self {
         let coordinated = Arc::new(Coordinated::new(keyspace));
         let keyspace: Arc<dyn Keyspace> = coordinated.clone();
         let reply_memory = Arc::new(MemoryBudget::new(config.reply_memory_bytes));

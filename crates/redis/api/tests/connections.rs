@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_api_redis::keyspace::{
-    Asking, Credential, LoggingIn, Login, Member, MemberId, Shard, Topology, Unavailable, Users,
-    Waiting,
+    AccessFuture, Asking, Credential, LoggingIn, Member, MemberId, Shard, Topology, Unavailable,
+    UserSource, VerifiedLogin,
 };
 use quorate_api_redis::memory::MemoryKeyspace;
 use quorate_api_redis::{Config, Keyspace, Port, Service, serve};
@@ -35,7 +35,7 @@ struct Server {
 }
 
 impl Server {
-    fn start(port: Port, users: Option<Arc<dyn Users>>, config: Config) -> Self {
+    fn start(port: Port, users: Option<Arc<dyn UserSource>>, config: Config) -> Self {
         let directory = tempfile::tempdir().expect("there is room");
         let listener = UnixListener::bind(directory.path().join("socket")).expect("it is free");
         let keyspace = Arc::new(MemoryKeyspace::new(SHARDS, vec![member(1), member(2)]));
@@ -164,15 +164,19 @@ struct OneUser {
     has_lease: bool,
 }
 
-impl Users for OneUser {
+impl UserSource for OneUser {
     fn log_in(&self, user: String, password: String) -> LoggingIn<'_> {
         let is_right = user == "ann" && password == "secret";
         Box::pin(async move {
-            Ok(is_right.then_some(Login { user, revision: 1, credential: Credential::Cluster }))
+            Ok(is_right.then_some(VerifiedLogin {
+                user,
+                revision: 1,
+                credential: Credential::Cluster,
+            }))
         })
     }
 
-    fn permits(&self, login: Option<&Login>) -> bool {
+    fn permits(&self, login: Option<&VerifiedLogin>) -> bool {
         login.is_some()
     }
 
@@ -180,7 +184,7 @@ impl Users for OneUser {
         1
     }
 
-    fn changed(&self, _: u64) -> Waiting<'_> {
+    fn changed(&self, _: u64) -> AccessFuture<'_> {
         Box::pin(std::future::pending())
     }
 
@@ -188,7 +192,7 @@ impl Users for OneUser {
         self.has_lease
     }
 
-    fn leased(&self) -> Waiting<'_> {
+    fn leased(&self) -> AccessFuture<'_> {
         Box::pin(std::future::pending())
     }
 }

@@ -10,7 +10,7 @@ use quorate_core::NodeId;
 use quorate_multiraft::backup::StateInfo;
 use quorate_multiraft::directory::Kind;
 
-use crate::{EventualKeys, Holding, PrefixDirectory, RingGaps};
+use crate::{EventualCatalog, Holding, PrefixDirectory, RingGaps};
 
 /// The part of eventual keys in backups.
 #[derive(Debug)]
@@ -88,7 +88,7 @@ impl EventualBackup {
 }
 
 /// What the state of a member of the ring has.
-fn holding_of(state: &StateInfo, keys: &EventualKeys) -> Holding {
+fn holding_of(state: &StateInfo, keys: &EventualCatalog) -> Holding {
     match state.term {
         0 => Holding::Unknown,
         _ if state.applied >= keys.version => Holding::Complete,

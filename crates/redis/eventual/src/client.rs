@@ -12,8 +12,8 @@ use quorate_redis::reserved::Prefixes;
 use tokio::sync::watch;
 
 use crate::{
-    AskMachine, AwaitDirectory, Change, Directory, Error, EventualRefusal, GetMachineStats,
-    PrefixDirectory, machine,
+    AskMachine, AwaitDirectory, DeclarationStep, Directory, Error, EventualRefusal,
+    GetMachineStats, PrefixDirectory, machine,
 };
 
 /// How long a request waits for an engine that is being created, or for the feature level of a new cluster.
@@ -31,7 +31,7 @@ pub struct EventualClient {
 
 /// Why the prefixes were not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChangeError {
+pub enum PrefixChangeError {
     /// The declaration is invalid.
     #[error(transparent)]
     Refused(#[from] EventualRefusal),
@@ -110,8 +110,8 @@ impl EventualClient {
     /// Makes a change of the newest directory, unless that has it already.
     ///
     /// # Errors
-    /// See [`ChangeError`].
-    pub async fn change(&self, change: Change) -> Result<(), ChangeError> {
+    /// See [`PrefixChangeError`].
+    pub async fn change(&self, change: DeclarationStep) -> Result<(), PrefixChangeError> {
         let deadline = self.node.uptime() + READY_WITHIN;
         loop {
             self.node.members(true).await?;
@@ -122,7 +122,7 @@ impl EventualClient {
                         Err(error @ Error::Store(StoreError::DirectoryChanged)) => error.into(),
                         outcome => return Ok(outcome?),
                     },
-                    Err(error @ ChangeError::BeforeUpgrade) => error,
+                    Err(error @ PrefixChangeError::BeforeUpgrade) => error,
                     Err(error) => return Err(error),
                 };
             if self.node.uptime() >= deadline {

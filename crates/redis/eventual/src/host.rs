@@ -20,7 +20,7 @@ use quorate_eventual::{
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::{Context, Host, Timer, Volumes};
 
-use crate::{AskMachine, EVENTUAL, EventualKeys, EventualPrefix, PrefixDirectory};
+use crate::{AskMachine, EVENTUAL, EventualCatalog, EventualPrefix, PrefixDirectory};
 use care::Damages;
 
 /// The machine, and what the node keeps for it.
@@ -256,7 +256,7 @@ impl Sink<Eventual> for HostSink<'_, '_> {
     }
 }
 
-fn topology(keys: &EventualKeys) -> Topology {
+fn topology(keys: &EventualCatalog) -> Topology {
     let members = keys.members().map(|node| Member { node, is_on_ring: true });
     let others = keys.off_ring().map(|node| Member { node, is_on_ring: false });
     let prefix = |it: &EventualPrefix| Prefix {

@@ -20,18 +20,18 @@ mod prefixes;
 mod removal;
 mod ring_health;
 
-pub use quorate_catalog::eventual::{EventualKeys, EventualPrefix, PrefixState};
+pub use quorate_catalog::eventual::{EventualCatalog, EventualPrefix, PrefixState};
 pub use quorate_eventual as machine;
 pub use quorate_multiraft::GUEST as EVENTUAL;
 pub use quorate_multiraft::directory::Directory;
 pub use quorate_root::error::Error;
 
 pub use backup_part::EventualBackup;
-pub use client::{ChangeError, EventualClient};
+pub use client::{EventualClient, PrefixChangeError};
 pub use duties::{EventualStatus, start};
 pub use host::EventualHost;
 pub use host::backup::{count_keys, restore};
-pub use host::calls::{AskMachine, AwaitDirectory, Change, GetMachineStats};
+pub use host::calls::{AskMachine, AwaitDirectory, DeclarationStep, GetMachineStats};
 pub use prefixes::{EventualRefusal, PrefixDirectory, check_prefix};
 pub use removal::RingRemovalCheck;
 pub use ring_health::{EVENTUAL_KEYSPACE, Holding, RingGaps, RingHealth, RingMemory};

@@ -10,8 +10,8 @@
 //! Any node may take the next step, also several nodes at a time.
 
 use bytes::Bytes;
-use quorate_catalog::eventual::{EventualKeys, EventualPrefix, PrefixState};
-use quorate_catalog::feeds::Feed;
+use quorate_catalog::eventual::{EventualCatalog, EventualPrefix, PrefixState};
+use quorate_catalog::feeds::FeedEntry;
 use quorate_catalog::topics::TOPIC_PREFIX;
 use quorate_core::NodeId;
 use quorate_multiraft::directory::Directory;
@@ -56,7 +56,7 @@ pub enum EventualRefusal {
 /// Reads and changes the eventual prefixes of a directory, and their ring.
 pub trait PrefixDirectory {
     /// None until a prefix was declared.
-    fn eventual(&self) -> Option<&EventualKeys>;
+    fn eventual(&self) -> Option<&EventualCatalog>;
 
     /// A prefix that is eventual or being declared, and shares keys with another.
     fn eventual_overlap(&self, prefix: &[u8]) -> Option<&EventualPrefix>;
@@ -95,7 +95,7 @@ pub trait PrefixDirectory {
 }
 
 impl PrefixDirectory for Directory {
-    fn eventual(&self) -> Option<&EventualKeys> {
+    fn eventual(&self) -> Option<&EventualCatalog> {
         self.catalog().eventual.as_deref()
     }
 
@@ -179,7 +179,7 @@ impl PrefixDirectory for Directory {
     }
 
     fn is_eventual_unconfirmed(&self) -> bool {
-        let is_unconfirmed = |it: &EventualKeys| {
+        let is_unconfirmed = |it: &EventualCatalog| {
             it.confirmed_at != Some(self.last_raised_token()) && it.active().next().is_some()
         };
         self.eventual().is_some_and(is_unconfirmed)
@@ -202,7 +202,7 @@ fn place_of_prefix(
     directory.eventual()?.prefixes.iter().position(|it| it == prefix && it.state() == state)
 }
 
-fn with_eventual(directory: &Directory, change: impl FnOnce(&mut EventualKeys)) -> Directory {
+fn with_eventual(directory: &Directory, change: impl FnOnce(&mut EventualCatalog)) -> Directory {
     let mut next = directory.successor();
     let keys = next.catalog_mut().eventual.get_or_insert_default();
     keys.version += 1;
@@ -224,7 +224,7 @@ pub fn check_prefix(prefix: &EventualPrefix) -> Result<(), EventualRefusal> {
 }
 
 fn set_ring(
-    keys: &mut EventualKeys,
+    keys: &mut EventualCatalog,
     ring: (Vec<u64>, Vec<u64>),
     root: &Membership,
     has_zones: bool,
@@ -237,7 +237,7 @@ fn set_ring(
 
 /// The topic of a live Redis feed that shares keys with a prefix.
 fn feed_overlap<'a>(directory: &'a Directory, prefix: &[u8]) -> Option<&'a str> {
-    let overlaps = |it: &Feed| {
+    let overlaps = |it: &FeedEntry| {
         it.is_redis && (it.prefix.starts_with(prefix) || prefix.starts_with(&it.prefix))
     };
     let topic = directory.partitioned().iter().find(|it| it.live_feed().is_some_and(overlaps))?;
@@ -294,7 +294,7 @@ mod tests {
         let mut directory = Directory::default().create_keyspace(name, 1, 3, &root(3)).unwrap();
         for (is_redis, refusal) in [(true, Some(EventualRefusal::Feed("r".into()))), (false, None)]
         {
-            let feed = Feed { is_redis, prefix: "user:".into(), ..Feed::default() };
+            let feed = FeedEntry { is_redis, prefix: "user:".into(), ..FeedEntry::default() };
             directory.partitioned_mut()[0].record_mut().feed = Some(Box::new(feed));
             assert_eq!(declare(&directory, "user:1", [3, 1, 1]).err(), refusal);
         }

@@ -9,7 +9,7 @@ use quorate_multiraft::health::{
 use quorate_multiraft::member::holders;
 use quorate_raft::Membership;
 
-use crate::{Directory, EVENTUAL, EventualKeys, PrefixDirectory};
+use crate::{Directory, EVENTUAL, EventualCatalog, PrefixDirectory};
 
 /// The name of eventual keys among the keyspaces of a [`Health`].
 pub const EVENTUAL_KEYSPACE: &str = "eventual";
@@ -54,13 +54,13 @@ pub struct RingMemory {
 
 impl RingMemory {
     /// Notes the members of the ring. `is_complete` says that this node has all its keys.
-    pub fn note_ring(&mut self, keys: &EventualKeys, is_complete: bool) {
+    pub fn note_ring(&mut self, keys: &EventualCatalog, is_complete: bool) {
         self.holders.retain(|node| !is_complete && !self.emptied.contains(node));
         self.holders.extend(keys.members());
     }
 
     /// Notes the result of a survey.
-    pub fn note_health(&mut self, keys: &EventualKeys, health: &Health) {
+    pub fn note_health(&mut self, keys: &EventualCatalog, health: &Health) {
         let Some(seen) = health.keyspaces.iter().find(|it| it.name == EVENTUAL_KEYSPACE) else {
             return;
         };
@@ -74,7 +74,7 @@ impl RingMemory {
 
 impl RingGaps {
     /// Counts the members of a ring.
-    pub fn of(keys: &EventualKeys, holding: impl Fn(NodeId) -> Holding) -> Self {
+    pub fn of(keys: &EventualCatalog, holding: impl Fn(NodeId) -> Holding) -> Self {
         let count = |wanted| keys.members().filter(|node| holding(*node) == wanted).count();
         let incomplete = count(Holding::Incomplete);
         RingGaps {
@@ -96,7 +96,7 @@ pub trait RingHealth {
     /// member has.
     ///
     /// # Errors
-    /// If it runs and has not handed its keys over, or is silent and may have the last copy of a key.
+    /// If the member runs and has not transferred its keys, or is silent and may have the last copy of a key.
     fn check_removal(
         &self,
         node: NodeId,
@@ -107,7 +107,7 @@ pub trait RingHealth {
     ) -> Result<(), &'static str>;
 }
 
-impl RingHealth for EventualKeys {
+impl RingHealth for EventualCatalog {
     fn is_settled(&self, report: &ReplicaReport) -> bool {
         report.group == EVENTUAL.0 && report.is_sound && report.term >= self.version
     }
@@ -131,7 +131,7 @@ impl RingHealth for EventualKeys {
         };
         let is_on_ring = |node: NodeId| self.members().any(|it| it == node);
         let is_holder = |node: NodeId| holders(root).iter().any(|it| it.node == node);
-        // No member of the ring becomes complete before the drained ones have handed over their keys.
+        // No member of the ring becomes complete before the drained members have transferred their keys.
         let has_settled = self.members().any(|it| holding(it) == Holding::Complete);
         let has_keys =
             |node: NodeId| is_on_ring(node) || !(has_settled || memory.emptied.contains(&node));

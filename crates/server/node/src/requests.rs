@@ -1,7 +1,7 @@
 //! Gives each request to the part of the node that it is for, and passes root's answers on.
 
 use quorate_core::{GroupId, RequestId};
-use quorate_duties::call::{Dispatch, Payload};
+use quorate_duties::call::{CallPayload, Dispatch};
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kafka_keyspace::hosting as kafka;
 use quorate_kv::request::Command;
@@ -113,7 +113,12 @@ impl Models {
     }
 
     /// Returns the answer if it is known now.
-    fn call(&mut self, id: RequestId, call: Payload, cx: &mut Context<'_>) -> Option<NodeResponse> {
+    fn call(
+        &mut self,
+        id: RequestId,
+        call: CallPayload,
+        cx: &mut Context<'_>,
+    ) -> Option<NodeResponse> {
         if let Some(SlotCommand { slot, .. }) = call.get()
             && !self.slots.is_here(*slot, cx.host.directory())
         {

@@ -19,7 +19,7 @@ use quorate_admin::spans::SpanConfig;
 use quorate_core::NodeId;
 use quorate_frontend::flags::{check_range, count, duration};
 use quorate_frontend::port_tls::{TlsConfig, TlsSide};
-use quorate_frontend::version::Version;
+use quorate_frontend::version::BuildVersion;
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
 use quorate_storage::data_dir;
 use quorate_storage::vfs::DiskVfs;
@@ -110,7 +110,7 @@ pub struct Config {
     /// A deliberate bug, which only a build for tests can have.
     pub mutants: quorate_core::Mutants,
     /// The version that the node reports. The binary sets it.
-    pub version: Version,
+    pub version: BuildVersion,
     /// Everything that the node keeps is under this directory. It need not exist yet.
     pub data_dir: PathBuf,
     /// The directory for a new log, if it is not to be in `data_dir`.
@@ -270,7 +270,7 @@ impl Config {
             cluster_state,
             founds_with_majority: settings.found_with_majority,
             mutants: Default::default(),
-            version: Version::default(),
+            version: BuildVersion::default(),
             cluster: cluster_id(&settings.initial_cluster_token, &members),
             token: settings.initial_cluster_token,
             members,

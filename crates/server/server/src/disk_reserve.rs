@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_engine::DiskSpace;
 use quorate_members::LocalMember;
-use quorate_members::vitals::Disk;
+use quorate_members::vitals::DiskCapacity;
 use quorate_node::error::Error;
 use quorate_runtime::Metrics;
 
@@ -35,7 +35,7 @@ pub(crate) async fn keep(
             metrics.note_disk_full(is_full);
         }
         let (free_bytes, size_bytes) = disk.map_or((0, 0), |it| (it.free_bytes, it.total_bytes));
-        local.vitals.disk.send_replace(Disk {
+        local.vitals.disk.send_replace(DiskCapacity {
             free_bytes,
             size_bytes,
             is_full: metrics.is_disk_full(),

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use quorate_access::users::Users;
+use quorate_access::users::UserSource;
 use quorate_kv::auth::{Access, Principal};
 use quorate_kv::request::KeyRange;
 use quorate_kv::store::AuthTable;
@@ -20,7 +20,7 @@ use tokio::sync::OnceCell;
 
 use crate::answers::lock;
 use crate::call::Call;
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 
 /// How many checked tokens are remembered.
 const LOGINS_MAX: usize = 16_384;
@@ -33,14 +33,14 @@ type Check = Arc<OnceCell<Option<Principal>>>;
 
 /// The tokens that were checked, so that bcrypt runs once for each. A login ends when its user or password changes.
 pub(crate) struct Logins {
-    users: Arc<dyn Users>,
+    users: Arc<dyn UserSource>,
     salt: u128,
     /// By a salted hash, so that no password stays in memory.
     checks: Mutex<HashMap<[u8; 32], Check>>,
 }
 
 impl Logins {
-    pub(crate) fn new(users: Arc<dyn Users>, salt: u128) -> Self {
+    pub(crate) fn new(users: Arc<dyn UserSource>, salt: u128) -> Self {
         Logins { users, salt, checks: Mutex::default() }
     }
 
@@ -55,19 +55,19 @@ impl Logins {
     }
 
     /// Checks the password in a token.
-    pub(crate) async fn log_in(&self, token: &str) -> Result<Principal, Failure> {
-        let (user, password) = token.split_once(':').ok_or_else(Failure::no_token)?;
+    pub(crate) async fn log_in(&self, token: &str) -> Result<Principal, ConsulError> {
+        let (user, password) = token.split_once(':').ok_or_else(ConsulError::no_token)?;
         let check = self.check(token);
         let checking = check.get_or_try_init(|| async {
             let login = self.users.log_in(user.into(), password.into()).await?;
-            Ok::<_, Failure>(
+            Ok::<_, ConsulError>(
                 login.map(|it| Principal { user: it.user, checked_at: Some(it.revision) }),
             )
         });
         checking
             .await?
             .clone()
-            .ok_or_else(|| Failure::denied("the token's user or password is wrong"))
+            .ok_or_else(|| ConsulError::denied("the token's user or password is wrong"))
     }
 
     fn check(&self, token: &str) -> Check {
@@ -104,12 +104,12 @@ pub(crate) fn authorize(
     table: &AuthTable,
     user: Option<&Principal>,
     demands: impl FnOnce() -> Vec<Demand>,
-) -> Result<(), Failure> {
+) -> Result<(), ConsulError> {
     if !table.is_enabled() {
         return Ok(());
     }
-    if !table.is_valid(user.ok_or_else(Failure::no_token)?) {
-        return Err(Failure::denied("the user is unknown, or its password has changed"));
+    if !table.is_valid(user.ok_or_else(ConsulError::no_token)?) {
+        return Err(ConsulError::denied("the user is unknown, or its password has changed"));
     }
     for (access, range) in demands() {
         let mut from = range.start.clone();
@@ -119,7 +119,9 @@ pub(crate) fn authorize(
             if denied == from {
                 let verb = if access == Access::Read { "read" } else { "write" };
                 let key = String::from_utf8_lossy(&range.start);
-                return Err(Failure::denied(&format!("no role of the user may {verb} {key:?}")));
+                return Err(ConsulError::denied(&format!(
+                    "no role of the user may {verb} {key:?}"
+                )));
             }
             from = denied;
         }

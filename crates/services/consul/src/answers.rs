@@ -13,7 +13,7 @@ use quorate_registry::topic::Topic;
 use quorate_registry::view::View;
 
 use crate::call::Query;
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 use crate::json::Node;
 use crate::select::{Selection, select};
 
@@ -86,7 +86,7 @@ impl Answers {
         Share { answers: self, query, topic: query.topic(), cache: cache.clone() }
     }
 
-    async fn encode(&self, Selection { bytes, encode }: Selection) -> Result<Bytes, Failure> {
+    async fn encode(&self, Selection { bytes, encode }: Selection) -> Result<Bytes, ConsulError> {
         let (mut reservation, node) = (self.budget.reservation(), self.node.clone());
         reservation.grow_to(bytes)?;
         self.encoded.fetch_add(1, Relaxed);
@@ -112,7 +112,7 @@ impl Share<'_> {
     }
 
     /// The query's answer now.
-    pub(crate) async fn answer(&self) -> Result<Answer, Failure> {
+    pub(crate) async fn answer(&self) -> Result<Answer, ConsulError> {
         let needed = self.index();
         let mut cached = self.cache.answer.lock().await;
         if let Some(answer) = cached.as_ref().filter(|answer| answer.index >= needed) {

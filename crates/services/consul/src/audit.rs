@@ -3,7 +3,7 @@
 use quorate_admin::audit::{self, Change, part};
 use quorate_registry::write::{KeyOperation, Outcome, Verb, Write};
 
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 
 /// The line of one write. If it is dropped before the outcome is known, because the client has left, the line says so.
 pub(crate) struct Line {
@@ -37,7 +37,7 @@ impl Line {
         Some(Line { method, subject, user: String::new(), is_logged: false })
     }
 
-    pub(crate) fn log(mut self, result: &Result<Outcome, Failure>) {
+    pub(crate) fn log(mut self, result: &Result<Outcome, ConsulError>) {
         self.is_logged = true;
         match result {
             Ok(outcome) => {

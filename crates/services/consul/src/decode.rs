@@ -17,7 +17,7 @@ use quorate_registry::topic::fold;
 use quorate_registry::write::Write;
 
 use crate::call::{Call, ClusterQuery, Query};
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 use params::Params;
 
 /// The beginning of all paths.
@@ -37,12 +37,12 @@ pub struct Request<'a> {
     /// The address of an instance that is registered without one.
     pub caller: IpAddr,
     /// Gives the id of a new session.
-    pub random: fn() -> Result<u128, Failure>,
+    pub random: fn() -> Result<u128, ConsulError>,
 }
 
 impl<'a> Request<'a> {
     /// The body of a write. A wrong method is refused before a malformed body.
-    fn put_body(self) -> Result<&'a [u8], Failure> {
+    fn put_body(self) -> Result<&'a [u8], ConsulError> {
         if self.method == Method::PUT {
             Ok(self.body)
         } else {
@@ -55,10 +55,10 @@ impl<'a> Request<'a> {
 ///
 /// # Errors
 /// If it is malformed, or asks for something that is not supported.
-pub fn decode(request: Request<'_>) -> Result<Call, Failure> {
+pub fn decode(request: Request<'_>) -> Result<Call, ConsulError> {
     let path = request.uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let path = percent_decode_str(path).decode_utf8();
-    let path = path.map_err(|_| Failure::invalid("the path is not UTF-8"))?;
+    let path = path.map_err(|_| ConsulError::invalid("the path is not UTF-8"))?;
     let params = Params::of(request.uri)?;
     let (area, rest) = split(&path);
     let call = match area {
@@ -71,7 +71,7 @@ pub fn decode(request: Request<'_>) -> Result<Call, Failure> {
     };
     let Some(call) = call else {
         let text = format!("/v1/{} is not supported by Quorate's registry", path.escape_debug());
-        return Err(Failure::new(StatusCode::NOT_FOUND, text));
+        return Err(ConsulError::new(StatusCode::NOT_FOUND, text));
     };
     let expected = if matches!(call, Call::Write(_)) { Method::PUT } else { Method::GET };
     if *request.method == expected {
@@ -87,7 +87,7 @@ pub(crate) fn uuid(bits: u128) -> String {
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
 }
 
-fn agent(request: Request<'_>, path: &str, params: &Params) -> Result<Option<Call>, Failure> {
+fn agent(request: Request<'_>, path: &str, params: &Params) -> Result<Option<Call>, ConsulError> {
     let (kind, rest) = split(path);
     let (verb, id) = split(rest);
     let write = match (kind, verb) {
@@ -120,7 +120,7 @@ fn agent(request: Request<'_>, path: &str, params: &Params) -> Result<Option<Cal
     Ok(Some(Call::Write(write)))
 }
 
-fn read(area: &str, path: &str, params: &Params) -> Result<Option<Call>, Failure> {
+fn read(area: &str, path: &str, params: &Params) -> Result<Option<Call>, ConsulError> {
     let (kind, rest) = split(path);
     let service = || name(rest, "service name").map(|name| fold(&name));
     let is_node = || name(rest, "node name").map(|name| name.eq_ignore_ascii_case(NODE));
@@ -160,22 +160,24 @@ fn split(path: &str) -> (&str, &str) {
 }
 
 /// An id or a name that must be given.
-fn name(text: &str, what: &str) -> Result<String, Failure> {
+fn name(text: &str, what: &str) -> Result<String, ConsulError> {
     match text {
-        "" => Err(Failure::invalid(format!("Missing {what}"))),
+        "" => Err(ConsulError::invalid(format!("Missing {what}"))),
         text => limited(text).map(String::from),
     }
 }
 
-fn limited(name: &str) -> Result<&str, Failure> {
+fn limited(name: &str) -> Result<&str, ConsulError> {
     match name.len() {
         0..=NAME_BYTES_MAX => Ok(name),
-        _ => Err(Failure::invalid(format!("a name, ID or key has at most {NAME_BYTES_MAX} bytes"))),
+        _ => Err(ConsulError::invalid(format!(
+            "a name, ID or key has at most {NAME_BYTES_MAX} bytes"
+        ))),
     }
 }
 
-fn not_allowed(method: &Method, expected: &str) -> Failure {
-    Failure::new(
+fn not_allowed(method: &Method, expected: &str) -> ConsulError {
+    ConsulError::new(
         StatusCode::METHOD_NOT_ALLOWED,
         format!("method {method} not allowed; use {expected}"),
     )

@@ -11,62 +11,62 @@ use quorate_root::error::Error;
 
 /// An error response. Its text never has a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct ConsulError {
     /// Its status.
     pub status: StatusCode,
     /// Its body.
     pub text: String,
 }
 
-impl Failure {
+impl ConsulError {
     pub(crate) fn new(status: StatusCode, text: impl Into<String>) -> Self {
-        Failure { status, text: text.into() }
+        ConsulError { status, text: text.into() }
     }
 
     pub(crate) fn invalid(text: impl Into<String>) -> Self {
-        Failure::new(StatusCode::BAD_REQUEST, text)
+        ConsulError::new(StatusCode::BAD_REQUEST, text)
     }
 
     pub(crate) fn unsupported(what: impl fmt::Display) -> Self {
-        Failure::invalid(format!("{what} is not supported by Quorate's registry"))
+        ConsulError::invalid(format!("{what} is not supported by Quorate's registry"))
     }
 
     /// Clients look for the first two words.
     pub(crate) fn denied(why: &str) -> Self {
-        Failure::new(StatusCode::FORBIDDEN, format!("Permission denied: {why}"))
+        ConsulError::new(StatusCode::FORBIDDEN, format!("Permission denied: {why}"))
     }
 
     pub(crate) fn internal(text: impl Into<String>) -> Self {
-        Failure::new(StatusCode::INTERNAL_SERVER_ERROR, text)
+        ConsulError::new(StatusCode::INTERNAL_SERVER_ERROR, text)
     }
 
     pub(crate) fn no_token() -> Self {
-        Failure::denied("users are enabled; send user:password as the token")
+        ConsulError::denied("users are enabled; send user:password as the token")
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for ConsulError {
     fn from(error: Error) -> Self {
         match error {
-            Error::NoLeader => Failure::internal("No cluster leader"),
+            Error::NoLeader => ConsulError::internal("No cluster leader"),
             _ if error.certainty() != Certainty::DidNotHappen => {
-                Failure::internal(format!("{error}; if it was a write, it may have happened"))
+                ConsulError::internal(format!("{error}; if it was a write, it may have happened"))
             }
             Error::TooManyRequests | Error::Store(StoreError::Conflict) => {
-                Failure::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
+                ConsulError::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
             }
-            Error::NoSpace => Failure::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
-            Error::Store(StoreError::UserEmpty) => Failure::no_token(),
-            Error::Store(StoreError::TooManyOperations) => Failure::new(
+            Error::NoSpace => ConsulError::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
+            Error::Store(StoreError::UserEmpty) => ConsulError::no_token(),
+            Error::Store(StoreError::TooManyOperations) => ConsulError::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "the request needs more etcd operations than --max-txn-ops allows; send it in parts",
             ),
-            other => Failure::internal(other.to_string()),
+            other => ConsulError::internal(other.to_string()),
         }
     }
 }
 
-impl From<WriteError> for Failure {
+impl From<WriteError> for ConsulError {
     fn from(error: WriteError) -> Self {
         let refusal = match error {
             WriteError::Node(error) => return error.into(),
@@ -82,6 +82,6 @@ impl From<WriteError> for Failure {
             Refusal::Contended => StatusCode::TOO_MANY_REQUESTS,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        Failure::new(status, refusal.to_string())
+        ConsulError::new(status, refusal.to_string())
     }
 }

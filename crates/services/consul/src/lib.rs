@@ -31,5 +31,5 @@ mod select;
 mod service;
 mod span;
 
-pub use failure::Failure;
+pub use failure::ConsulError;
 pub use service::{BODY_BYTES_MAX, Config, Service};

@@ -7,7 +7,7 @@ use quorate_registry::{DATACENTER, NODE};
 use serde_json::{Value, json};
 
 use crate::call::ClusterQuery;
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 use crate::json::{NODE_META, Node};
 
 /// The version of Consul whose answers this API is compared with.
@@ -19,7 +19,7 @@ pub(crate) async fn answer(
     agent: &Agent,
     node: &Node,
     query: ClusterQuery,
-) -> Result<Value, Failure> {
+) -> Result<Value, ConsulError> {
     let members = agent.node().members(false).await?.members;
     let address =
         |member: &Member| peer_address(member).map(|(host, port)| format!("{host}:{port}"));

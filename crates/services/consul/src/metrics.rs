@@ -13,7 +13,7 @@ use quorate_frontend::request_stats::BUCKETS;
 use quorate_registry::layout::Section;
 use quorate_runtime::metrics::Durations;
 
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 use crate::service::Service;
 
 /// One HTTP/2 connection can bring that many, so the limit on connections does not bound them.
@@ -56,12 +56,12 @@ impl Stats {
         }
     }
 
-    pub(crate) fn block(&self) -> Result<Blocked<'_>, Failure> {
+    pub(crate) fn block(&self) -> Result<Blocked<'_>, ConsulError> {
         let (before, blocked) = (self.blocked.fetch_add(1, Relaxed), Blocked(self));
         let why = || format!("a node holds at most {BLOCKED_MAX} blocking queries");
         (before < BLOCKED_MAX)
             .then_some(blocked)
-            .ok_or_else(|| Failure::new(StatusCode::TOO_MANY_REQUESTS, why()))
+            .ok_or_else(|| ConsulError::new(StatusCode::TOO_MANY_REQUESTS, why()))
     }
 }
 

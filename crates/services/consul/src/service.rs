@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
-use quorate_access::users::Users;
+use quorate_access::users::UserSource;
 use quorate_agent::{Agent, Authority, Networks};
 use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text};
 use quorate_frontend::spans::{self, OpenSpan};
@@ -21,7 +21,7 @@ use crate::access::{self, Logins};
 use crate::answers::{Answer, Answers, Share};
 use crate::call::{Call, Consistency, Query, ReadOptions, Seen};
 use crate::decode::{self, PREFIX, Request};
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 use crate::metrics::Stats;
 use crate::reply::{JSON, Reply};
 use crate::{audit, json, members, span};
@@ -61,7 +61,7 @@ impl Service {
     /// Blocking queries answer when `stopped` changes or its sender is gone.
     pub fn new(
         agent: Arc<Agent>,
-        users: Arc<dyn Users>,
+        users: Arc<dyn UserSource>,
         config: Config,
         stopped: watch::Receiver<()>,
     ) -> Self {
@@ -77,10 +77,10 @@ impl Service {
         }
     }
 
-    async fn answer(&self, request: HttpRequest) -> Result<Response<Bytes>, Failure> {
+    async fn answer(&self, request: HttpRequest) -> Result<Response<Bytes>, ConsulError> {
         let HttpRequest { head, body, caller, certified_user, is_from_page } = request;
         if is_from_page && !head.method.is_safe() {
-            return Err(Failure::denied(
+            return Err(ConsulError::denied(
                 "a web page has sent this request, and --cors does not name its origin",
             ));
         }
@@ -124,7 +124,7 @@ impl Service {
         call: Call,
         token: Option<String>,
         certified_user: Option<Arc<str>>,
-    ) -> Result<Response<Bytes>, Failure> {
+    ) -> Result<Response<Bytes>, ConsulError> {
         let mut line = match &call {
             Call::Write(write) if self.config.audit => audit::Line::of(write),
             _ => None,
@@ -138,9 +138,9 @@ impl Service {
             }
             access::authorize(&self.table(), user.as_ref(), || access::demands(&call))?;
             if let Call::Write(write) = &call {
-                self.config.probe_networks.admit(write).map_err(Failure::invalid)?;
+                self.config.probe_networks.admit(write).map_err(ConsulError::invalid)?;
             }
-            Ok::<_, Failure>((user, is_synced))
+            Ok::<_, ConsulError>((user, is_synced))
         };
         let admitted = admitted.await;
         match call {
@@ -156,7 +156,7 @@ impl Service {
                     Ok((_, is_synced)) => {
                         let authority =
                             if is_synced { Authority::Checked } else { Authority::Anonymous };
-                        self.agent.write(write, authority).await.map_err(Failure::from)
+                        self.agent.write(write, authority).await.map_err(ConsulError::from)
                     }
                     Err(failure) => Err(failure),
                 };
@@ -169,7 +169,7 @@ impl Service {
     }
 
     /// Brings the view and the users as far as the call needs them. Returns whether they have all that is committed.
-    async fn catch_up(&self, call: &Call, has_credentials: bool) -> Result<bool, Failure> {
+    async fn catch_up(&self, call: &Call, has_credentials: bool) -> Result<bool, ConsulError> {
         self.agent.loaded().await?;
         let needs_sync = match call {
             Call::Cluster(_) => false,
@@ -192,7 +192,7 @@ impl Service {
         &self,
         token: Option<String>,
         certified_user: Option<Arc<str>>,
-    ) -> Result<Option<Principal>, Failure> {
+    ) -> Result<Option<Principal>, ConsulError> {
         let table = self.table();
         let Some(token) = token.filter(|_| table.is_enabled()) else {
             return Ok(
@@ -213,7 +213,7 @@ impl Service {
         query: &Query,
         options: ReadOptions,
         user: Option<Principal>,
-    ) -> Result<Response<Bytes>, Failure> {
+    ) -> Result<Response<Bytes>, ConsulError> {
         let share = self.answers.share(query);
         let authorize =
             || access::authorize(&self.table(), user.as_ref(), || access::of_read(&share.topic));
@@ -255,8 +255,8 @@ impl Service {
         share: &Share<'_>,
         seen: Seen,
         options: ReadOptions,
-        authorize: &(impl Fn() -> Result<(), Failure> + Sync),
-    ) -> Result<(), Failure> {
+        authorize: &(impl Fn() -> Result<(), ConsulError> + Sync),
+    ) -> Result<(), ConsulError> {
         let (mut waiter, mut users) = (self.agent.waiter(share.topic.clone()), self.agent.users());
         let (mut stopped, mut time_is_over) = (self.stopped.clone(), pin!(sleep(options.wait)));
         let mut is_cut_off = pin!(self.cut_off());
@@ -278,7 +278,7 @@ impl Service {
 
     /// Ends when the node has lost its majority, so that the holder of a lock does not go on waiting for news that cannot come.
     /// An election does not end it.
-    async fn cut_off(&self) -> Failure {
+    async fn cut_off(&self) -> ConsulError {
         let mut leadership = self.agent.leadership();
         loop {
             let is_lost = leadership.borrow_and_update().lost_at.is_some();
@@ -308,7 +308,7 @@ impl HttpApi for Service {
         Box::pin(async move {
             let answered = match request {
                 Ok(request) => self.answer(request).await,
-                Err((status, why)) => Err(Failure::new(status, why)),
+                Err((status, why)) => Err(ConsulError::new(status, why)),
             };
             let mut response = answered.unwrap_or_else(|it| text(it.status, TEXT, it.text));
             // Values and names come from users, so a browser must not take them for a page.
@@ -330,17 +330,17 @@ impl fmt::Debug for Service {
 /// Executes a request within its span. The span has a failure's status, but not its text, which may quote the request.
 async fn traced(
     span: OpenSpan,
-    executing: impl Future<Output = Result<Response<Bytes>, Failure>>,
-) -> Result<Response<Bytes>, Failure> {
+    executing: impl Future<Output = Result<Response<Bytes>, ConsulError>>,
+) -> Result<Response<Bytes>, ConsulError> {
     let response = spans::within(Some(span.context()), executing).await;
     span.end(response.as_ref().err().and_then(|failure| failure.status.canonical_reason()));
     response
 }
 
-fn random() -> Result<u128, Failure> {
+fn random() -> Result<u128, ConsulError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)
-        .map_err(|error| Failure::internal(format!("no random bytes: {error}")))?;
+        .map_err(|error| ConsulError::internal(format!("no random bytes: {error}")))?;
     Ok(u128::from_le_bytes(bytes))
 }
 

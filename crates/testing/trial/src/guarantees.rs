@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_core::{GroupId, Mutants, NodeId, UnixMillis};
 use quorate_duties::event_loops::GetVotes;
 use quorate_duties::event_loops::Propose;
-use quorate_kafka_catalog::{Feed, FeedDirectory, NewTopic, TopicDirectory};
+use quorate_kafka_catalog::{FeedDirectory, FeedEntry, NewTopic, TopicDirectory};
 use quorate_node::directory::{PlacementChange, ShardEntry};
 use quorate_node::service::{Alarm, MemberChange, NodeResponse, RequestBody};
 use quorate_node::{Config, Node};
@@ -20,7 +20,7 @@ use quorate_redis_duties::CreateSlots;
 use quorate_redis_duties::SlotCommand;
 use quorate_redis_duties::SplitSlots;
 use quorate_redis_eventual::machine::{self, Request};
-use quorate_redis_eventual::{AskMachine, Change};
+use quorate_redis_eventual::{AskMachine, DeclarationStep};
 use quorate_redis_eventual::{EventualPrefix, PrefixDirectory};
 
 use crate::members;
@@ -72,8 +72,8 @@ const NEW_DISK: &[Step] = &[
     ("a prefix is eventual", |it| {
         let directory = it.directory();
         let change = match directory.eventual_overlap(b"e") {
-            None => Change::Declare(EventualPrefix::new("e".into(), [3, 2, 3])),
-            Some(pending) => Change::Decide(pending.clone(), true),
+            None => DeclarationStep::Declare(EventualPrefix::new("e".into(), [3, 2, 3])),
+            Some(pending) => DeclarationStep::Decide(pending.clone(), true),
         };
         it.ask_leader(change.into());
         directory.eventual().is_some_and(|keys| keys.active().count() == 1)
@@ -115,7 +115,7 @@ const TWO_OF_FIVE: &[Step] = &[
             0 => directory.create_coordinators(1, &root).ok(),
             1 => directory.create_topic(&topic("pair", 2), [1; 16], &root).ok(),
             2 => directory.create_topic(&topic("feed", 3), [2; 16], &root).ok(),
-            _ => directory.successor().with_feed("feed", &Feed::default()).ok().map(|it| it.0),
+            _ => directory.successor().with_feed("feed", &FeedEntry::default()).ok().map(|it| it.0),
         };
         next.into_iter().for_each(|next| it.ask_leader(Propose(next).into()));
         directory.feeds().count() == 1

@@ -137,7 +137,7 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
 }
 
 /// Some calls and replies hold a whole directory, so only their beginning is shown.
-fn abridged(payload: &quorate_duties::call::Payload) -> Label {
+fn abridged(payload: &quorate_duties::call::CallPayload) -> Label {
     format!("{payload:?}").chars().take(400).collect::<String>().into()
 }
 

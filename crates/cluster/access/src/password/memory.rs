@@ -11,16 +11,16 @@ use ring::rand::SystemRandom;
 /// The most entries. Each has about 200 bytes.
 const ENTRIES_MAX: usize = 16_384;
 
-pub(super) struct Memory {
+pub(super) struct HashingMemory {
     /// None if the system gives no random numbers. Nothing is remembered then.
     key: Option<hmac::Key>,
     by_hash: Mutex<HashMap<String, hmac::Tag>>,
 }
 
-impl Memory {
+impl HashingMemory {
     pub(super) fn new() -> Self {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new()).ok();
-        Memory { key, by_hash: Mutex::default() }
+        HashingMemory { key, by_hash: Mutex::default() }
     }
 
     /// Whether this is the password of a hash; none if that password is not remembered.
@@ -46,9 +46,9 @@ impl Memory {
     }
 }
 
-impl std::fmt::Debug for Memory {
+impl std::fmt::Debug for HashingMemory {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Memory").finish_non_exhaustive()
+        f.debug_struct("HashingMemory").finish_non_exhaustive()
     }
 }
 

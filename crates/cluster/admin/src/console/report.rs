@@ -10,8 +10,8 @@ use quorate_duties::service::{Member, Status};
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::process_stats::ProcessStats;
-use quorate_frontend::version::Version;
-use quorate_frontend::vitals::Survey;
+use quorate_frontend::version::BuildVersion;
+use quorate_frontend::vitals::ReplicaSurvey;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::health::{KeyspaceHealth, ShardHealth};
 use quorate_root::error::Error;
@@ -30,7 +30,7 @@ pub(super) async fn of(
     let (status, members) = (node.status().await?, node.members(false).await?.members);
     let directory = node.cluster(false).await?.directory;
     let is_root = OpenTo::Root.check(node).await.is_ok();
-    let Survey { is_pending, mut health, .. } = endpoints.vitals.survey.borrow().clone();
+    let ReplicaSurvey { is_pending, mut health, .. } = endpoints.vitals.survey.borrow().clone();
     private_names::hide(endpoints, node, &mut health.keyspaces, |it| &mut it.name).await;
     let now = Instant::now();
     let hidden = if is_root { Vec::new() } else { private_names::of(endpoints) };
@@ -58,7 +58,7 @@ pub(super) async fn of(
     }))
 }
 
-fn version(own: Version) -> Value {
+fn version(own: BuildVersion) -> Value {
     json!({
         "number": own.number,
         "commit": own.commit,

@@ -9,7 +9,7 @@ use quorate_root::backup::Backup;
 use quorate_root::error::Error;
 use quorate_root::long_read::{LongDigest, LongRead};
 
-use crate::call::Payload;
+use crate::call::CallPayload;
 use crate::service::{NodeResponse, RequestBody};
 use crate::{LocalNode, boxed};
 
@@ -24,7 +24,7 @@ pub trait KeyShards: Debug + Sync {
     /// The shards that do not give their changes.
     fn silent<'a>(&self, node: &'a LocalNode) -> BoxFuture<'a, Option<Vec<SilentShard>>>;
     /// The read that the shards have handed back in this reply to a query.
-    fn long_read(&self, node: &LocalNode, reply: Payload) -> Option<LongRead>;
+    fn long_read(&self, node: &LocalNode, reply: CallPayload) -> Option<LongRead>;
 }
 
 /// The answer to a read of a range.
@@ -122,7 +122,7 @@ impl LocalNode {
         }
     }
 
-    fn read_of_shards(&self, reply: Payload) -> Result<LongRead, Error> {
+    fn read_of_shards(&self, reply: CallPayload) -> Result<LongRead, Error> {
         let read = self.shared.key_shards.get().and_then(|it| it.long_read(self, reply));
         read.ok_or(Error::Unsupported("a long read of keys in shards"))
     }

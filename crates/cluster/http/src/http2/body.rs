@@ -11,7 +11,7 @@ use hyper::body::{Body, Frame};
 /// The body of a request. Any task may read it.
 #[derive(Debug)]
 pub struct StreamBody {
-    link: Arc<Link>,
+    link: Arc<StreamLink>,
     is_over: bool,
 }
 
@@ -21,7 +21,7 @@ pub struct Closed;
 
 /// Links a stream with its call.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct StreamLink {
     stream: u32,
     woken: Arc<Woken>,
     /// Whether the stream is listed to be polled.
@@ -40,11 +40,11 @@ struct Inbox {
 #[derive(Debug, Default)]
 pub(super) struct Woken(Mutex<(Vec<u32>, Option<Waker>)>);
 
-impl Link {
+impl StreamLink {
     /// The link of a new stream, which the connection polls without being woken.
     pub(super) fn new(stream: u32, woken: Arc<Woken>) -> (Arc<Self>, StreamBody) {
         let is_woken = AtomicBool::new(true);
-        let link = Arc::new(Link { stream, woken, is_woken, inbox: Mutex::default() });
+        let link = Arc::new(StreamLink { stream, woken, is_woken, inbox: Mutex::default() });
         (link.clone(), StreamBody { link, is_over: false })
     }
 
@@ -81,7 +81,7 @@ impl Link {
     }
 }
 
-impl Wake for Link {
+impl Wake for StreamLink {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use super::Service;
-use super::body::{Link, Woken};
-use super::frame::{self, ACK, END_HEADERS, END_STREAM, Frame, Reason, U31_MAX, Violation};
-use super::head::{Fields, Head};
+use super::Http2Service;
+use super::body::{StreamLink, Woken};
+use super::frame::{self, ACK, END_HEADERS, END_STREAM, Frame, Http2ErrorCode, U31_MAX, Violation};
+use super::head::{HeaderFields, RequestHead};
 use super::hpack::{Decoder, HEAD_BYTES_MAX};
-use super::output::{Output, ReceiveWindow};
-use super::stream::{self, Progress, Stream};
+use super::output::{FrameOutput, ReceiveWindow};
+use super::stream::{self, Http2Stream, StreamProgress};
 
 /// How many unread bytes a connection may have for each request that may be in flight. It has one stream's window at least.
 const WINDOW_BYTES_PER_STREAM: u32 = 512;
@@ -19,16 +19,16 @@ const KEEP_ALIVE_PING: [u8; 8] = *b"is alive";
 const CLOSING_PING: [u8; 8] = *b"will end";
 
 /// The state of one connection.
-pub(super) struct Connection {
-    pub(super) output: Output,
-    service: Service,
+pub(super) struct Http2Connection {
+    pub(super) output: FrameOutput,
+    service: Http2Service,
     decoder: Decoder,
-    fields: Fields,
+    fields: HeaderFields,
     /// A head that has not arrived whole.
     continued: Option<Continued>,
     window: ReceiveWindow,
     /// Boxed, because the map moves its values.
-    streams: BTreeMap<u32, Box<Stream>>,
+    streams: BTreeMap<u32, Box<Http2Stream>>,
     streams_max: usize,
     /// The highest id that the client has used.
     last_stream: u32,
@@ -63,9 +63,9 @@ enum Phase {
     },
 }
 
-impl Connection {
-    pub(super) fn new(streams_max: u32, service: Service) -> Self {
-        let mut output = Output::new();
+impl Http2Connection {
+    pub(super) fn new(streams_max: u32, service: Http2Service) -> Self {
+        let mut output = FrameOutput::new();
         let settings = [
             (frame::MAX_CONCURRENT_STREAMS, streams_max),
             (frame::INITIAL_WINDOW_SIZE, stream::WINDOW_BYTES),
@@ -80,11 +80,11 @@ impl Connection {
             .clamp(stream::WINDOW_BYTES, U31_MAX);
         let mut window = ReceiveWindow::new(frame::DEFAULT_WINDOW, bytes - frame::DEFAULT_WINDOW);
         window.update(0, &mut output);
-        Connection {
+        Http2Connection {
             output,
             service,
             decoder: Decoder::new(),
-            fields: Fields::default(),
+            fields: HeaderFields::default(),
             continued: None,
             window,
             streams: BTreeMap::new(),
@@ -131,7 +131,7 @@ impl Connection {
         self.window.update(0, &mut self.output);
     }
 
-    /// Is ready if [`Connection::run`] has something to do.
+    /// Is ready if [`Http2Connection::run`] has something to do.
     pub(super) fn poll_work(&mut self, context: &Context<'_>) -> Poll<()> {
         if self.next_queue().is_some() {
             return Poll::Ready(());
@@ -156,7 +156,7 @@ impl Connection {
     pub(super) fn begin_to_close(&mut self) {
         if self.phase == Phase::Open {
             self.phase = Phase::Announced;
-            self.output.put_goaway(U31_MAX, Reason::NoError, "");
+            self.output.put_goaway(U31_MAX, Http2ErrorCode::NoError, "");
             self.output.put(frame::PING, 0, 0, &CLOSING_PING);
         }
     }
@@ -179,7 +179,7 @@ impl Connection {
         if self.continued.is_some() || frame.kind == frame::CONTINUATION {
             return self.on_continuation(frame);
         }
-        let (id, protocol) = (frame.stream, |what| Err(Reason::Protocol.because(what)));
+        let (id, protocol) = (frame.stream, |what| Err(Http2ErrorCode::Protocol.because(what)));
         match (frame.kind, id) {
             (frame::SETTINGS, 0) => self.on_settings(frame),
             _ if !self.has_settings => protocol("the first frame has no settings"),
@@ -206,7 +206,7 @@ impl Connection {
             return frame.exactly::<0>().map(|_| ());
         }
         let (settings, []) = frame.payload.as_chunks::<6>() else {
-            return Err(Reason::FrameSize.because("a setting is cut short"));
+            return Err(Http2ErrorCode::FrameSize.because("a setting is cut short"));
         };
         for &[high, low, value @ ..] in settings {
             match (u16::from_be_bytes([high, low]), u32::from_be_bytes(value)) {
@@ -217,10 +217,10 @@ impl Connection {
                     (self.output.stream_window, self.has_new_windows) = (bytes.into(), true);
                 }
                 (frame::INITIAL_WINDOW_SIZE, _) => {
-                    return Err(Reason::FlowControl.because("a window is too large"));
+                    return Err(Http2ErrorCode::FlowControl.because("a window is too large"));
                 }
                 (frame::ENABLE_PUSH, 2..) | (frame::MAX_FRAME_SIZE, ..0x4000 | 0x100_0000..) => {
-                    return Err(Reason::Protocol.because("a setting is out of range"));
+                    return Err(Http2ErrorCode::Protocol.because("a setting is out of range"));
                 }
                 _ => {}
             }
@@ -242,7 +242,7 @@ impl Connection {
 
     fn on_goaway(&mut self, frame: Frame<'_>) -> Result<(), Violation> {
         if frame.payload.len() < 8 {
-            return Err(Reason::FrameSize.because("a GOAWAY is cut short"));
+            return Err(Http2ErrorCode::FrameSize.because("a GOAWAY is cut short"));
         }
         if !matches!(self.phase, Phase::Closing { .. }) {
             self.serve_no_more();
@@ -252,17 +252,17 @@ impl Connection {
 
     fn serve_no_more(&mut self) {
         self.phase = Phase::Closing { last_served: self.last_stream };
-        self.output.put_goaway(self.last_stream, Reason::NoError, "");
+        self.output.put_goaway(self.last_stream, Http2ErrorCode::NoError, "");
     }
 
     fn on_connection_window(&mut self, frame: Frame<'_>) -> Result<(), Violation> {
         let bytes = u32::from_be_bytes(frame.exactly()?) & U31_MAX;
         self.output.window += i64::from(bytes);
         if bytes == 0 {
-            return Err(Reason::Protocol.because("a window grows by nothing"));
+            return Err(Http2ErrorCode::Protocol.because("a window grows by nothing"));
         }
         if self.output.window > U31_MAX.into() {
-            return Err(Reason::FlowControl.because("a window is too large"));
+            return Err(Http2ErrorCode::FlowControl.because("a window is too large"));
         }
         Ok(())
     }
@@ -280,7 +280,9 @@ impl Connection {
     fn on_data(&mut self, frame: Frame<'_>) -> Result<(), Violation> {
         let (data, bytes) = (frame.content()?, frame.payload.len());
         if !self.window.take(bytes) {
-            return Err(Reason::FlowControl.because("there is more data than the window allows"));
+            return Err(
+                Http2ErrorCode::FlowControl.because("there is more data than the window allows")
+            );
         }
         let stream = self.streams.get_mut(&frame.stream);
         match stream.map(|stream| stream.receive(data, bytes, frame.has(END_STREAM))) {
@@ -305,10 +307,10 @@ impl Connection {
         let goes_on =
             |head: &Continued| (frame.kind, frame.stream) == (frame::CONTINUATION, head.stream);
         let Some(mut head) = self.continued.take().filter(goes_on) else {
-            return Err(Reason::Protocol.because("the frames of a head are out of order"));
+            return Err(Http2ErrorCode::Protocol.because("the frames of a head are out of order"));
         };
         if head.block.len() + frame.payload.len() > HEAD_BYTES_MAX {
-            return Err(Reason::EnhanceYourCalm.because("the headers are too long"));
+            return Err(Http2ErrorCode::EnhanceYourCalm.because("the headers are too long"));
         }
         head.block.extend_from_slice(frame.payload);
         if frame.has(END_HEADERS) {
@@ -330,9 +332,13 @@ impl Connection {
                 Some(stream) if are_trailers || !stream.is_receiving() => {
                     stream.receive(&[], 0, true)
                 }
-                Some(_) => Err(Reason::Protocol),
+                Some(_) => Err(Http2ErrorCode::Protocol),
                 None if are_trailers => Ok(()),
-                None => return Err(Reason::Protocol.because("a request reuses the id of a stream")),
+                None => {
+                    return Err(
+                        Http2ErrorCode::Protocol.because("a request reuses the id of a stream")
+                    );
+                }
             }
         };
         self.fields.clear();
@@ -342,13 +348,13 @@ impl Connection {
         Ok(())
     }
 
-    fn open(&mut self, id: u32, is_last: bool) -> Result<(), Reason> {
+    fn open(&mut self, id: u32, is_last: bool) -> Result<(), Http2ErrorCode> {
         if self.streams.len() >= self.streams_max || matches!(self.phase, Phase::Closing { .. }) {
-            return Err(Reason::RefusedStream);
+            return Err(Http2ErrorCode::RefusedStream);
         }
-        let head = Head::parse(&self.fields).ok_or(Reason::Protocol)?;
-        let (link, body) = Link::new(id, self.woken.clone());
-        let mut stream = Box::new(Stream::new(id, &head, link, (self.service)(&head, body)));
+        let head = RequestHead::parse(&self.fields).ok_or(Http2ErrorCode::Protocol)?;
+        let (link, body) = StreamLink::new(id, self.woken.clone());
+        let mut stream = Box::new(Http2Stream::new(id, &head, link, (self.service)(&head, body)));
         if is_last {
             stream.receive(&[], 0, true)?;
         }
@@ -358,11 +364,13 @@ impl Connection {
     }
 
     /// Drops a stream with its call. The client is sent `reason`; without one, it has reset the stream itself.
-    fn close(&mut self, id: u32, reason: Option<Reason>) {
+    fn close(&mut self, id: u32, reason: Option<Http2ErrorCode>) {
         let stream = self.streams.remove(&id);
         let is_receiving = stream.as_ref().is_some_and(|stream| stream.is_receiving());
         // After a complete reply, a reset only tells the client to stop sending (section 8.1).
-        if let Some(reason) = reason.filter(|reason| *reason != Reason::NoError || is_receiving) {
+        if let Some(reason) =
+            reason.filter(|reason| *reason != Http2ErrorCode::NoError || is_receiving)
+        {
             self.output.put_reset(id, reason);
         }
         self.window.release(stream.map_or(0, |stream| stream.held_bytes));
@@ -375,16 +383,18 @@ impl Connection {
     }
 
     /// Closes or queues a stream that was polled.
-    fn note(&mut self, id: u32, progress: Progress) {
+    fn note(&mut self, id: u32, progress: StreamProgress) {
         let queue = match progress {
-            Progress::Waits => return,
-            Progress::Done if self.streams.get_mut(&id).is_some_and(|it| it.discards_rest()) => {
+            StreamProgress::Waits => return,
+            StreamProgress::Done
+                if self.streams.get_mut(&id).is_some_and(|it| it.discards_rest()) =>
+            {
                 return;
             }
-            Progress::Done => return self.close(id, Some(Reason::NoError)),
-            Progress::Failed => return self.close(id, Some(Reason::Internal)),
-            Progress::HasMore => &mut self.has_more,
-            Progress::NeedsWindow => &mut self.needs_window,
+            StreamProgress::Done => return self.close(id, Some(Http2ErrorCode::NoError)),
+            StreamProgress::Failed => return self.close(id, Some(Http2ErrorCode::Internal)),
+            StreamProgress::HasMore => &mut self.has_more,
+            StreamProgress::NeedsWindow => &mut self.needs_window,
         };
         if let Some(stream) = self.streams.get_mut(&id) {
             stream.is_queued = true;

@@ -38,7 +38,7 @@ pub(super) const MAX_HEADER_LIST_SIZE: u16 = 6;
 
 /// Why a stream or a connection ends (section 7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reason {
+pub(super) enum Http2ErrorCode {
     NoError = 0,
     Protocol = 1,
     Internal = 2,
@@ -54,7 +54,7 @@ pub(super) enum Reason {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client broke HTTP/2: {what}")]
 pub(crate) struct Violation {
-    pub(super) reason: Reason,
+    pub(super) reason: Http2ErrorCode,
     pub(super) what: &'static str,
 }
 
@@ -67,7 +67,7 @@ pub(super) struct Frame<'a> {
     pub(super) payload: &'a [u8],
 }
 
-impl Reason {
+impl Http2ErrorCode {
     /// The violation that ends a connection for this reason.
     pub(super) fn because(self, what: &'static str) -> Violation {
         Violation { reason: self, what }
@@ -83,7 +83,7 @@ impl<'a> Frame<'a> {
         let [high, middle, low, kind, flags, stream @ ..] = *header;
         let length = u32::from_be_bytes([0, high, middle, low]) as usize;
         if length > PAYLOAD_BYTES_MAX {
-            return Err(Reason::FrameSize.because("a frame is longer than 16 KiB"));
+            return Err(Http2ErrorCode::FrameSize.because("a frame is longer than 16 KiB"));
         }
         let stream = u32::from_be_bytes(stream) & U31_MAX;
         Ok(rest.get(..length).map(|payload| Frame { kind, flags, stream, payload }))
@@ -100,12 +100,13 @@ impl<'a> Frame<'a> {
         let priority = if self.kind == HEADERS && self.has(HAS_PRIORITY) { 5 } else { 0 };
         let end = self.payload.len().saturating_sub(padding.into());
         let content = self.payload.get(usize::from(is_padded) + priority..end);
-        content.ok_or(Reason::Protocol.because("a frame is shorter than its padding"))
+        content.ok_or(Http2ErrorCode::Protocol.because("a frame is shorter than its padding"))
     }
 
     /// The payload of a type whose frames all have this length.
     pub(super) fn exactly<const N: usize>(&self) -> Result<[u8; N], Violation> {
-        let wrong = |_| Reason::FrameSize.because("a frame has the wrong length for its type");
+        let wrong =
+            |_| Http2ErrorCode::FrameSize.because("a frame has the wrong length for its type");
         self.payload.try_into().map_err(wrong)
     }
 }

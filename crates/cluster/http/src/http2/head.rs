@@ -9,7 +9,7 @@ const KEPT_BYTES_MAX: usize = 8 << 10;
 
 /// The fields of one block of headers.
 #[derive(Debug, Default)]
-pub(super) struct Fields {
+pub(super) struct HeaderFields {
     /// Their names and values, one after the other.
     pub(super) text: Vec<u8>,
     /// Where each field begins in the text, where its value begins, and where it ends.
@@ -19,8 +19,8 @@ pub(super) struct Fields {
 
 /// The head of a request that is well formed.
 #[derive(Debug)]
-pub struct Head<'a> {
-    fields: &'a Fields,
+pub struct RequestHead<'a> {
+    fields: &'a HeaderFields,
     pseudo_fields: usize,
     pub(super) method: &'a [u8],
     scheme: &'a [u8],
@@ -32,10 +32,10 @@ pub struct Head<'a> {
     pub(super) content_length: Option<u64>,
 }
 
-impl Fields {
+impl HeaderFields {
     pub(super) fn clear(&mut self) {
         if self.text.capacity() + size_of_val(self.bounds.as_slice()) > KEPT_BYTES_MAX {
-            *self = Fields::default();
+            *self = HeaderFields::default();
         }
         self.text.clear();
         self.bounds.clear();
@@ -67,9 +67,9 @@ impl Fields {
     }
 }
 
-impl<'a> Head<'a> {
+impl<'a> RequestHead<'a> {
     /// Returns `None` if the request is malformed.
-    pub(super) fn parse(fields: &'a Fields) -> Option<Self> {
+    pub(super) fn parse(fields: &'a HeaderFields) -> Option<Self> {
         if fields.is_malformed {
             return None;
         }
@@ -105,7 +105,7 @@ impl<'a> Head<'a> {
         }
         let target = str::from_utf8(target?).ok().filter(|target| !target.is_empty())?;
         let (method, scheme) = (method?, scheme?);
-        Some(Head {
+        Some(RequestHead {
             fields,
             pseudo_fields,
             method,
@@ -129,7 +129,7 @@ impl<'a> Head<'a> {
         self.fields.after(self.pseudo_fields)
     }
 
-    /// About how much memory the result of [`Head::to_parts`] takes, in bytes.
+    /// About how much memory the result of [`RequestHead::to_parts`] takes, in bytes.
     pub(crate) fn parts_bytes(&self) -> usize {
         const MAP_ENTRY_BYTES: usize = 128;
         self.fields.text.len() + self.fields.count() * MAP_ENTRY_BYTES

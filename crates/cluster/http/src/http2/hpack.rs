@@ -4,8 +4,8 @@
 
 use std::collections::VecDeque;
 
-use super::frame::{Reason, Violation};
-use super::head::{Fields, is_well_formed};
+use super::frame::{Http2ErrorCode, Violation};
+use super::head::{HeaderFields, is_well_formed};
 use super::huffman;
 
 /// The largest head of a request, in bytes, as in etcd.
@@ -111,14 +111,14 @@ struct Entry {
 #[derive(Debug)]
 pub struct ResponseDecoder {
     decoder: Decoder,
-    fields: Fields,
+    fields: HeaderFields,
 }
 
-/// Encodes the heads of one connection. It indexes only the [`Common`] fields, so its table never evicts one.
+/// Encodes the heads of one connection. It indexes only the [`CommonField`] fields, so its table never evicts one.
 #[derive(Debug)]
-pub(super) struct Encoder {
+pub(super) struct HpackEncoder {
     /// The newest entry is the last.
-    table: Vec<Common>,
+    table: Vec<CommonField>,
     table_bytes_max: usize,
     /// Whether the next head must tell the client that the table has shrunk.
     has_shrunk: bool,
@@ -126,7 +126,7 @@ pub(super) struct Encoder {
 
 /// The fields that each reply to a call has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Common {
+pub(super) enum CommonField {
     StatusOk,
     ContentTypeGrpc,
     GrpcStatusOk,
@@ -141,25 +141,25 @@ impl Decoder {
     pub(super) fn decode(
         &mut self,
         mut block: &[u8],
-        fields: &mut Fields,
+        fields: &mut HeaderFields,
     ) -> Result<(), Violation> {
         fields.clear();
         let mut indexed_bytes = 0;
         while !block.is_empty() {
             indexed_bytes += self
                 .decode_next(&mut block, fields)
-                .ok_or(Reason::Compression.because("the headers can't be decompressed"))?;
+                .ok_or(Http2ErrorCode::Compression.because("the headers can't be decompressed"))?;
             if indexed_bytes > INDEXED_BYTES_MAX
                 || fields.text.len() + fields.count() * FIELD_OVERHEAD_BYTES > HEAD_BYTES_MAX
             {
-                return Err(Reason::EnhanceYourCalm.because("the headers are too long"));
+                return Err(Http2ErrorCode::EnhanceYourCalm.because("the headers are too long"));
             }
         }
         Ok(())
     }
 
     /// Decodes one representation. Returns how many bytes came out of the tables, or `None` if the block is damaged.
-    fn decode_next(&mut self, block: &mut &[u8], fields: &mut Fields) -> Option<usize> {
+    fn decode_next(&mut self, block: &mut &[u8], fields: &mut HeaderFields) -> Option<usize> {
         let first = *block.first()?;
         let start = fields.text.len();
         if first & INDEXED != 0 {
@@ -216,7 +216,7 @@ impl Decoder {
 
 impl Default for ResponseDecoder {
     fn default() -> Self {
-        ResponseDecoder { decoder: Decoder::new(), fields: Fields::default() }
+        ResponseDecoder { decoder: Decoder::new(), fields: HeaderFields::default() }
     }
 }
 
@@ -228,12 +228,12 @@ impl ResponseDecoder {
     }
 }
 
-impl Encoder {
+impl HpackEncoder {
     /// A table of so many bytes holds all common fields.
     const TABLE_BYTES_NEEDED: usize = 128;
 
     pub(super) fn new() -> Self {
-        Encoder { table: Vec::new(), table_bytes_max: TABLE_BYTES_MAX, has_shrunk: false }
+        HpackEncoder { table: Vec::new(), table_bytes_max: TABLE_BYTES_MAX, has_shrunk: false }
     }
 
     /// Takes the client's limit for the table.
@@ -250,11 +250,11 @@ impl Encoder {
         }
     }
 
-    pub(super) fn put_common(&mut self, field: Common, block: &mut Vec<u8>) {
+    pub(super) fn put_common(&mut self, field: CommonField, block: &mut Vec<u8>) {
         let (name, value) = match field {
-            Common::StatusOk => return block.push(INDEXED | 8),
-            Common::ContentTypeGrpc => ("content-type", "application/grpc"),
-            Common::GrpcStatusOk => ("grpc-status", "0"),
+            CommonField::StatusOk => return block.push(INDEXED | 8),
+            CommonField::ContentTypeGrpc => ("content-type", "application/grpc"),
+            CommonField::GrpcStatusOk => ("grpc-status", "0"),
         };
         if self.table_bytes_max < Self::TABLE_BYTES_NEEDED {
             put_field(name, value.as_bytes(), block);

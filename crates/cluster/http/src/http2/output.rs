@@ -2,9 +2,9 @@
 
 use http::{HeaderMap, StatusCode};
 
-use super::frame::{self, HEADER_BYTES, PAYLOAD_BYTES_MAX, Reason};
+use super::frame::{self, HEADER_BYTES, Http2ErrorCode, PAYLOAD_BYTES_MAX};
 use super::head::is_of_http1;
-use super::hpack::{self, Common, Encoder};
+use super::hpack::{self, CommonField, HpackEncoder};
 
 /// Replies wait while so many bytes are unwritten.
 const FULL_BYTES: usize = 64 << 10;
@@ -15,9 +15,9 @@ const KEPT_BYTES_MAX: usize = 32 << 10;
 
 /// What a connection sends.
 #[derive(Debug)]
-pub(super) struct Output {
+pub(super) struct FrameOutput {
     bytes: Vec<u8>,
-    pub(super) encoder: Encoder,
+    pub(super) encoder: HpackEncoder,
     /// How many bytes of DATA the client takes on the whole connection.
     pub(super) window: i64,
     /// How many it takes on a new stream.
@@ -32,10 +32,15 @@ pub(super) struct ReceiveWindow {
     released: usize,
 }
 
-impl Output {
+impl FrameOutput {
     pub(super) fn new() -> Self {
         let window = frame::DEFAULT_WINDOW.into();
-        Output { bytes: Vec::new(), encoder: Encoder::new(), window, stream_window: window }
+        FrameOutput {
+            bytes: Vec::new(),
+            encoder: HpackEncoder::new(),
+            window,
+            stream_window: window,
+        }
     }
 
     pub(super) fn unwritten(&self) -> &[u8] {
@@ -67,11 +72,11 @@ impl Output {
         self.bytes.extend_from_slice(payload);
     }
 
-    pub(super) fn put_reset(&mut self, stream: u32, reason: Reason) {
+    pub(super) fn put_reset(&mut self, stream: u32, reason: Http2ErrorCode) {
         self.put(frame::RST_STREAM, 0, stream, &(reason as u32).to_be_bytes());
     }
 
-    pub(super) fn put_goaway(&mut self, last_stream: u32, reason: Reason, what: &str) {
+    pub(super) fn put_goaway(&mut self, last_stream: u32, reason: Http2ErrorCode, what: &str) {
         let (last_stream, reason) = (last_stream.to_be_bytes(), (reason as u32).to_be_bytes());
         self.put(frame::GOAWAY, 0, 0, &[&last_stream, &reason, what.as_bytes()].concat());
     }
@@ -79,15 +84,15 @@ impl Output {
     /// Puts the headers of a call that is answered.
     pub(super) fn put_call_head(&mut self, stream: u32, flags: u8) {
         self.put_block(stream, flags, |encoder, block| {
-            encoder.put_common(Common::StatusOk, block);
-            encoder.put_common(Common::ContentTypeGrpc, block);
+            encoder.put_common(CommonField::StatusOk, block);
+            encoder.put_common(CommonField::ContentTypeGrpc, block);
         });
     }
 
     /// Puts the trailers of a call that has succeeded.
     pub(super) fn put_call_success(&mut self, stream: u32) {
         self.put_block(stream, frame::END_STREAM, |encoder, block| {
-            encoder.put_common(Common::GrpcStatusOk, block);
+            encoder.put_common(CommonField::GrpcStatusOk, block);
         });
     }
 
@@ -114,7 +119,7 @@ impl Output {
         &mut self,
         stream: u32,
         flags: u8,
-        encode: impl FnOnce(&mut Encoder, &mut Vec<u8>),
+        encode: impl FnOnce(&mut HpackEncoder, &mut Vec<u8>),
     ) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; HEADER_BYTES]);
@@ -159,7 +164,7 @@ impl ReceiveWindow {
     }
 
     /// Tells the client of the released bytes, once they are more than it has left.
-    pub(super) fn update(&mut self, stream: u32, output: &mut Output) {
+    pub(super) fn update(&mut self, stream: u32, output: &mut FrameOutput) {
         if self.released > self.left {
             output.put(frame::WINDOW_UPDATE, 0, stream, &(self.released as u32).to_be_bytes());
             self.left += std::mem::take(&mut self.released);

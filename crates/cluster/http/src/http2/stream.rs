@@ -9,20 +9,20 @@ use bytes::{Buf, Bytes};
 use http::{Response, header};
 use hyper::body::Body;
 
-use super::body::Link;
-use super::frame::{self, END_STREAM, PAYLOAD_BYTES_MAX, Reason};
-use super::head::Head;
-use super::output::{Output, ReceiveWindow};
-use super::{Http2Reply, Replying};
+use super::body::StreamLink;
+use super::frame::{self, END_STREAM, Http2ErrorCode, PAYLOAD_BYTES_MAX};
+use super::head::RequestHead;
+use super::output::{FrameOutput, ReceiveWindow};
+use super::{Http2Reply, ResponseFuture};
 use crate::{ResponseBody, is_grpc};
 
 /// How many unread bytes a request may have.
 pub(super) const WINDOW_BYTES: u32 = 1 << 20;
 
 /// A stream that is not closed.
-pub(super) struct Stream {
+pub(super) struct Http2Stream {
     id: u32,
-    link: Arc<Link>,
+    link: Arc<StreamLink>,
     waker: Waker,
     /// None once the request has ended.
     receiving: Option<ReceiveWindow>,
@@ -30,7 +30,7 @@ pub(super) struct Stream {
     content_left: Option<u64>,
     /// The bytes of the request that still take a part of the windows.
     pub(super) held_bytes: usize,
-    /// What the client takes beyond [`Output::stream_window`], in bytes.
+    /// What the client takes beyond [`FrameOutput::stream_window`], in bytes.
     credit: i64,
     /// A reply to `HEAD` has no body.
     wants_body: bool,
@@ -44,7 +44,7 @@ pub(super) struct Stream {
 }
 
 enum State {
-    Replying(Replying),
+    Replying(ResponseFuture),
     /// The headers are not sent yet.
     Replied(Http2Reply),
     Sending(ResponseBody),
@@ -54,7 +54,7 @@ enum State {
 
 /// How far a stream has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(super) enum StreamProgress {
     /// It waits for its call, or for its own window, and is woken then.
     Waits,
     /// It has more to send, when it is its turn again and the output has room.
@@ -67,9 +67,14 @@ pub(super) enum Progress {
     Failed,
 }
 
-impl Stream {
-    pub(super) fn new(id: u32, head: &Head<'_>, link: Arc<Link>, replying: Replying) -> Self {
-        Stream {
+impl Http2Stream {
+    pub(super) fn new(
+        id: u32,
+        head: &RequestHead<'_>,
+        link: Arc<StreamLink>,
+        replying: ResponseFuture,
+    ) -> Self {
+        Http2Stream {
             id,
             waker: link.clone().into(),
             link,
@@ -109,14 +114,15 @@ impl Stream {
         data: &[u8],
         frame_bytes: usize,
         is_last: bool,
-    ) -> Result<(), Reason> {
+    ) -> Result<(), Http2ErrorCode> {
         self.held_bytes += frame_bytes;
-        if !self.receiving.as_mut().ok_or(Reason::StreamClosed)?.take(frame_bytes) {
-            return Err(Reason::FlowControl);
+        if !self.receiving.as_mut().ok_or(Http2ErrorCode::StreamClosed)?.take(frame_bytes) {
+            return Err(Http2ErrorCode::FlowControl);
         }
         if let Some(left) = &mut self.content_left {
             let after = left.checked_sub(data.len() as u64);
-            *left = after.filter(|after| !is_last || *after == 0).ok_or(Reason::Protocol)?;
+            *left =
+                after.filter(|after| !is_last || *after == 0).ok_or(Http2ErrorCode::Protocol)?;
         }
         if is_last {
             self.receiving = None;
@@ -133,13 +139,13 @@ impl Stream {
     }
 
     /// Lets the reply have so many more bytes.
-    pub(super) fn grant(&mut self, bytes: u32, output: &Output) -> Result<(), Reason> {
+    pub(super) fn grant(&mut self, bytes: u32, output: &FrameOutput) -> Result<(), Http2ErrorCode> {
         self.credit += i64::from(bytes);
         if bytes == 0 {
-            return Err(Reason::Protocol);
+            return Err(Http2ErrorCode::Protocol);
         }
         if self.credit + output.stream_window > frame::U31_MAX.into() {
-            return Err(Reason::FlowControl);
+            return Err(Http2ErrorCode::FlowControl);
         }
         self.resume();
         Ok(())
@@ -153,7 +159,11 @@ impl Stream {
     }
 
     /// Polls the call, releases what it has read of the request, and sends a part of the reply.
-    pub(super) fn poll(&mut self, output: &mut Output, connection: &mut ReceiveWindow) -> Progress {
+    pub(super) fn poll(
+        &mut self,
+        output: &mut FrameOutput,
+        connection: &mut ReceiveWindow,
+    ) -> StreamProgress {
         self.link.begin_poll();
         if let State::Replying(replying) = &mut self.state {
             let mut context = Context::from_waker(&self.waker);
@@ -161,7 +171,7 @@ impl Stream {
             match catch_unwind(AssertUnwindSafe(|| replying.as_mut().poll(&mut context))) {
                 Ok(Poll::Ready(reply)) => self.state = State::Replied(reply),
                 Ok(Poll::Pending) => {}
-                Err(_) => return Progress::Failed,
+                Err(_) => return StreamProgress::Failed,
             }
         }
         if self.held_bytes > 0 {
@@ -173,39 +183,39 @@ impl Stream {
                 window.update(self.id, output);
             }
         }
-        if self.is_queued { Progress::Waits } else { self.send(output) }
+        if self.is_queued { StreamProgress::Waits } else { self.send(output) }
     }
 
     /// Sends about as much of the reply as one frame holds, so that a long reply does not hold up the others.
-    pub(super) fn send(&mut self, output: &mut Output) -> Progress {
+    pub(super) fn send(&mut self, output: &mut FrameOutput) -> StreamProgress {
         match self.state {
-            State::Discarding if !self.is_receiving() => return Progress::Done,
-            State::Replying(_) | State::Discarding => return Progress::Waits,
+            State::Discarding if !self.is_receiving() => return StreamProgress::Done,
+            State::Replying(_) | State::Discarding => return StreamProgress::Waits,
             State::Replied(_) | State::Sending(_) => {}
         }
         if output.is_full() {
-            return Progress::HasMore;
+            return StreamProgress::HasMore;
         }
         if self.send_head(output) == END_STREAM {
-            return Progress::Done;
+            return StreamProgress::Done;
         }
-        let State::Sending(payload) = &mut self.state else { return Progress::Waits };
+        let State::Sending(payload) = &mut self.state else { return StreamProgress::Waits };
         let until = output.unwritten().len() + PAYLOAD_BYTES_MAX;
         loop {
             while self.piece.is_empty() {
                 match next_piece(self.id, payload, &self.waker, output) {
                     Poll::Ready(Some(piece)) => self.piece = piece,
-                    Poll::Ready(None) => return Progress::Done,
-                    Poll::Pending => return Progress::Waits,
+                    Poll::Ready(None) => return StreamProgress::Done,
+                    Poll::Pending => return StreamProgress::Waits,
                 }
             }
             let own_window = self.credit + output.stream_window;
             if own_window <= 0 {
-                return Progress::Waits;
+                return StreamProgress::Waits;
             } else if output.window <= 0 {
-                return Progress::NeedsWindow;
+                return StreamProgress::NeedsWindow;
             } else if output.unwritten().len() >= until {
-                return Progress::HasMore;
+                return StreamProgress::HasMore;
             }
             let window = own_window.min(output.window) as usize;
             let bytes = self.piece.len().min(PAYLOAD_BYTES_MAX).min(window);
@@ -220,13 +230,13 @@ impl Stream {
             self.credit -= bytes as i64;
             output.window -= bytes as i64;
             if is_last {
-                return Progress::Done;
+                return StreamProgress::Done;
             }
         }
     }
 
     /// Sends the headers, unless that is done. Returns their flags.
-    fn send_head(&mut self, output: &mut Output) -> u8 {
+    fn send_head(&mut self, output: &mut FrameOutput) -> u8 {
         let State::Replied(reply) = &mut self.state else { return 0 };
         let flags_for = |payload: &ResponseBody| match self.wants_body && !payload.is_end_stream() {
             true => 0,
@@ -252,7 +262,7 @@ impl Stream {
     }
 }
 
-impl Drop for Stream {
+impl Drop for Http2Stream {
     fn drop(&mut self) {
         if self.is_receiving() || self.held_bytes > 0 {
             self.link.close();
@@ -265,7 +275,7 @@ fn next_piece(
     stream: u32,
     payload: &mut ResponseBody,
     waker: &Waker,
-    output: &mut Output,
+    output: &mut FrameOutput,
 ) -> Poll<Option<Bytes>> {
     if let ResponseBody::Whole { data, has_status: true } = payload
         && data.is_empty()

@@ -8,7 +8,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::task::JoinSet;
 
 use super::frame::*;
-use super::head::Fields;
+use super::head::HeaderFields;
 use super::hpack::{Decoder, put_field};
 use super::stream::WINDOW_BYTES;
 use super::*;
@@ -22,7 +22,7 @@ type Sent = (u8, u8, u32, Vec<u8>);
 
 /// A client that speaks in frames.
 struct Client {
-    connection: Connection,
+    connection: Http2Connection,
     /// Each call in flight holds a clone.
     calls: Arc<()>,
 }
@@ -30,7 +30,7 @@ struct Client {
 impl Client {
     fn new() -> Self {
         let calls = Arc::new(());
-        let connection = Connection::new(STREAMS_MAX, service(calls.clone()));
+        let connection = Http2Connection::new(STREAMS_MAX, service(calls.clone()));
         let mut client = Client { connection, calls };
         client.say(&[frame(SETTINGS, 0, 0, &[])]);
         client
@@ -64,7 +64,7 @@ impl Client {
 }
 
 /// `/echo` returns the request, `/N` returns so many bytes, `/wait` does nothing, and `/panic` panics.
-fn service(calls: Arc<()>) -> Service {
+fn service(calls: Arc<()>) -> Http2Service {
     Box::new(move |head, body| {
         let (path, head, call) = (head.path().to_owned(), head.to_parts(), calls.clone());
         Box::pin(async move {
@@ -117,7 +117,7 @@ fn grant(stream: u32, bytes: u32) -> Vec<u8> {
     frame(WINDOW_UPDATE, 0, stream, &bytes.to_be_bytes())
 }
 
-fn reset(stream: u32, reason: Reason) -> Sent {
+fn reset(stream: u32, reason: Http2ErrorCode) -> Sent {
     (RST_STREAM, 0, stream, (reason as u32).to_be_bytes().to_vec())
 }
 
@@ -132,8 +132,8 @@ fn ended(sent: &[Sent]) -> Vec<u32> {
         .collect()
 }
 
-fn decoded(decoder: &mut Decoder, block: &[u8]) -> Result<String, Reason> {
-    let mut fields = Fields::default();
+fn decoded(decoder: &mut Decoder, block: &[u8]) -> Result<String, Http2ErrorCode> {
+    let mut fields = HeaderFields::default();
     decoder.decode(block, &mut fields).map_err(|violation| violation.reason)?;
     let line = |(name, value): (&[u8], &[u8])| {
         format!("{} {};", name.escape_ascii(), value.escape_ascii())
@@ -176,16 +176,20 @@ fn damaged_blocks_and_blocks_that_expand_without_bound_are_refused() {
         b"\x82\x20",
     ];
     for block in damaged {
-        assert_eq!(decoded(&mut Decoder::new(), block), Err(Reason::Compression), "{block:?}");
+        assert_eq!(
+            decoded(&mut Decoder::new(), block),
+            Err(Http2ErrorCode::Compression),
+            "{block:?}"
+        );
     }
     let mut decoder = Decoder::new();
     let long = [b"\x40\x01a\x7f\x81\x1e".as_slice(), &[b'v'; 3968]].concat();
     decoded(&mut decoder, &long).unwrap();
     decoded(&mut decoder, &[0xbe; 4]).unwrap();
-    assert_eq!(decoded(&mut decoder, &[0xbe; 5]), Err(Reason::EnhanceYourCalm));
+    assert_eq!(decoded(&mut decoder, &[0xbe; 5]), Err(Http2ErrorCode::EnhanceYourCalm));
     // A second long field evicts the first.
     decoded(&mut decoder, &long).unwrap();
-    assert_eq!(decoded(&mut decoder, &[0xbf]), Err(Reason::Compression));
+    assert_eq!(decoded(&mut decoder, &[0xbf]), Err(Http2ErrorCode::Compression));
 }
 
 #[test]
@@ -210,24 +214,24 @@ fn replies_follow_the_size_of_the_clients_table() {
 #[test]
 fn violations_end_the_connection() {
     for (said, reason) in [
-        (header(DATA, 0, 1, PAYLOAD_BYTES_MAX + 1).to_vec(), Reason::FrameSize),
-        (frame(PING, 0, 0, &[0; 7]), Reason::FrameSize),
-        (frame(SETTINGS, 0, 0, &[0; 7]), Reason::FrameSize),
-        (frame(PING, 0, 3, &[0; 8]), Reason::Protocol),
-        (frame(DATA, 0, 5, b"of an idle stream"), Reason::Protocol),
-        (frame(DATA, 0x08, 3, &[1]), Reason::Protocol),
-        (frame(CONTINUATION, 0, 3, &[]), Reason::Protocol),
-        ([request(5, 0, "/1"), grant(0, 1)].concat(), Reason::Protocol),
-        (request(1, WHOLE, "/1"), Reason::Protocol),
-        (request(4, WHOLE, "/1"), Reason::Protocol),
-        (setting(MAX_FRAME_SIZE, 100), Reason::Protocol),
-        (setting(INITIAL_WINDOW_SIZE, u32::MAX), Reason::FlowControl),
-        (grant(0, U31_MAX), Reason::FlowControl),
-        (frame(DATA, 0, 3, &[0; PAYLOAD_BYTES_MAX]).repeat(65), Reason::FlowControl),
+        (header(DATA, 0, 1, PAYLOAD_BYTES_MAX + 1).to_vec(), Http2ErrorCode::FrameSize),
+        (frame(PING, 0, 0, &[0; 7]), Http2ErrorCode::FrameSize),
+        (frame(SETTINGS, 0, 0, &[0; 7]), Http2ErrorCode::FrameSize),
+        (frame(PING, 0, 3, &[0; 8]), Http2ErrorCode::Protocol),
+        (frame(DATA, 0, 5, b"of an idle stream"), Http2ErrorCode::Protocol),
+        (frame(DATA, 0x08, 3, &[1]), Http2ErrorCode::Protocol),
+        (frame(CONTINUATION, 0, 3, &[]), Http2ErrorCode::Protocol),
+        ([request(5, 0, "/1"), grant(0, 1)].concat(), Http2ErrorCode::Protocol),
+        (request(1, WHOLE, "/1"), Http2ErrorCode::Protocol),
+        (request(4, WHOLE, "/1"), Http2ErrorCode::Protocol),
+        (setting(MAX_FRAME_SIZE, 100), Http2ErrorCode::Protocol),
+        (setting(INITIAL_WINDOW_SIZE, u32::MAX), Http2ErrorCode::FlowControl),
+        (grant(0, U31_MAX), Http2ErrorCode::FlowControl),
+        (frame(DATA, 0, 3, &[0; PAYLOAD_BYTES_MAX]).repeat(65), Http2ErrorCode::FlowControl),
         (
             [request(5, 0, "/1"), frame(CONTINUATION, 0, 5, &[0; PAYLOAD_BYTES_MAX]).repeat(1024)]
                 .concat(),
-            Reason::EnhanceYourCalm,
+            Http2ErrorCode::EnhanceYourCalm,
         ),
     ] {
         let mut client = Client::new();
@@ -251,17 +255,17 @@ fn a_malformed_request_or_a_panic_ends_only_its_stream() {
     ];
     for (stream, field) in (1..).step_by(2).zip(malformed) {
         let sent = client.say(&[frame(HEADERS, WHOLE, stream, &block("/1", &[field]))]);
-        assert_eq!(sent, [reset(stream, Reason::Protocol)], "{field:?}");
+        assert_eq!(sent, [reset(stream, Http2ErrorCode::Protocol)], "{field:?}");
     }
     let sent = client.say(&[request(101, WHOLE, "/panic"), request(103, WHOLE, "/1")]);
-    assert_eq!((&sent[0], ended(&sent)), (&reset(101, Reason::Internal), vec![103]));
+    assert_eq!((&sent[0], ended(&sent)), (&reset(101, Http2ErrorCode::Internal), vec![103]));
 }
 
 #[test]
 fn streams_beyond_the_limit_are_refused_and_a_reset_drops_the_call() {
     let mut client = Client::new();
     let requests: Vec<_> = (0..=STREAMS_MAX).map(|n| request(2 * n + 1, WHOLE, "/wait")).collect();
-    assert_eq!(client.say(&requests), [reset(2 * STREAMS_MAX + 1, Reason::RefusedStream)]);
+    assert_eq!(client.say(&requests), [reset(2 * STREAMS_MAX + 1, Http2ErrorCode::RefusedStream)]);
     assert_eq!(client.calls(), STREAMS_MAX as usize);
     assert_eq!(client.say(&[frame(RST_STREAM, 0, 1, &[0, 0, 0, 8])]), []);
     assert_eq!(client.calls(), STREAMS_MAX as usize - 1);
@@ -321,7 +325,7 @@ fn a_reply_before_the_end_of_its_request_resets_only_a_grpc_stream() {
     let length = (3 * WINDOW_BYTES).to_string();
     let mut client = Client::new();
     let sent = client.say(&[frame(HEADERS, END_HEADERS, 1, &block("/1", &[grpc]))]);
-    assert_eq!(sent.last(), Some(&reset(1, Reason::NoError)), "the rest is not needed");
+    assert_eq!(sent.last(), Some(&reset(1, Http2ErrorCode::NoError)), "the rest is not needed");
     // More of them than may be open, so each must have been closed.
     let streams = (3..).step_by(2).take(STREAMS_MAX as usize + 1);
     for (stream, fields) in streams.zip(
@@ -356,7 +360,7 @@ fn a_closing_connection_serves_the_requests_that_crossed_its_goaway() {
     let sent = client.say(&[frame(PING, ACK, 0, &sent[1].3), request(3, WHOLE, "/1")]);
     assert_eq!(
         sent,
-        [(GOAWAY, 0, 0, vec![0, 0, 0, 1, 0, 0, 0, 0]), reset(3, Reason::RefusedStream)]
+        [(GOAWAY, 0, 0, vec![0, 0, 0, 1, 0, 0, 0, 0]), reset(3, Http2ErrorCode::RefusedStream)]
     );
     assert!(!client.connection.is_over());
     assert_eq!(ended(&client.say(&[frame(DATA, END_STREAM, 1, b"last")])), [1]);
@@ -397,7 +401,7 @@ async fn another_implementation_gets_its_headers_and_bodies_back() {
     let (near, mut far) = tokio::io::duplex(5000);
     let served = tokio::spawn(async move {
         far.read_exact(&mut [0; 24]).await.unwrap();
-        let limits = Limits { streams_max: STREAMS_MAX, keep_alive: None };
+        let limits = Http2Limits { streams_max: STREAMS_MAX, keep_alive: None };
         serve(far, limits, service(Arc::default()), std::future::pending()).await
     });
     let mut builder = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
@@ -432,7 +436,7 @@ async fn a_client_may_still_send_while_it_reads_the_last_reply() {
     let (mut near, far) = tokio::io::duplex(5000);
     let said = [frame(SETTINGS, 0, 0, &[]), request(1, WHOLE, "/1"), frame(GOAWAY, 0, 0, &[0; 8])];
     near.write_all(&said.concat()).await.unwrap();
-    let limits = Limits { streams_max: 1, keep_alive: None };
+    let limits = Http2Limits { streams_max: 1, keep_alive: None };
     let mut served = Box::pin(serve(far, limits, service(Arc::default()), std::future::pending()));
     let mut heard = Vec::new();
     tokio::select! {
@@ -451,7 +455,7 @@ async fn a_silent_client_is_pinged_and_given_up_only_if_it_stays_silent() {
     for timeout in [soon, Duration::from_secs(3600)] {
         let (mut near, far) = tokio::io::duplex(5000);
         let limits =
-            Limits { streams_max: 1, keep_alive: Some(KeepAlive { interval: soon, timeout }) };
+            Http2Limits { streams_max: 1, keep_alive: Some(KeepAlive { interval: soon, timeout }) };
         let served =
             tokio::spawn(serve(far, limits, service(Arc::default()), std::future::pending()));
         near.write_all(&frame(SETTINGS, 0, 0, &[])).await.unwrap();

@@ -128,7 +128,7 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use prost::Message as _;
-    use quorate_catalog::feeds::Feed;
+    use quorate_catalog::feeds::FeedEntry;
 
     use super::*;
 
@@ -148,7 +148,8 @@ mod tests {
         for (place, name) in ["of slots", "of ranges"].into_iter().enumerate() {
             directory = directory.create_keyspace((name, Kind(1)), 2, 3, &root).unwrap();
             let id = directory.catalog_mut().raise_feeds_version();
-            let feed = Feed { id, is_redis: place == 0, partitions: 1, ..Feed::default() };
+            let feed =
+                FeedEntry { id, is_redis: place == 0, partitions: 1, ..FeedEntry::default() };
             directory.keyspaces[place].record_mut().feed = Some(Box::new(feed));
         }
         for (group, live) in [(1024, [false, true]), (1027, [true, false]), (1028, [true, true])] {

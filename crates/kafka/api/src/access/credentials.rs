@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_access::scram::{Keys, Mechanism};
-use quorate_access::users::Login;
+use quorate_access::scram::{Mechanism, ScramKeys};
+use quorate_access::users::VerifiedLogin;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
@@ -120,13 +120,13 @@ async fn alter_one(cx: &Context, change: VerifierChange, deadline: Instant) -> R
     let own = cx.session.admission.login().clone().filter(|login| login.user == change.user);
     // The change ends its user's logins. This connection keeps its own, or it would get no reply. Root checks the old login.
     if let Some(own) = &own {
-        cx.session.set_login(Login { revision: u64::MAX, ..own.clone() });
+        cx.session.set_login(VerifiedLogin { revision: u64::MAX, ..own.clone() });
     }
     let change = cx.change_users(&node, AccessChange::Verifiers(change));
     let outcome = attempt(cx, None, deadline, change).await;
     if let Some(own) = own {
         let revision = outcome.as_ref().map_or(own.revision, |revision| *revision);
-        cx.session.set_login(Login { revision, ..own });
+        cx.session.set_login(VerifiedLogin { revision, ..own });
     }
     outcome.map(|_| ())
 }
@@ -146,7 +146,7 @@ impl Wanted<'_> {
         }
         for given in &self.set {
             let mechanism = mechanism(given.mechanism)?;
-            let keys = Keys::of_salted_password(mechanism, &given.salted_password);
+            let keys = ScramKeys::of_salted_password(mechanism, &given.salted_password);
             let verifier = keys.verifier(&given.salt, given.iterations.max(0) as u32);
             if !verifier.is_valid() || given.salted_password.len() != mechanism.key_bytes() {
                 return unacceptable(

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use quorate_access::users::Login;
+use quorate_access::users::VerifiedLogin;
 use quorate_duties::LocalNode;
 use quorate_kafka_keyspace::TopicError;
 use quorate_kafka_keyspace::acl::{ClientAcls, Operations};
@@ -36,7 +36,7 @@ const TIMEOUT_MS: i32 = 30_000;
 /// A wait for copies of the users. It fails if root does not answer, or the node stops.
 pub type Syncing<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
 
-/// The copy of the users that [`Users`](quorate_access::users::Users) answers from, with its verifiers and ACLs.
+/// The copy of the users that [`UserSource`](quorate_access::users::UserSource) answers from, with its verifiers and ACLs.
 pub trait UserTable: Send + Sync + 'static {
     /// The copy as it is now.
     fn current(&self) -> Arc<AuthTable>;
@@ -67,7 +67,7 @@ pub(crate) enum Rights {
 }
 
 impl Rights {
-    pub(crate) fn of(table: &AuthTable, login: Option<&Login>, address: IpAddr) -> Self {
+    pub(crate) fn of(table: &AuthTable, login: Option<&VerifiedLogin>, address: IpAddr) -> Self {
         match login.map(principal).filter(|it| table.is_valid(it)) {
             _ if !table.is_enabled() => Rights::All,
             Some(it) if table.has_role(&it, ROOT) => Rights::All,
@@ -194,7 +194,7 @@ impl Resource<'_> {
     }
 }
 
-fn principal(login: &Login) -> Principal {
+fn principal(login: &VerifiedLogin) -> Principal {
     Principal { user: login.user.clone(), checked_at: Some(login.revision) }
 }
 

@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use quorate_access::scram::{Mechanism, decoy, random};
-use quorate_access::users::{Credential, Login};
+use quorate_access::users::{Credential, VerifiedLogin};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -48,7 +48,7 @@ enum Expected {
     Password,
     ScramName(Mechanism),
     /// With the login that the proof would give.
-    ScramProof(Box<Challenge>, Login),
+    ScramProof(Box<Challenge>, VerifiedLogin),
 }
 
 pub(crate) async fn handshake(
@@ -151,8 +151,11 @@ async fn challenge(
     let verifiers = table.verifiers(&first.user).unwrap_or_default();
     let verifier = verifiers.iter().find(|it| it.mechanism() == mechanism).cloned();
     let (answer, challenge) = first.challenge(verifier.unwrap_or(decoy), &BASE64.encode(nonce));
-    let login =
-        Login { user: first.user, revision: table.revision(), credential: Credential::Cluster };
+    let login = VerifiedLogin {
+        user: first.user,
+        revision: table.revision(),
+        credential: Credential::Cluster,
+    };
     session.login_state().step = Step::Token(Expected::ScramProof(Box::new(challenge), login));
     Ok(Some(answer))
 }
@@ -160,7 +163,7 @@ async fn challenge(
 async fn check_proof(
     session: &Session,
     challenge: &Challenge,
-    login: Login,
+    login: VerifiedLogin,
     token: &[u8],
 ) -> Result<Option<String>, Close> {
     let (service, entry) = (&session.service, session.audit("SaslAuthenticate", &[&login.user]));
@@ -181,7 +184,7 @@ async fn check_proof(
 async fn conclude(
     session: &Session,
     entry: Entry,
-    success: Option<(Login, String)>,
+    success: Option<(VerifiedLogin, String)>,
 ) -> Result<Option<String>, Close> {
     let Some((login, answer)) = success else {
         entry.finish(ErrorCode::SASL_AUTHENTICATION_FAILED);

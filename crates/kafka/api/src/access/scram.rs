@@ -65,7 +65,7 @@ impl Challenge {
 
 #[cfg(test)]
 mod tests {
-    use quorate_access::scram::{Keys, Mechanism};
+    use quorate_access::scram::{Mechanism, ScramKeys};
 
     use super::*;
 
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_proof_counts_only_with_the_password_and_for_its_own_exchange() {
-        let keys = |password| Keys::of_password(Mechanism::Sha256, password, b"salt", 2);
+        let keys = |password| ScramKeys::of_password(Mechanism::Sha256, password, b"salt", 2);
         let first = ClientFirst::parse(b"n,,n=ada,r=one").unwrap();
         let (_, challenge) = first.challenge(keys("right").verifier(b"salt", 2), "two");
         let is_accepted = |password, signed: &str, more: &[u8]| {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_access::users::{Credential, Login};
+use quorate_access::users::{Credential, VerifiedLogin};
 use quorate_admin::console::{self, Answering, DataView, PAGE_ITEMS, Refusal, ViewRequest};
 use quorate_core::NodeId;
 use serde::Deserialize;
@@ -42,7 +42,7 @@ impl DataView for KafkaView {
             let ListCall { from, topics } = console::parse(&request.body)?;
             // A certificate logs no Kafka client in.
             let login = request.user.and_then(|it| {
-                Some(Login {
+                Some(VerifiedLogin {
                     revision: it.checked_at?,
                     user: it.user,
                     credential: Credential::Cluster,

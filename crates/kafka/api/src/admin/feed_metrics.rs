@@ -5,12 +5,12 @@ use std::fmt;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
-use quorate_feed::{Lag, Status};
+use quorate_feed::{FeedSnapshot, Lag};
 
 use super::feeds::keyspace_of;
 
 /// A family's name, its help, and its value for a feed.
-type Family = (&'static str, &'static str, fn(&Status) -> Option<f64>);
+type Family = (&'static str, &'static str, fn(&FeedSnapshot) -> Option<f64>);
 
 const FAMILIES: [Family; 3] = [
     (
@@ -27,7 +27,7 @@ const FAMILIES: [Family; 3] = [
     }),
 ];
 
-pub(super) fn encode(feeds: &[Status], encoder: &mut DescriptorEncoder) -> fmt::Result {
+pub(super) fn encode(feeds: &[FeedSnapshot], encoder: &mut DescriptorEncoder) -> fmt::Result {
     for (name, help, value) in FAMILIES.into_iter().filter(|_| !feeds.is_empty()) {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (status, value) in feeds.iter().filter_map(|it| Some((it, value(it)?))) {
@@ -39,6 +39,6 @@ pub(super) fn encode(feeds: &[Status], encoder: &mut DescriptorEncoder) -> fmt::
     Ok(())
 }
 
-fn lag(status: &Status) -> Option<&Lag> {
+fn lag(status: &FeedSnapshot) -> Option<&Lag> {
     status.lag.as_ref()?.as_ref().ok()
 }

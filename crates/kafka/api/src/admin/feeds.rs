@@ -2,7 +2,7 @@
 
 use quorate_admin::command::CommandError;
 use quorate_admin::wire;
-use quorate_feed::{FeedError, NewFeed, Status};
+use quorate_feed::{FeedError, FeedSnapshot, NewFeed};
 use quorate_frontend::node_client::NodeClient;
 use quorate_multiraft::directory::{RANGE_KEYSPACE, SLOT_KEYSPACE};
 
@@ -46,14 +46,14 @@ pub(super) async fn list(
 }
 
 /// The name of a feed's keyspace.
-pub(super) fn keyspace_of(status: &Status) -> &'static str {
+pub(super) fn keyspace_of(status: &FeedSnapshot) -> &'static str {
     if status.feed.is_redis { SLOT_KEYSPACE } else { RANGE_KEYSPACE }
 }
 
-fn feed(status: Status) -> wire::Feed {
+fn feed(status: FeedSnapshot) -> wire::Feed {
     let (state, keyspace) = (status.state().into(), keyspace_of(&status).into());
     let error = status.error().unwrap_or_default();
-    let Status { topic, feed, lag } = status;
+    let FeedSnapshot { topic, feed, lag } = status;
     let known = lag.and_then(Result::ok).unwrap_or_default();
     wire::Feed {
         id: feed.id,

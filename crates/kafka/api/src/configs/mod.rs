@@ -5,7 +5,7 @@ pub(crate) mod table;
 use std::sync::Arc;
 
 use quorate_kafka_catalog::{TOPIC_REPLICAS, is_topic_name};
-use quorate_kafka_keyspace::{Catalog, Topic};
+use quorate_kafka_keyspace::{CatalogTopic, TopicCatalog};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, CreatableTopicConfigs,
@@ -167,7 +167,7 @@ pub(crate) async fn replace(cx: &Context, request: AlterConfigsRequest) -> Alter
         let resource = (wanted.resource_type, &wanted.resource_name);
         let (is_repeated, validate_only) = (repeated.contains(&resource), *validate_only);
         let target = Target { method: "AlterConfigs", resource, is_repeated, validate_only };
-        let replace = |topic: &Topic, settings: &mut Settings| {
+        let replace = |topic: &CatalogTopic, settings: &mut Settings| {
             let given = wanted.configs.iter().filter(|config| config.value.is_some());
             let given = given.map(|config| (&*config.name, config.value.as_deref()));
             // Tools send back the configs that they were shown.
@@ -199,7 +199,7 @@ pub(crate) async fn change(
         let is_repeated = repeated_resources.contains(&resource)
             || !repeated(wanted.configs.iter().map(|config| &config.name)).is_empty();
         let (method, validate_only) = ("IncrementalAlterConfigs", *validate_only);
-        let change = |topic: &Topic, settings: &mut Settings| {
+        let change = |topic: &CatalogTopic, settings: &mut Settings| {
             wanted.configs.iter().try_for_each(|it| apply(it, settings, replicas(topic)))?;
             table::check_together(settings)
         };
@@ -211,9 +211,9 @@ pub(crate) async fn change(
 
 async fn alter(
     cx: &Context,
-    catalog: &Result<Arc<Catalog>, Refused>,
+    catalog: &Result<Arc<TopicCatalog>, Refused>,
     Target { method, resource: (resource_type, name), is_repeated, validate_only }: Target<'_>,
-    change: impl Fn(&Topic, &mut Settings) -> Result<(), Refused>,
+    change: impl Fn(&CatalogTopic, &mut Settings) -> Result<(), Refused>,
 ) -> AlterConfigsResourceResponse {
     let audit = (!validate_only).then_some((method, name.as_str()));
     let outcome = attempt(cx, audit, deadline(TIMEOUT_MS), async {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quorate_kafka_groups::{Command, Description, Reply, Request, Summary};
-use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
@@ -124,7 +124,7 @@ async fn list(cx: &Context, request: &ListGroupsRequest) -> Result<Vec<ListedGro
 }
 
 /// Whether this broker gives whole lists. It fails while a client may have asked the former one.
-pub(crate) fn is_lister(cx: &Context, catalog: &Catalog) -> Result<bool, ErrorCode> {
+pub(crate) fn is_lister(cx: &Context, catalog: &TopicCatalog) -> Result<bool, ErrorCode> {
     match catalog.has_new_lister(cx.node().uptime(), LISTING_WITHIN) {
         true => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
         false => Ok(catalog.lister == Some(cx.config().me)),

@@ -9,7 +9,7 @@ mod offsets;
 pub(crate) mod unsupported;
 
 use quorate_kafka_groups::{Command, Refusal, Reply, Request, shard_of};
-use quorate_kafka_keyspace::{Broker, Catalog};
+use quorate_kafka_keyspace::{CatalogBroker, TopicCatalog};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
 use quorate_root::error::Certainty;
@@ -57,7 +57,7 @@ pub(crate) async fn find_coordinator(
         broker.ok_or((ErrorCode::COORDINATOR_NOT_AVAILABLE, None))
     };
     let find = |key: String| match broker_of(&key) {
-        Ok(Broker { id, host, port, .. }) => Coordinator {
+        Ok(CatalogBroker { id, host, port, .. }) => Coordinator {
             key,
             node_id: *id,
             host: host.clone(),
@@ -86,7 +86,7 @@ pub(crate) async fn find_coordinator(
 }
 
 /// The broker that answers for a shard whose leader is none. All brokers with the same catalog agree on it.
-fn stand_in(catalog: &Catalog, shard: u32) -> Option<&Broker> {
+fn stand_in(catalog: &TopicCatalog, shard: u32) -> Option<&CatalogBroker> {
     let available: Vec<_> = catalog.brokers.iter().filter(|it| it.is_available).collect();
     let place = |count: usize| shard as usize % count.max(1);
     available

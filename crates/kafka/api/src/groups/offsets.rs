@@ -16,7 +16,7 @@ use quorate_kafka_groups::transactions::Stage;
 use quorate_kafka_groups::{
     Command, Commit, DeleteOffsets, Fetch, Identity, Membership, Offset, Partition, Reply,
 };
-use quorate_kafka_keyspace::{Catalog, Topic};
+use quorate_kafka_keyspace::{CatalogTopic, TopicCatalog};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -113,7 +113,7 @@ async fn commit(
                         false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                     }
                 }
-                Ok(&Topic { id, serial, .. }) => {
+                Ok(&CatalogTopic { id, serial, .. }) => {
                     newest_topic = serial.max(newest_topic);
                     let offset = Offset {
                         partition: Partition { topic: topic.name.clone(), index },
@@ -360,17 +360,21 @@ async fn delete(
     Ok(topics)
 }
 
-async fn newest_catalog(cx: &Context) -> Result<Arc<Catalog>, ErrorCode> {
+async fn newest_catalog(cx: &Context) -> Result<Arc<TopicCatalog>, ErrorCode> {
     cx.node().catalog(true).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)
 }
 
 /// A topic that has a partition.
-fn find<'a>(catalog: &'a Catalog, topic: &str, partition: i32) -> Result<&'a Topic, ErrorCode> {
+fn find<'a>(
+    catalog: &'a TopicCatalog,
+    topic: &str,
+    partition: i32,
+) -> Result<&'a CatalogTopic, ErrorCode> {
     let topic = catalog.topic(topic).filter(|it| it.partition(partition).is_some());
     topic.map(Arc::as_ref).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
 /// Whether an offset would skip records, and has a leader epoch from before its topic. Some clients send 0 for no epoch.
-fn is_of_deleted_topic(topic: &Topic, offset: i64, leader_epoch: i32) -> bool {
+fn is_of_deleted_topic(topic: &CatalogTopic, offset: i64, leader_epoch: i32) -> bool {
     offset > 0 && u64::try_from(leader_epoch).is_ok_and(|it| (1..=topic.epoch_floor).contains(&it))
 }

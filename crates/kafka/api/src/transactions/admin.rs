@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_frontend::clock;
 use quorate_kafka_groups::transactions::{Participant, State, Transaction};
 use quorate_kafka_groups::{Command, Reply, Request};
-use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_log::{self as log, KnownProducer};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
@@ -27,7 +27,7 @@ pub(crate) async fn describe_producers(
     cx: &Context,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
-    let is_known = |catalog: &Catalog| {
+    let is_known = |catalog: &TopicCatalog| {
         request
             .topics
             .iter()

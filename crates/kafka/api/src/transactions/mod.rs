@@ -12,7 +12,7 @@ use quorate_kafka_groups::transactions::{
     EPOCH_MAX, End, Ending, Enlist, Init, Participant, Producer, Ticket,
 };
 use quorate_kafka_groups::{Command, Reply, Request};
-use quorate_kafka_keyspace::{Catalog, Topic};
+use quorate_kafka_keyspace::{CatalogTopic, TopicCatalog};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnPartitionResult,
@@ -64,7 +64,7 @@ pub(crate) async fn add_partitions(
 ) -> AddPartitionsToTxnResponse {
     let AddPartitionsToTxnRequest { transactional_id: id, producer_id, producer_epoch, topics } =
         request;
-    let is_known = |it: &Catalog| {
+    let is_known = |it: &TopicCatalog| {
         topics.iter().all(|topic| has_all(it, &topic.name, topic.partitions.iter().copied()))
             && !topics.iter().any(|topic| closed::is_closed(it, &topic.name))
     };
@@ -200,17 +200,17 @@ pub(crate) async fn spare_id(cx: &Context) -> Result<i64, ErrorCode> {
 /// The topic, if the connection may write to this partition of it.
 fn writable<'a>(
     cx: &Context,
-    catalog: &'a Catalog,
+    catalog: &'a TopicCatalog,
     name: &str,
     index: i32,
-) -> Result<&'a Topic, ErrorCode> {
+) -> Result<&'a CatalogTopic, ErrorCode> {
     cx.check(Operation::Write, Resource::Topic(name))?;
     let (topic, _) = partition(catalog, name, index)?;
     closed::check(&topic.settings).map_err(|it| it.code)?;
     Ok(topic)
 }
 
-fn participant(topic: &Topic, index: i32) -> Participant {
+fn participant(topic: &CatalogTopic, index: i32) -> Participant {
     Participant { serial: topic.serial, index: index.unsigned_abs(), topic: topic.name.clone() }
 }
 

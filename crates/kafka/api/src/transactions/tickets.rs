@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::GroupId;
 use quorate_kafka_groups::transactions::{Participant, Producer, Ticket};
-use quorate_kafka_keyspace::Catalog;
+use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_log::{Reply, Request};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::batch::BatchHeader;
@@ -30,7 +30,7 @@ impl Tickets {
     /// Only the first batch of a transaction in each partition needs the coordinator. The partition has the ticket from then on.
     pub(crate) async fn get(
         cx: &Context,
-        catalog: &Catalog,
+        catalog: &TopicCatalog,
         id: &str,
         topics: &[TopicProduceData],
     ) -> Self {

@@ -3,7 +3,7 @@ use quorate_multiraft::EventLoop;
 use quorate_multiraft::backup::StateInfo;
 
 use super::*;
-use crate::{BrokerDirectory, Feed, FeedDirectory};
+use crate::{BrokerDirectory, FeedDirectory, FeedEntry};
 
 fn root(nodes: impl IntoIterator<Item = u64>) -> Membership {
     Membership::of_voters(nodes.into_iter().map(NodeId))
@@ -194,7 +194,7 @@ fn with_topics(directory: &Directory, root: &Membership) -> Directory {
         let topic = NewTopic { name, partitions: 1, replicas, settings: [].into() };
         next = next.create_topic(&topic, [id; 16], root).unwrap();
     }
-    next.with_feed("t4", &Feed::default()).unwrap().0
+    next.with_feed("t4", &FeedEntry::default()).unwrap().0
 }
 
 fn counts(directory: &Directory) -> Vec<u32> {

@@ -11,19 +11,19 @@ pub(crate) const READ_COMMITTED: i8 = 1;
 
 /// What a fetch has brought of one partition.
 #[derive(Default)]
-pub(crate) struct Committed<'a> {
+pub(crate) struct CommittedRecords<'a> {
     /// The batches that a consumer delivers. Their checksums are right.
     pub(crate) batches: Vec<&'a [u8]>,
     /// The last whole batch of any kind.
     pub(crate) last: Option<BatchHeader>,
 }
 
-impl<'a> Committed<'a> {
+impl<'a> CommittedRecords<'a> {
     pub(crate) fn of(data: &'a PartitionData) -> Result<Self, BatchError> {
         let mut aborted = Vec::from_iter(data.aborted_transactions.iter().flatten());
         aborted.sort_by_key(|it| it.first_offset);
         let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), BTreeSet::new());
-        let mut committed = Committed::default();
+        let mut committed = CommittedRecords::default();
         for batch in batch::split(data.records.as_deref().unwrap_or_default()) {
             let (header, bytes) = match batch {
                 Err(BatchError::Truncated) => break,

@@ -11,8 +11,8 @@ use quorate_kafka_wire::batch::{BatchError, Record, Records};
 use quorate_kafka_wire::messages::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 
 use super::is_transient;
-use crate::brokers::{Brokers, EARLIEST, LATEST, Retry, by_leader, check, no_leader};
-use crate::topic::committed::{Committed, READ_COMMITTED};
+use crate::brokers::{Brokers, EARLIEST, LATEST, RetryPacer, by_leader, check, no_leader};
+use crate::topic::committed::{CommittedRecords, READ_COMMITTED};
 
 /// How long one round over all leaders waits for new records.
 const ROUND_MS: i32 = 300;
@@ -82,7 +82,7 @@ pub(super) async fn run(brokers: &mut Brokers, args: ConsumeArgs) -> Result<(), 
     let takes_new_partitions = waits && args.partition.is_none();
     let mut consumer = Consumer { wanted: args.count.unwrap_or(u64::MAX), args, positions };
     let (topic, mut leaders) = brokers.topic(&consumer.args.topic).await?;
-    let (mut retry, mut refreshed) = (Retry::begin(), Instant::now());
+    let (mut retry, mut refreshed) = (RetryPacer::begin(), Instant::now());
     while consumer.wanted > 0 && !consumer.positions.is_empty() {
         leaders.retain(|partition, _| consumer.positions.contains_key(partition));
         let mut unanswered: BTreeSet<_> = consumer.positions.keys().copied().collect();
@@ -101,7 +101,7 @@ pub(super) async fn run(brokers: &mut Brokers, args: ConsumeArgs) -> Result<(), 
         }
         match unanswered.first() {
             Some(partition) => retry.after(no_leader(&consumer.args.topic, *partition)).await?,
-            None => retry = Retry::begin(),
+            None => retry = RetryPacer::begin(),
         }
         let is_due = takes_new_partitions && refreshed.elapsed() >= REFRESH_AFTER;
         if (is_due || !unanswered.is_empty())
@@ -146,7 +146,7 @@ impl Consumer {
         }
         check(data.error_code, &what)?;
         let unreadable = |error: BatchError| CliError::NotDone(format!("{what}: {error}"));
-        let committed = Committed::of(data).map_err(unreadable)?;
+        let committed = CommittedRecords::of(data).map_err(unreadable)?;
         for bytes in &committed.batches {
             let (records, mut lines) = (Records::of(bytes).map_err(unreadable)?, Vec::new());
             for record in records.iter() {

@@ -31,9 +31,9 @@ use quorate_quoting::printable;
 use tokio::time::sleep;
 
 use super::is_transient;
-use crate::brokers::{Brokers, Retry, SourceArgs};
+use crate::brokers::{Brokers, RetryPacer, SourceArgs};
 use offsets::Copies;
-use records::Partition;
+use records::FollowedPartition;
 pub(super) use switch::switch;
 
 /// How often topics, configs and offsets are compared, and how soon after a fault.
@@ -88,7 +88,7 @@ struct Follower<'a> {
     cluster: &'a mut Brokers,
     choice: Choice,
     /// The partitions of the topics that follow the source.
-    partitions: BTreeMap<Place, Partition>,
+    partitions: BTreeMap<Place, FollowedPartition>,
     /// The chosen topics of the source that exist here and follow nothing.
     open: BTreeSet<String>,
     /// The topics, configs and values that the cluster has refused.
@@ -167,7 +167,7 @@ impl<'a> Follower<'a> {
         &mut self,
         step: impl AsyncFn(&mut Self) -> Result<T, Fault>,
     ) -> Result<T, CliError> {
-        let retry = Retry::begin();
+        let retry = RetryPacer::begin();
         loop {
             match step(self).await {
                 Ok(done) => return Ok(done),
@@ -190,7 +190,7 @@ impl<'a> Follower<'a> {
     }
 
     fn report(&self, fault: Option<String>, refresh_fault: Option<&str>) -> String {
-        let mut lags = self.partitions.values().map(Partition::lag);
+        let mut lags = self.partitions.values().map(FollowedPartition::lag);
         let lag = lags.try_fold(0, |sum: i64, lag| Some(sum.saturating_add(lag?)));
         let lag = match (fault, lag) {
             (Some(why), _) => format!("unknown ({why})"),

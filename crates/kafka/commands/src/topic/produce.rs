@@ -17,7 +17,7 @@ use quorate_kafka_wire::messages::{
 };
 
 use super::is_transient;
-use crate::brokers::{Brokers, Retry, TIMEOUT_MS, check, check_message, check_partition};
+use crate::brokers::{Brokers, RetryPacer, TIMEOUT_MS, check, check_message, check_partition};
 
 /// Lines are sent together up to this size, which leaves room below the default `max.message.bytes`.
 const BATCH_BYTES: usize = 256 << 10;
@@ -87,7 +87,7 @@ impl<'a> Producer<'a> {
         let (topic, leaders) = brokers.topic(&args.topic).await?;
         check_partition(&args.topic, args.partition, topic.partitions.len())?;
         let partitions = topic.partitions.len().max(1);
-        let retry = Retry::begin();
+        let retry = RetryPacer::begin();
         let identity = loop {
             let answer = brokers.any(4, &InitProducerIdRequest::default()).await?;
             match check(answer.error_code, &format!("writing to topic {}", args.topic)) {
@@ -157,7 +157,7 @@ impl<'a> Producer<'a> {
             timeout_ms: TIMEOUT_MS,
             topic_data: vec![TopicProduceData { name: name.clone(), partition_data }],
         };
-        let (what, retry) = (format!("partition {index} of topic {name}"), Retry::begin());
+        let (what, retry) = (format!("partition {index} of topic {name}"), RetryPacer::begin());
         loop {
             let response = match self.leaders.get(&index) {
                 Some(leader) => self.brokers.at(leader, 9, &request).await.ok(),

@@ -9,7 +9,7 @@ use quorate_kafka_wire::messages::{
 };
 
 use super::is_transient;
-use crate::brokers::{Brokers, LATEST, Retry, TIMEOUT_MS, check_message, no_leader};
+use crate::brokers::{Brokers, LATEST, RetryPacer, TIMEOUT_MS, check_message, no_leader};
 
 /// The end of the year 9999. A later time is most likely in microseconds or nanoseconds, and would delete all records.
 const TIME_MS_MAX: i64 = 253_402_300_799_999;
@@ -67,7 +67,7 @@ async fn trim(
     let partitions = vec![DeleteRecordsPartition { partition_index, offset }];
     let topics = vec![DeleteRecordsTopic { name: name.into(), partitions }];
     let (request, retry) =
-        (DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS }, Retry::begin());
+        (DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS }, RetryPacer::begin());
     loop {
         let (_, leaders) = brokers.topic(name).await?;
         let response = match leaders.get(&partition_index) {

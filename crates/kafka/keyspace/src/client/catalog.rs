@@ -16,23 +16,23 @@ pub type TopicId = [u8; 16];
 
 /// The topics and brokers at one moment.
 #[derive(Debug, Default)]
-pub struct Catalog {
+pub struct TopicCatalog {
     /// The members that serve Kafka clients, in the order of their ids. Some may be down.
-    pub brokers: Vec<Broker>,
+    pub brokers: Vec<CatalogBroker>,
     /// The broker that answers ListGroups.
     pub lister: Option<NodeId>,
     lister_changed_at: Option<Duration>,
     /// The topics, by name.
-    pub topics: BTreeMap<String, Arc<Topic>>,
+    pub topics: BTreeMap<String, Arc<CatalogTopic>>,
     /// The coordinator shards; none until they are created.
-    pub coordinators: Vec<Shard>,
-    by_id: BTreeMap<TopicId, Arc<Topic>>,
+    pub coordinators: Vec<KafkaShard>,
+    by_id: BTreeMap<TopicId, Arc<CatalogTopic>>,
     pub(super) cluster: ClusterView,
 }
 
 /// A member that serves Kafka clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broker {
+pub struct CatalogBroker {
     /// Its number for clients, from 1.
     pub id: i32,
     /// The node.
@@ -49,7 +49,7 @@ pub struct Broker {
 
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Topic {
+pub struct CatalogTopic {
     /// Its name.
     pub name: String,
     /// Its id.
@@ -65,12 +65,12 @@ pub struct Topic {
     /// The settings that differ from the defaults, by Kafka's names.
     pub settings: BTreeMap<String, String>,
     /// The partitions, by their numbers.
-    pub partitions: Vec<Shard>,
+    pub partitions: Vec<KafkaShard>,
 }
 
 /// A partition or a coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shard {
+pub struct KafkaShard {
     /// Its Raft group. It changes when the shard is recovered.
     pub group: GroupId,
     /// The event loop that takes its requests.
@@ -84,13 +84,13 @@ pub struct Shard {
     pub(super) epoch_base: u64,
 }
 
-impl Catalog {
-    pub(super) fn of(cluster: ClusterView, previous: &Catalog, uptime: Duration) -> Self {
+impl TopicCatalog {
+    pub(super) fn of(cluster: ClusterView, previous: &TopicCatalog, uptime: Duration) -> Self {
         let ClusterView { directory, members, .. } = &cluster;
-        let broker = |broker: &quorate_kafka_catalog::Broker| {
+        let broker = |broker: &quorate_kafka_catalog::BrokerEntry| {
             let node = NodeId(broker.node);
             let zone = MemberInfo::decode_or_default(&members.get(node)?.context).zone;
-            Some(Broker {
+            Some(CatalogBroker {
                 id: broker.id.try_into().ok()?,
                 node,
                 host: broker.host.clone(),
@@ -99,7 +99,8 @@ impl Catalog {
                 is_available: !directory.is_unavailable(node),
             })
         };
-        let topics: Vec<_> = directory.topics().filter_map(|it| Topic::of(it, directory)).collect();
+        let topics: Vec<_> =
+            directory.topics().filter_map(|it| CatalogTopic::of(it, directory)).collect();
         let brokers: Vec<_> = directory.brokers().filter_map(broker).collect();
         // The directory may still name a member that was removed.
         let lister = directory
@@ -108,14 +109,14 @@ impl Catalog {
             .or_else(|| brokers.first().cloned())
             .map(|it| it.node);
         let has_changed = previous.lister.is_some() && previous.lister != lister;
-        Catalog {
+        TopicCatalog {
             brokers,
             lister,
             lister_changed_at: has_changed.then_some(uptime).or(previous.lister_changed_at),
             coordinators: directory
                 .coordinators()
                 .iter()
-                .map(|it| Shard::of(it, directory))
+                .map(|it| KafkaShard::of(it, directory))
                 .collect(),
             by_id: topics.iter().map(|topic| (topic.id, topic.clone())).collect(),
             topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
@@ -124,21 +125,21 @@ impl Catalog {
     }
 
     /// The topic with a name.
-    pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
+    pub fn topic(&self, name: &str) -> Option<&Arc<CatalogTopic>> {
         self.topics.get(name)
     }
 
     /// The topic with an id.
-    pub fn topic_with_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
+    pub fn topic_with_id(&self, id: TopicId) -> Option<&Arc<CatalogTopic>> {
         self.by_id.get(&id)
     }
 
     /// The broker that a node is; none if it serves no Kafka clients.
-    pub fn broker_of(&self, node: NodeId) -> Option<&Broker> {
+    pub fn broker_of(&self, node: NodeId) -> Option<&CatalogBroker> {
         self.brokers.iter().find(|broker| broker.node == node)
     }
 
-    /// Whether this node has seen another [lister](Catalog::lister) within some time before its present `uptime`.
+    /// Whether this node has seen another [lister](TopicCatalog::lister) within some time before its present `uptime`.
     pub fn has_new_lister(&self, uptime: Duration, within: Duration) -> bool {
         self.lister_changed_at.is_some_and(|at| uptime.saturating_sub(at) < within)
     }
@@ -170,9 +171,9 @@ impl Catalog {
     }
 }
 
-impl Topic {
+impl CatalogTopic {
     pub(super) fn of(keyspace: &Keyspace, directory: &Directory) -> Option<Arc<Self>> {
-        Some(Arc::new(Topic {
+        Some(Arc::new(CatalogTopic {
             name: keyspace.topic_name()?.to_owned(),
             id: keyspace.topic_id(),
             serial: keyspace.serial,
@@ -180,19 +181,19 @@ impl Topic {
             replicas: keyspace.replicas,
             has_spare_replicas: directory.wanted_replicas(keyspace) > keyspace.replicas,
             settings: keyspace.settings.clone(),
-            partitions: keyspace.shards.iter().map(|it| Shard::of(it, directory)).collect(),
+            partitions: keyspace.shards.iter().map(|it| KafkaShard::of(it, directory)).collect(),
         }))
     }
 
     /// The partition with a number that a client has sent.
-    pub fn partition(&self, number: i32) -> Option<&Shard> {
+    pub fn partition(&self, number: i32) -> Option<&KafkaShard> {
         self.partitions.get(usize::try_from(number).ok()?)
     }
 }
 
-impl Shard {
+impl KafkaShard {
     fn of(entry: &ShardEntry, directory: &Directory) -> Self {
-        Shard {
+        KafkaShard {
             group: entry.group(),
             event_loop: directory.event_loop_of(entry),
             replicas: entry.nodes().chain(entry.leaving()).collect(),

@@ -12,7 +12,7 @@ use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
 use quorate_root::levels::{KAFKA, REPLICA_COUNTS};
 
-use super::{Topic, TopicId};
+use super::{CatalogTopic, TopicId};
 use crate::KafkaClient;
 
 /// For how long a block of producer ids is used. A partition is lenient with ids below one that has expired there, after a day.
@@ -40,7 +40,7 @@ impl From<TopicRefusal> for TopicError {
 
 /// The producer ids that this node has yet to give out.
 #[derive(Debug)]
-pub(super) struct Block {
+pub(super) struct ProducerIdBlock {
     ids: Range<u64>,
     taken_at: Duration,
 }
@@ -54,11 +54,11 @@ impl KafkaClient {
         &self,
         topic: &NewTopic,
         validate_only: bool,
-    ) -> Result<Arc<Topic>, TopicError> {
+    ) -> Result<Arc<CatalogTopic>, TopicError> {
         let id = draw_topic_id(self);
         self.change_topics(validate_only, |ClusterView { directory, members, .. }| {
             let next = directory.create_topic(topic, id, members)?;
-            let created = next.topic(&topic.name).and_then(|it| Topic::of(it, &next));
+            let created = next.topic(&topic.name).and_then(|it| CatalogTopic::of(it, &next));
             Ok((next, created.ok_or(TopicRefusal::NotFound)?))
         })
         .await
@@ -134,7 +134,7 @@ impl KafkaClient {
                 let take =
                     |it: &ClusterView| Ok(it.directory.take_producer_ids(self.cluster_time().0));
                 let ids = self.change_topics(false, take).await?;
-                block.insert(Block { ids, taken_at: self.uptime() }).ids.next()
+                block.insert(ProducerIdBlock { ids, taken_at: self.uptime() }).ids.next()
             }
         };
         let used_up = Error::Unsupported("more producers; their ids are used up");

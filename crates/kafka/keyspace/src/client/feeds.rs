@@ -2,7 +2,7 @@
 
 use quorate_duties::event_loops::ClusterView;
 use quorate_kafka_catalog::{
-    Feed, FeedDirectory, FeedRefusal, NewTopic, TOPIC_PREFIX, TopicDirectory,
+    FeedDirectory, FeedEntry, FeedRefusal, NewTopic, TOPIC_PREFIX, TopicDirectory,
 };
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
@@ -20,7 +20,7 @@ impl KafkaClient {
     pub async fn add_feed(
         &self,
         topic: &str,
-        feed: &Feed,
+        feed: &FeedEntry,
         new: Option<&NewTopic>,
     ) -> Result<Result<u64, FeedRefusal>, TopicError> {
         let id = draw_topic_id(self);

@@ -21,7 +21,7 @@ use super::rights::Rights;
 use super::selector::Source;
 use super::user::{User, sha256};
 use super::{DEFAULT, log};
-use crate::keyspace::{Asking, Login, Unavailable, Users};
+use crate::keyspace::{Asking, Unavailable, UserSource, VerifiedLogin};
 use crate::mutex::lock;
 use crate::service::Service;
 
@@ -31,8 +31,8 @@ pub(super) const REDIS_ROLE: &str = "redis";
 /// A change that root is asked for.
 pub type Changing<'a> = Pin<Box<dyn Future<Output = Result<(), ChangeError>> + Send + 'a>>;
 
-/// The cluster's users. Their [`Users::permits`] is not asked.
-pub trait UserStore: Users {
+/// The cluster's users. Their [`UserSource::permits`] is not asked.
+pub trait UserStore: UserSource {
     /// This node's copy; none before the first read.
     fn table(&self) -> Option<Arc<AuthTable>>;
 
@@ -45,7 +45,7 @@ pub trait UserStore: Users {
         name: &'a str,
         password: &'a str,
         source: &'a str,
-    ) -> Asking<'a, Option<Login>>;
+    ) -> Asking<'a, Option<VerifiedLogin>>;
 
     /// Whether a login may rest on this node's copy alone, because the node has keys that it serves without a majority.
     fn admits_alone(&self) -> bool {

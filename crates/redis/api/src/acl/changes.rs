@@ -15,7 +15,7 @@ use super::configured::{Configured, write_file};
 use super::selector::Source;
 use super::user::{User, valid_name};
 use crate::access::Access;
-use crate::keyspace::{Credential, Login};
+use crate::keyspace::{Credential, VerifiedLogin};
 use crate::mutex::lock;
 
 /// How often a change is made again after changes through other nodes came first.
@@ -287,7 +287,7 @@ impl Acl {
         {
             let revision = login.as_ref().map_or(0, |login| login.revision);
             let credential = Credential::Author(user.credentials());
-            author.set_login(Some(Login { user: name.to_owned(), revision, credential }));
+            author.set_login(Some(VerifiedLogin { user: name.to_owned(), revision, credential }));
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_access::password::Passwords;
-use quorate_access::users::{LoggingIn, Login, Users, Waiting};
+use quorate_access::users::{AccessFuture, LoggingIn, UserSource, VerifiedLogin};
 use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
 use quorate_frontend::access::RedisPasswords;
 use quorate_frontend::node_client::NodeClient;
@@ -145,7 +145,7 @@ impl UserStore for ClusterStore {
         name: &'a str,
         password: &'a str,
         source: &'a str,
-    ) -> Asking<'a, Option<Login>> {
+    ) -> Asking<'a, Option<VerifiedLogin>> {
         Box::pin(async {
             if let Some(login) = self.users.recall(name, password) {
                 return Ok(Some(login));
@@ -183,12 +183,12 @@ impl UserStore for ClusterStore {
     }
 }
 
-impl Users for ClusterStore {
+impl UserSource for ClusterStore {
     fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
         self.users.log_in(name, password)
     }
 
-    fn permits(&self, login: Option<&Login>) -> bool {
+    fn permits(&self, login: Option<&VerifiedLogin>) -> bool {
         self.users.permits(login)
     }
 
@@ -196,7 +196,7 @@ impl Users for ClusterStore {
         self.users.version()
     }
 
-    fn changed(&self, version: u64) -> Waiting<'_> {
+    fn changed(&self, version: u64) -> AccessFuture<'_> {
         self.users.changed(version)
     }
 
@@ -204,7 +204,7 @@ impl Users for ClusterStore {
         self.users.has_lease()
     }
 
-    fn leased(&self) -> Waiting<'_> {
+    fn leased(&self) -> AccessFuture<'_> {
         self.users.leased()
     }
 }

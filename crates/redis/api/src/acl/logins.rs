@@ -9,7 +9,9 @@ use super::DEFAULT;
 use super::accounts::{Account, Acl, Role, role_of, roles_apply, takes_any_password};
 use super::rights::Rights;
 use super::user::sha256;
-use crate::keyspace::{Credential, LoggingIn, Login, Unavailable, Users, Waiting};
+use crate::keyspace::{
+    AccessFuture, Credential, LoggingIn, Unavailable, UserSource, VerifiedLogin,
+};
 
 const NOT_READY: &str = "the users of this node's configuration are not stored yet";
 
@@ -38,7 +40,7 @@ impl Acl {
         name: &str,
         password: &[u8],
         source: &str,
-    ) -> Result<Option<Login>, Unavailable> {
+    ) -> Result<Option<VerifiedLogin>, Unavailable> {
         if !self.is_ready() {
             return Err(Unavailable::NotDone(NOT_READY.into()));
         }
@@ -86,13 +88,14 @@ impl Acl {
         prefix: &[u8],
     ) -> Option<Reader> {
         let named = redis_login(table, if name.is_empty() { DEFAULT } else { name }, password);
-        let own = user.filter(|_| table.is_enabled()).map(|it| Login {
+        let own = user.filter(|_| table.is_enabled()).map(|it| VerifiedLogin {
             user: it.user.clone(),
             revision: it.checked_at.unwrap_or(table.revision()),
             credential: Credential::Cluster,
         });
-        let may_read =
-            |login: &Login| self.holds(table, login) && self.reads_prefix(table, login, prefix);
+        let may_read = |login: &VerifiedLogin| {
+            self.holds(table, login) && self.reads_prefix(table, login, prefix)
+        };
         let own = own.filter(may_read).map(|it| Reader::Cluster(it.user));
         own.or_else(|| may_read(&named).then_some(Reader::Redis(named.user)))
     }
@@ -101,8 +104,11 @@ impl Acl {
     pub fn keeps_reader(&self, table: &AuthTable, reader: Reader, prefix: &[u8]) -> bool {
         match reader {
             Reader::Cluster(user) => {
-                let login =
-                    Login { user, revision: table.revision(), credential: Credential::Cluster };
+                let login = VerifiedLogin {
+                    user,
+                    revision: table.revision(),
+                    credential: Credential::Cluster,
+                };
                 !table.is_enabled()
                     || (self.holds(table, &login) && self.reads_prefix(table, &login, prefix))
             }
@@ -112,19 +118,21 @@ impl Acl {
         }
     }
 
-    fn reads_prefix(&self, table: &AuthTable, login: &Login, prefix: &[u8]) -> bool {
+    fn reads_prefix(&self, table: &AuthTable, login: &VerifiedLogin, prefix: &[u8]) -> bool {
         self.rights_in(table, Some(login)).is_none_or(|it| it.may_read_prefix(prefix))
     }
 
     /// What a connection with a valid login, or without one, may do. None if it may do everything.
-    pub(crate) fn rights(&self, login: Option<&Login>) -> Option<Arc<Rights>> {
+    pub(crate) fn rights(&self, login: Option<&VerifiedLogin>) -> Option<Arc<Rights>> {
         self.rights_in(&self.table(), login)
     }
 
-    fn rights_in(&self, table: &AuthTable, login: Option<&Login>) -> Option<Arc<Rights>> {
+    fn rights_in(&self, table: &AuthTable, login: Option<&VerifiedLogin>) -> Option<Arc<Rights>> {
         let name = match login {
-            Some(Login { credential: Credential::Cluster, .. }) if !table.is_enabled() => DEFAULT,
-            Some(Login { credential: Credential::Cluster, user, .. })
+            Some(VerifiedLogin { credential: Credential::Cluster, .. }) if !table.is_enabled() => {
+                DEFAULT
+            }
+            Some(VerifiedLogin { credential: Credential::Cluster, user, .. })
                 if role_of(table, user, None) == Some(Role::Root) =>
             {
                 return None;
@@ -142,8 +150,8 @@ impl Acl {
         self.account(table, DEFAULT).is_some_and(is_open)
     }
 
-    pub(super) fn holds(&self, table: &AuthTable, login: &Login) -> bool {
-        let Login { user: name, revision, credential } = login;
+    pub(super) fn holds(&self, table: &AuthTable, login: &VerifiedLogin) -> bool {
+        let VerifiedLogin { user: name, revision, credential } = login;
         let account = self.account(table, name);
         let same = account.as_ref().filter(|it| it.since <= *revision).map(|it| &it.user);
         match credential {
@@ -165,12 +173,12 @@ impl Acl {
     }
 }
 
-impl Users for Acl {
+impl UserSource for Acl {
     fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
         self.store.log_in(name, password)
     }
 
-    fn permits(&self, login: Option<&Login>) -> bool {
+    fn permits(&self, login: Option<&VerifiedLogin>) -> bool {
         // The flag is read first: the copy has the configured users before it is set.
         self.is_ready()
             && self.store.table().is_some_and(|table| match login {
@@ -183,7 +191,7 @@ impl Users for Acl {
         self.store.version()
     }
 
-    fn changed(&self, version: u64) -> Waiting<'_> {
+    fn changed(&self, version: u64) -> AccessFuture<'_> {
         self.store.changed(version)
     }
 
@@ -191,13 +199,13 @@ impl Users for Acl {
         self.store.has_lease()
     }
 
-    fn leased(&self) -> Waiting<'_> {
+    fn leased(&self) -> AccessFuture<'_> {
         self.store.leased()
     }
 }
 
 /// The login that a password would give, if it is right.
-fn redis_login(table: &AuthTable, name: &str, password: &[u8]) -> Login {
+fn redis_login(table: &AuthTable, name: &str, password: &[u8]) -> VerifiedLogin {
     let credential = Credential::Redis(sha256(password));
-    Login { user: name.to_owned(), revision: table.revision(), credential }
+    VerifiedLogin { user: name.to_owned(), revision: table.revision(), credential }
 }

@@ -28,7 +28,7 @@ pub(crate) struct EventualKeys {
 }
 
 /// Why a command on a key has no reply.
-pub(super) enum Failure {
+pub(super) enum EventualError {
     /// It breaks a rule that linearizable keys have too.
     Refused(Refusal),
     /// It passes a limit, which the text names.
@@ -79,7 +79,7 @@ impl EventualKeys {
         parts: &[(Bytes, OnKey)],
         mut has_written: bool,
         takes_any_type: bool,
-    ) -> Result<Vec<KeyReply>, Failure> {
+    ) -> Result<Vec<KeyReply>, EventualError> {
         let (mut replies, mut bytes) = (Vec::with_capacity(parts.len()), 0);
         for some in parts.chunks(KEYS_TOGETHER) {
             let executions: Vec<_> =
@@ -93,12 +93,15 @@ impl EventualKeys {
                             if let KeyReply::Value(Some(value)) = &reply { value.len() } else { 0 };
                         replies.push(reply);
                     }
-                    Err(Failure::Refused(Refusal::WrongType)) if takes_any_type => {
+                    Err(EventualError::Refused(Refusal::WrongType)) if takes_any_type => {
                         replies.push(KeyReply::Value(None))
                     }
                     Err(failure) => {
                         has_written |= parts.len() > 1
-                            && matches!(failure, Failure::Unavailable(Unavailable::Unknown(_)));
+                            && matches!(
+                                failure,
+                                EventualError::Unavailable(Unavailable::Unknown(_))
+                            );
                         failed = Some(failure);
                     }
                 }
@@ -107,7 +110,7 @@ impl EventualKeys {
                 Some(failure) if has_written => return Err(failure.of_a_part()),
                 Some(failure) => return Err(failure),
                 None if bytes > ANSWER_BYTES_MAX => {
-                    return Err(Failure::Refused(Refusal::AnswerTooLong));
+                    return Err(EventualError::Refused(Refusal::AnswerTooLong));
                 }
                 None => {}
             }
@@ -115,9 +118,13 @@ impl EventualKeys {
         Ok(replies)
     }
 
-    pub(super) async fn execute(&self, key: Bytes, command: OnKey) -> Result<KeyReply, Failure> {
+    pub(super) async fn execute(
+        &self,
+        key: Bytes,
+        command: OnKey,
+    ) -> Result<KeyReply, EventualError> {
         let is_write = command.is_write();
-        self.access.admit_eventual(is_write).map_err(Failure::Unavailable)?;
+        self.access.admit_eventual(is_write).map_err(EventualError::Unavailable)?;
         self.outcome(self.client.execute(key, command).await, is_write)
     }
 
@@ -125,9 +132,9 @@ impl EventualKeys {
         &self,
         answer: Result<Response, eventual::Error>,
         is_write: bool,
-    ) -> Result<KeyReply, Failure> {
-        let not_done = |why: String| Failure::Unavailable(Unavailable::NotDone(why));
-        let unknown = |why: String| Failure::Unavailable(Unavailable::Unknown(why));
+    ) -> Result<KeyReply, EventualError> {
+        let not_done = |why: String| EventualError::Unavailable(Unavailable::NotDone(why));
+        let unknown = |why: String| EventualError::Unavailable(Unavailable::Unknown(why));
         let error = match answer {
             Ok(Ok(reply)) => return Ok(reply),
             Ok(Err(error)) => error,
@@ -137,10 +144,10 @@ impl EventualKeys {
         // The outcome is worded here, as for all other commands.
         let cause = error.to_string().split("; ").next().unwrap_or_default().to_owned();
         Err(match error {
-            Error::WrongType => Failure::Refused(Refusal::WrongType),
-            Error::NotInteger => Failure::Refused(Refusal::NotAnInteger),
-            Error::Overflow => Failure::Refused(Refusal::Overflow),
-            Error::TooLarge { .. } => Failure::TooLarge(cause),
+            Error::WrongType => EventualError::Refused(Refusal::WrongType),
+            Error::NotInteger => EventualError::Refused(Refusal::NotAnInteger),
+            Error::Overflow => EventualError::Refused(Refusal::Overflow),
+            Error::TooLarge { .. } => EventualError::TooLarge(cause),
             Error::Full if self.client.is_disk_full() => {
                 not_done(format!("{DISK_FULL}, and only reads and deletions are accepted"))
             }
@@ -153,24 +160,24 @@ impl EventualKeys {
     }
 }
 
-impl Failure {
+impl EventualError {
     /// What the client is told.
     pub(super) fn told(self, form: Form) -> Value {
         match self {
-            Failure::Refused(refusal) => answer::value(Reply::Refused(refusal), form),
-            Failure::TooLarge(why) => Value::error(format!("ERR {why}")),
-            Failure::Unavailable(error) => answer::unavailable(&error),
+            EventualError::Refused(refusal) => answer::value(Reply::Refused(refusal), form),
+            EventualError::TooLarge(why) => Value::error(format!("ERR {why}")),
+            EventualError::Unavailable(error) => answer::unavailable(&error),
         }
     }
 
     /// The same for a command whose other parts have happened.
-    pub(super) fn of_a_part(self) -> Failure {
+    pub(super) fn of_a_part(self) -> EventualError {
         let why = match self {
-            Failure::Refused(refusal) => refusal.to_string(),
-            Failure::TooLarge(why) => why,
-            Failure::Unavailable(error) => error.to_string(),
+            EventualError::Refused(refusal) => refusal.to_string(),
+            EventualError::TooLarge(why) => why,
+            EventualError::Unavailable(error) => error.to_string(),
         };
-        Failure::Unavailable(Unavailable::Unknown(format!("only some keys are done: {why}")))
+        EventualError::Unavailable(Unavailable::Unknown(format!("only some keys are done: {why}")))
     }
 }
 

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use quorate_redis::all_keys::AllKeys;
 use quorate_redis::{Reply, SlotRange};
 use quorate_redis_eventual::{
-    Change, ChangeError, Directory, EventualClient, EventualPrefix, PrefixDirectory, PrefixState,
-    check_prefix,
+    DeclarationStep, Directory, EventualClient, EventualPrefix, PrefixChangeError, PrefixDirectory,
+    PrefixState, check_prefix,
 };
 use quorate_redis_transaction::ScriptSite;
 use tokio::time::sleep;
@@ -111,7 +111,7 @@ impl Declarations<'_> {
         {
             return Err(Value::error(NOT_EMPTY));
         }
-        self.change(Change::Declare(prefix.clone())).await?;
+        self.change(DeclarationStep::Declare(prefix.clone())).await?;
         let directory = self.settle().await?;
         let is_active =
             directory.eventual().is_some_and(|it| it.active().any(|it| it.is_like(prefix)));
@@ -136,24 +136,26 @@ impl Declarations<'_> {
                 refused => return Err(answer::value(refused, Form::Plain)),
             }
             if directory.is_eventual_unconfirmed() {
-                self.change(Change::Confirm(directory.last_raised_token())).await?;
+                self.change(DeclarationStep::Confirm(directory.last_raised_token())).await?;
             }
             for prefix in &keys.prefixes {
                 match prefix.state() {
                     PrefixState::Pending => {
                         let is_empty = !self.has_keys(&prefix.prefix).await.map_err(unfinished)?;
-                        self.change(Change::Decide(prefix.clone(), is_empty)).await?;
+                        self.change(DeclarationStep::Decide(prefix.clone(), is_empty)).await?;
                     }
-                    PrefixState::Withdrawn => self.change(Change::Drop(prefix.clone())).await?,
+                    PrefixState::Withdrawn => {
+                        self.change(DeclarationStep::Drop(prefix.clone())).await?
+                    }
                     PrefixState::Active => {}
                 }
             }
         }
     }
 
-    async fn change(&self, change: Change) -> Result<(), Value> {
+    async fn change(&self, change: DeclarationStep) -> Result<(), Value> {
         self.client.change(change).await.map_err(|error| match error {
-            ChangeError::Node(error) => unfinished(error),
+            PrefixChangeError::Node(error) => unfinished(error),
             refusal => Value::error(format!("ERR {refusal}")),
         })
     }

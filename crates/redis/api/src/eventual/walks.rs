@@ -13,7 +13,7 @@ use quorate_redis::{Slot, SlotRange, pattern};
 use quorate_redis_eventual::PrefixDirectory;
 use quorate_redis_eventual::machine::{Command as OnKey, Reply as KeyReply, Request};
 
-use super::execute::{EventualKeys, Failure, kind_of};
+use super::execute::{EventualError, EventualKeys, kind_of};
 use crate::answer::Form;
 use crate::operation::Walk;
 use crate::resp::value::Value;
@@ -58,7 +58,7 @@ impl EventualKeys {
             }
             Ok(Value::OK)
         };
-        flush.await.unwrap_or_else(|failure: Failure| failure.of_a_part().told(Form::Plain))
+        flush.await.unwrap_or_else(|failure: EventualError| failure.of_a_part().told(Form::Plain))
     }
 
     /// Some keys for an RDB file, and where to go on. The first cursor is [`CURSORS_FROM`].
@@ -90,7 +90,7 @@ impl EventualKeys {
         Ok((kind, elements))
     }
 
-    async fn try_walk(&self, slots: &[SlotRange], walk: Walk) -> Result<Value, Failure> {
+    async fn try_walk(&self, slots: &[SlotRange], walk: Walk) -> Result<Value, EventualError> {
         let on_shards = || walk::run(&*self.access, slots, Database::FIRST, walk.clone());
         Ok(match &walk {
             Walk::ScanEventual { cursor, limit, pattern, kind } => {
@@ -141,13 +141,22 @@ impl EventualKeys {
         })
     }
 
-    async fn scan(&self, cursor: u64, limit: u32, filter: &Filter<'_>) -> Result<Value, Failure> {
+    async fn scan(
+        &self,
+        cursor: u64,
+        limit: u32,
+        filter: &Filter<'_>,
+    ) -> Result<Value, EventualError> {
         let (keys, next) = self.page(cursor, limit.min(PAGE_KEYS), filter).await?;
         let keys = keys.into_iter().map(|(key, _)| Value::Bulk(key)).collect();
         Ok(Value::Array(vec![Value::bulk(next.unwrap_or(0).to_string()), Value::Array(keys)]))
     }
 
-    async fn keys(&self, mut found: Vec<Value>, filter: &Filter<'_>) -> Result<Value, Failure> {
+    async fn keys(
+        &self,
+        mut found: Vec<Value>,
+        filter: &Filter<'_>,
+    ) -> Result<Value, EventualError> {
         let (mut next, mut bytes) = (Some(CURSORS_FROM), 0);
         while let Some(cursor) = next {
             let keys;
@@ -161,7 +170,7 @@ impl EventualKeys {
         Ok(Value::Array(found))
     }
 
-    async fn count(&self, slots: &[SlotRange]) -> Result<i64, Failure> {
+    async fn count(&self, slots: &[SlotRange]) -> Result<i64, EventualError> {
         let (mut next, mut count) = (Some(CURSORS_FROM), 0);
         while let Some(cursor) = next {
             let keys;
@@ -172,7 +181,7 @@ impl EventualKeys {
     }
 
     /// One of the first keys.
-    async fn random(&self, slots: &[SlotRange]) -> Result<Value, Failure> {
+    async fn random(&self, slots: &[SlotRange]) -> Result<Value, EventualError> {
         let mut next = Some(CURSORS_FROM);
         while let Some(cursor) = next {
             let mut keys;
@@ -187,10 +196,15 @@ impl EventualKeys {
     }
 
     /// The wanted keys among the next so many, and where to go on.
-    async fn page(&self, cursor: u64, count: u32, filter: &Filter<'_>) -> Result<Page, Failure> {
+    async fn page(
+        &self,
+        cursor: u64,
+        count: u32,
+        filter: &Filter<'_>,
+    ) -> Result<Page, EventualError> {
         let wanted = (cursor.saturating_sub(CURSORS_FROM) >> 32) as u32;
         let Some(prefix) = self.next_prefix(wanted, filter) else { return Ok((Vec::new(), None)) };
-        self.access.admit_eventual(false).map_err(Failure::Unavailable)?;
+        self.access.admit_eventual(false).map_err(EventualError::Unavailable)?;
         let from = if prefix == wanted { cursor as u32 } else { 0 };
         let (keys, cursor) = self.scan_prefix(prefix, from, count).await?;
         let next = match cursor {
@@ -207,7 +221,7 @@ impl EventualKeys {
         prefix: u32,
         mut cursor: u32,
         count: u32,
-    ) -> Result<(Vec<(Bytes, Kind)>, u32), Failure> {
+    ) -> Result<(Vec<(Bytes, Kind)>, u32), EventualError> {
         let (mut found, mut bytes, mut together) = (Vec::new(), 0, 1);
         loop {
             let starts: Vec<u32> = successors(Some(cursor), |it| Request::next_partition(*it))

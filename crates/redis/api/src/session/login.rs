@@ -11,7 +11,7 @@ use crate::acl::DEFAULT;
 use crate::acl::log::Reason;
 use crate::acl::rights::shown;
 use crate::answer::{self, REDIS_VERSION};
-use crate::keyspace::{Login, Unavailable};
+use crate::keyspace::{Unavailable, VerifiedLogin};
 use crate::output::Output;
 use crate::parse::words::integer;
 use crate::port::Port;
@@ -64,7 +64,7 @@ async fn check(
     session: &Session,
     user: &[u8],
     password: &[u8],
-) -> Result<Option<Login>, Unavailable> {
+) -> Result<Option<VerifiedLogin>, Unavailable> {
     let Ok(user) = str::from_utf8(user) else { return Ok(None) };
     match (&session.service.acl, &session.service.users, str::from_utf8(password)) {
         (Some(acl), ..) => acl.authenticate(user, password, &host_of(session)).await,

@@ -42,7 +42,7 @@ const LINE_BYTES_MAX: usize = 16 << 10;
 const GUARD: &str = r#"trap '' HUP INT TERM; read -r line; rm -f -- "$1"; kill -s KILL 0"#;
 
 /// How a try has ended.
-pub(super) enum Verdict {
+pub(super) enum AttemptResult {
     /// With this result.
     Done(Vec<u8>),
     /// For this reason.
@@ -56,7 +56,7 @@ pub(super) enum Verdict {
 /// A program that was started.
 pub(super) struct Program {
     child: Child,
-    group: Group,
+    group: ProcessGroup,
     guard: Option<Child>,
     /// Names the try in front of each line of the standard error.
     label: String,
@@ -67,9 +67,9 @@ pub(super) struct Program {
 
 /// The processes of a program.
 #[derive(Clone, Copy)]
-pub(super) struct Group(Option<Pid>);
+pub(super) struct ProcessGroup(Option<Pid>);
 
-impl Group {
+impl ProcessGroup {
     pub(super) fn send(self, signal: Signal) {
         if let Some(leader) = self.0 {
             // The only error is that all have ended.
@@ -110,17 +110,17 @@ impl Program {
             ("QUORATE_TASK_FILE", file.path().into()),
         ]);
         let child = command.spawn()?;
-        let group = Group(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
+        let group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
         let (guard, label) = (group.guard(file.path()), show::label(work));
         Ok(Program { child, group, guard, label, payload: work.payload.clone(), _file: file })
     }
 
-    pub(super) fn group(&self) -> Group {
+    pub(super) fn group(&self) -> ProcessGroup {
         self.group
     }
 
     /// Feeds the program, collects its output, and waits for its end.
-    pub(super) async fn finish(mut self) -> Verdict {
+    pub(super) async fn finish(mut self) -> AttemptResult {
         let Program { child, group, guard, label, payload, .. } = &mut self;
         let (input, stdout, stderr) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
@@ -156,10 +156,12 @@ impl Program {
         }
         match status {
             _ if result.len() > DATA_BYTES_MAX => {
-                Verdict::Final("the program's output has more than 1 MiB".into())
+                AttemptResult::Final("the program's output has more than 1 MiB".into())
             }
             Ok(status) => verdict(status, result, &errors),
-            Err(error) => Verdict::Failed(format!("cannot wait for the program: {error}").into()),
+            Err(error) => {
+                AttemptResult::Failed(format!("cannot wait for the program: {error}").into())
+            }
         }
     }
 }
@@ -219,16 +221,16 @@ async fn relay(pipe: Option<impl AsyncRead + Unpin>, label: &str, tail: &mut Vec
     }
 }
 
-fn verdict(status: ExitStatus, result: Vec<u8>, errors: &[u8]) -> Verdict {
+fn verdict(status: ExitStatus, result: Vec<u8>, errors: &[u8]) -> AttemptResult {
     let reason = match errors.trim_ascii() {
         [] => status.to_string().into_bytes(),
         errors => [status.to_string().as_bytes(), b": ", errors].concat(),
     };
     match status.code() {
-        Some(0) => Verdict::Done(result),
-        Some(FINAL_CODE) => Verdict::Final(reason),
-        Some(code) if NOT_STARTED_CODES.contains(&code) => Verdict::NotStarted(reason),
-        _ => Verdict::Failed(reason),
+        Some(0) => AttemptResult::Done(result),
+        Some(FINAL_CODE) => AttemptResult::Final(reason),
+        Some(code) if NOT_STARTED_CODES.contains(&code) => AttemptResult::NotStarted(reason),
+        _ => AttemptResult::Failed(reason),
     }
 }
 

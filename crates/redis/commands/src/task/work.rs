@@ -29,7 +29,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::Code;
 
-use super::program::{self, Program, Verdict};
+use super::program::{self, AttemptResult, Program};
 use super::{QueueArgs, show};
 
 /// How long one claim waits. A worker that is told to stop lets it end, since dropping it could cost a task a try.
@@ -172,12 +172,12 @@ impl Worker {
     ) -> (Bytes, bool) {
         let mut verdict = match started {
             Ok(program) => self.supervise(program, &claim, &mut since).await,
-            Err(why) => Verdict::NotStarted(why.into()),
+            Err(why) => AttemptResult::NotStarted(why.into()),
         };
         let mut recorded = self.record(&claim, &verdict, since).await;
         // The results of a saga have a limit together. Each further try would be refused too.
         if let (
-            Verdict::Done(_),
+            AttemptResult::Done(_),
             Err(ServiceError::Client(ClientError::Refused {
                 code: Code::InvalidArgument,
                 message,
@@ -185,12 +185,14 @@ impl Worker {
             })),
         ) = (&verdict, &recorded)
         {
-            verdict = Verdict::Final(format!("the result was refused: {message}").into());
+            verdict = AttemptResult::Final(format!("the result was refused: {message}").into());
             recorded = self.record(&claim, &verdict, since).await;
         }
         let outcome = match &verdict {
-            Verdict::Done(_) => "succeeded".into(),
-            Verdict::Failed(why) | Verdict::Final(why) | Verdict::NotStarted(why) => {
+            AttemptResult::Done(_) => "succeeded".into(),
+            AttemptResult::Failed(why)
+            | AttemptResult::Final(why)
+            | AttemptResult::NotStarted(why) => {
                 format!("failed: {}", quoting::bytes(why))
             }
         };
@@ -204,11 +206,16 @@ impl Worker {
         };
         // A closed output is no reason to abandon the other programs.
         let _ = spawn_blocking(report).await;
-        (claim.work.id, !matches!(verdict, Verdict::NotStarted(_)))
+        (claim.work.id, !matches!(verdict, AttemptResult::NotStarted(_)))
     }
 
     /// Waits for a program, and stops it if its lease is lost, its time is up, or the worker is told to.
-    async fn supervise(&self, program: Program, claim: &Claim, since: &mut Instant) -> Verdict {
+    async fn supervise(
+        &self,
+        program: Program,
+        claim: &Claim,
+        since: &mut Instant,
+    ) -> AttemptResult {
         let (group, mut finished) = (program.group(), pin!(program.finish()));
         let mut is_aborted = self.is_aborted.subscribe();
         let why = tokio::select! {
@@ -225,7 +232,7 @@ impl Worker {
         if !has_ended {
             finished.await;
         }
-        Verdict::Failed(format!("the program was stopped: {why}").into())
+        AttemptResult::Failed(format!("the program was stopped: {why}").into())
     }
 
     fn kill_after(&self) -> Duration {
@@ -254,17 +261,17 @@ impl Worker {
     async fn record(
         &self,
         claim: &Claim,
-        verdict: &Verdict,
+        verdict: &AttemptResult,
         since: Instant,
     ) -> Result<State, ServiceError> {
         let mut unknown = None;
         loop {
             let recorded = match verdict {
-                Verdict::Done(result) => self.queue.done(claim, result).await,
-                Verdict::Failed(why) | Verdict::NotStarted(why) => {
+                AttemptResult::Done(result) => self.queue.done(claim, result).await,
+                AttemptResult::Failed(why) | AttemptResult::NotStarted(why) => {
                     self.queue.fail(claim, why).await
                 }
-                Verdict::Final(why) => self.queue.fail_finally(claim, why).await,
+                AttemptResult::Final(why) => self.queue.fail_finally(claim, why).await,
             };
             let Err(error) = recorded else { return recorded };
             if is_lasting(&error) || since.elapsed() > self.lease || *self.is_aborted.borrow() {

@@ -17,7 +17,7 @@ use quorate_multiraft::directory::Kind;
 use quorate_multiraft::model::Export;
 
 use super::{EventualHost, topology};
-use crate::{EVENTUAL, EventualKeys};
+use crate::{EVENTUAL, EventualCatalog};
 
 const LENGTH_BYTES: usize = 4;
 /// No batch is longer: it ends with the element that fills a chunk.
@@ -115,7 +115,7 @@ impl Export for Chunks {
 /// If the chunks cannot be read, are damaged, or cannot be written.
 pub fn restore<'a>(
     mut engine: AnyEngine,
-    (keys, me): (&EventualKeys, NodeId),
+    (keys, me): (&EventualCatalog, NodeId),
     states: impl Iterator<Item = ChunkStream<'a>>,
     pause: &dyn Fn(),
 ) -> Result<AnyEngine, EngineError> {
@@ -143,7 +143,7 @@ pub fn restore<'a>(
 /// # Errors
 /// If the chunks cannot be read, or are damaged.
 pub fn count_keys<'a>(
-    keys: &EventualKeys,
+    keys: &EventualCatalog,
     states: impl Iterator<Item = ChunkStream<'a>>,
 ) -> Result<u64, EngineError> {
     let topology = topology(keys);

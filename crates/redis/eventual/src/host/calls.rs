@@ -13,7 +13,7 @@ use quorate_multiraft::{Context, Host, ROOT};
 use quorate_raft::Membership;
 use quorate_root::{Root, Roots, levels};
 
-use crate::{ChangeError, Directory, EventualHost, EventualPrefix, PrefixDirectory};
+use crate::{Directory, EventualHost, EventualPrefix, PrefixChangeError, PrefixDirectory};
 
 calls! {
     /// Gives the machine a request. A time in the request is the node's steady time.
@@ -23,13 +23,13 @@ calls! {
     /// Tells the machine whether the disk or the quota is used up. The reply is none while the node has no machine.
     GetMachineStats(Space) -> Option<Stats>;
 }
-calls!(impl Change -> ());
+calls!(impl DeclarationStep -> ());
 
 /// A step of a declaration. [`PrefixDirectory`] has a method for each.
 ///
 /// As a call, it proposes the step. A step that is invalid fails as one that was overtaken, so the caller checks it first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum DeclarationStep {
     /// Adds a pending prefix.
     Declare(EventualPrefix),
     /// Says whether a pending prefix was empty after all Redis shards had begun to refuse its keys.
@@ -40,25 +40,31 @@ pub enum Change {
     Confirm(u64),
 }
 
-impl Change {
+impl DeclarationStep {
     /// The next directory. None if this directory has the step already, or the step is out of date.
     pub(crate) fn apply(
         &self,
         directory: &Directory,
         members: &Membership,
         level: Level,
-    ) -> Result<Option<Directory>, ChangeError> {
+    ) -> Result<Option<Directory>, PrefixChangeError> {
         if level < levels::EVENTUAL {
-            return Err(ChangeError::BeforeUpgrade);
+            return Err(PrefixChangeError::BeforeUpgrade);
         }
         Ok(match self {
-            Change::Declare(prefix) => match directory.declare_eventual(prefix, members)? {
-                Some(next) if level >= levels::RING_ZONES => Some(next.with_ring_zones(members)),
-                next => next,
-            },
-            Change::Decide(prefix, is_empty) => directory.decide_eventual(prefix, *is_empty),
-            Change::Drop(prefix) => directory.drop_eventual(prefix),
-            Change::Confirm(token) => directory.confirm_eventual(*token),
+            DeclarationStep::Declare(prefix) => {
+                match directory.declare_eventual(prefix, members)? {
+                    Some(next) if level >= levels::RING_ZONES => {
+                        Some(next.with_ring_zones(members))
+                    }
+                    next => next,
+                }
+            }
+            DeclarationStep::Decide(prefix, is_empty) => {
+                directory.decide_eventual(prefix, *is_empty)
+            }
+            DeclarationStep::Drop(prefix) => directory.drop_eventual(prefix),
+            DeclarationStep::Confirm(token) => directory.confirm_eventual(*token),
         })
     }
 }
@@ -90,7 +96,7 @@ impl EventualHost {
                 machine.stats()
             }))
         });
-        call.on(|change: Change| {
+        call.on(|change: DeclarationStep| {
             let root = roots.0.get_mut(&ROOT).expect("only the first event loop changes prefixes");
             let (members, level) = (root.raft().committed_membership(), root.store().level());
             let admitted = match change.apply(cx.host.directory(), members, level) {

@@ -60,33 +60,33 @@ pub(super) const PACK_OFFSET: usize = 16;
 /// The most bytes that one command copies: all replicas hold them in memory.
 pub(super) const COPIED_BYTES_MAX: usize = 128 << 20;
 
-/// Why a command was not carried out.
-pub(super) enum Failure {
+/// Why a command was not executed.
+pub(super) enum ExecuteError {
     Refused(Refusal),
     Engine(EngineError),
 }
 
-impl From<Refusal> for Failure {
+impl From<Refusal> for ExecuteError {
     fn from(refusal: Refusal) -> Self {
-        Failure::Refused(refusal)
+        ExecuteError::Refused(refusal)
     }
 }
 
-impl From<EngineError> for Failure {
+impl From<EngineError> for ExecuteError {
     fn from(error: EngineError) -> Self {
-        Failure::Engine(error)
+        ExecuteError::Engine(error)
     }
 }
 
 /// What a command has come to.
-pub(super) type Outcome<T = Reply> = Result<T, Failure>;
+pub(super) type Outcome<T = Reply> = Result<T, ExecuteError>;
 
 /// The reply to a command. An error of the engine is none.
 pub(super) fn told(outcome: Outcome) -> Result<Reply, EngineError> {
     match outcome {
         Ok(reply) => Ok(reply),
-        Err(Failure::Refused(refusal)) => Ok(Reply::Refused(refusal)),
-        Err(Failure::Engine(error)) => Err(error),
+        Err(ExecuteError::Refused(refusal)) => Ok(Reply::Refused(refusal)),
+        Err(ExecuteError::Engine(error)) => Err(error),
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Store;
 use super::budget::Purpose;
-use super::elements::{Elements, Failure, Open, Outcome};
+use super::elements::{Elements, ExecuteError, Open, Outcome};
 use super::sorted_sets::{Row, row};
 use crate::collection::{ELEMENTS_MAX, End, ListAction};
 use crate::command::{Kind, VALUE_BYTES_MAX};
@@ -193,7 +193,7 @@ impl Store {
                         .try_for_each(|it| self.push_item(list, End::Last, it))?);
                 }
                 // They are too long to be copied.
-                Err(Failure::Refused(_)) => {}
+                Err(ExecuteError::Refused(_)) => {}
                 Err(error) => return Err(error),
             }
         }

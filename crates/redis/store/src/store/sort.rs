@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Store;
 use super::budget::Purpose;
-use super::elements::{Elements, Failure, Outcome};
+use super::elements::{Elements, ExecuteError, Outcome};
 use super::pages::StoredString;
 use crate::collection::{
     Collection, ELEMENTS_MAX, End, ListAction, Named, Part, Range, SortedAction, Span,
@@ -207,7 +207,7 @@ impl Store {
     fn common_subsequence(&self, now: UnixMillis, keys: &(Bytes, Bytes), told: Common) -> Outcome {
         let look = |key: &Bytes| -> Outcome<StoredString> {
             match self.look_string(now, key) {
-                Err(Failure::Refused(Refusal::WrongType)) => Err(Refusal::NotStrings.into()),
+                Err(ExecuteError::Refused(Refusal::WrongType)) => Err(Refusal::NotStrings.into()),
                 string => Ok(string?.unwrap_or_default()),
             }
         };

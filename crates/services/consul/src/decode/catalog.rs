@@ -10,7 +10,7 @@ use quorate_registry::write::{CHECKS_MAX, Refusal, Write};
 use super::fields::{Fields, malformed};
 use super::params::Params;
 use super::{NODE_CHECK, Request, limited, name};
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 
 const OUTPUT_BYTES_MAX: usize = 4096;
 /// The longest definition of a check. One transaction may write all checks of an instance, and must fit into a log entry.
@@ -18,7 +18,7 @@ const CHECK_BYTES_MAX: usize = 32 << 10;
 /// As in Consul. A new check is critical, so a shorter time could remove an instance that is still starting.
 const DEREGISTER_AFTER_MS_MIN: u64 = 60_000;
 
-pub(super) fn register(request: Request<'_>, replaces_checks: bool) -> Result<Write, Failure> {
+pub(super) fn register(request: Request<'_>, replaces_checks: bool) -> Result<Write, ConsulError> {
     let mut fields = Fields::of_body(request.put_body()?)?;
     let instance = instance(&mut fields, request.caller)?;
     let id = or_else(fields.take("ID")?, || instance.service.clone());
@@ -27,7 +27,7 @@ pub(super) fn register(request: Request<'_>, replaces_checks: bool) -> Result<Wr
     definitions.retain(|definition| !definition.is_blank());
     fields.finish()?;
     if definitions.len() > CHECKS_MAX {
-        return Err(Failure::invalid(Refusal::TooManyChecks.to_string()));
+        return Err(ConsulError::invalid(Refusal::TooManyChecks.to_string()));
     }
     let (is_numbered, mut checks) = (definitions.len() > 1, Vec::new());
     for (place, mut fields) in definitions.into_iter().enumerate() {
@@ -42,13 +42,13 @@ pub(super) fn register(request: Request<'_>, replaces_checks: bool) -> Result<Wr
         checks.push((self::check_id(&check_id)?, check(name, fields)?));
     }
     if checks.iter().map(|(id, _)| id).collect::<BTreeSet<_>>().len() < checks.len() {
-        return Err(Failure::invalid("Invalid check: two checks have the same CheckID"));
+        return Err(ConsulError::invalid("Invalid check: two checks have the same CheckID"));
     }
     let (id, instance) = (name(&id, "service ID")?, Box::new(instance));
     Ok(Write::Register { id, instance, checks, replaces_checks })
 }
 
-pub(super) fn register_check(body: &[u8]) -> Result<Write, Failure> {
+pub(super) fn register_check(body: &[u8]) -> Result<Write, ConsulError> {
     let mut fields = Fields::of_body(body)?;
     let name = name(&fields.take::<String>("Name")?, "check name")?;
     let id = check_id(&or_else(given_id(&mut fields)?, || name.clone()))?;
@@ -56,7 +56,7 @@ pub(super) fn register_check(body: &[u8]) -> Result<Write, Failure> {
     Ok(Write::RegisterCheck(id, Box::new(Check { instance, ..check(name, fields)? })))
 }
 
-pub(super) fn update_check(id: String, body: &[u8]) -> Result<Write, Failure> {
+pub(super) fn update_check(id: String, body: &[u8]) -> Result<Write, ConsulError> {
     let mut fields = Fields::of_body(body)?;
     let status = status(&fields.take::<String>("Status")?)?;
     let output = output(&fields.take::<String>("Output")?);
@@ -64,18 +64,18 @@ pub(super) fn update_check(id: String, body: &[u8]) -> Result<Write, Failure> {
     Ok(Write::UpdateCheck { id, status, output })
 }
 
-pub(super) fn maintenance(id: String, params: &Params) -> Result<Write, Failure> {
+pub(super) fn maintenance(id: String, params: &Params) -> Result<Write, ConsulError> {
     if params.get("enable").is_none_or(str::is_empty) {
-        return Err(Failure::invalid("Missing value for enable"));
+        return Err(ConsulError::invalid("Missing value for enable"));
     }
     let reason = output(params.get("reason").unwrap_or_default());
     let reason = or_else(reason, || "Maintenance mode is enabled, and no reason was given.".into());
     Ok(Write::Maintenance(id, params.switch("enable")?.then_some(reason)))
 }
 
-pub(super) fn status(word: &str) -> Result<Status, Failure> {
+pub(super) fn status(word: &str) -> Result<Status, ConsulError> {
     let invalid = || format!("Invalid check status {word:?}: write passing, warning or critical");
-    Status::of_word(word).ok_or_else(|| Failure::invalid(invalid()))
+    Status::of_word(word).ok_or_else(|| ConsulError::invalid(invalid()))
 }
 
 /// Cuts a long text, and says so.
@@ -86,12 +86,12 @@ pub(super) fn output(text: &str) -> String {
     }
 }
 
-fn instance(fields: &mut Fields, caller: IpAddr) -> Result<Instance, Failure> {
+fn instance(fields: &mut Fields, caller: IpAddr) -> Result<Instance, ConsulError> {
     let service =
         name(&fields.take::<String>("Name")?, "service name: the body needs the field \"Name\"")?;
     let address = or_else(fields.take("Address")?, || caller.to_string());
     if address.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
-        return Err(Failure::invalid("Invalid service address: no client can connect to it"));
+        return Err(ConsulError::invalid("Invalid service address: no client can connect to it"));
     }
     let (passing_weight, warning_weight) = match fields.optional("Weights")?.map(Fields::of) {
         None => (1, 1),
@@ -102,7 +102,7 @@ fn instance(fields: &mut Fields, caller: IpAddr) -> Result<Instance, Failure> {
         }
     };
     if passing_weight == 0 {
-        return Err(Failure::invalid("Invalid Weights: Passing must be greater than 0"));
+        return Err(ConsulError::invalid("Invalid Weights: Passing must be greater than 0"));
     }
     let mut tagged_addresses = BTreeMap::new();
     for (tag, given) in fields.take::<BTreeMap<String, _>>("TaggedAddresses")? {
@@ -124,19 +124,19 @@ fn instance(fields: &mut Fields, caller: IpAddr) -> Result<Instance, Failure> {
     })
 }
 
-fn port(fields: &mut Fields) -> Result<u32, Failure> {
+fn port(fields: &mut Fields) -> Result<u32, ConsulError> {
     let port = fields.take::<u16>("Port").map(u32::from);
     port.map_err(|_| malformed("Port: write a number from 0 to 65535, without quotes"))
 }
 
 /// The rules are Consul's. Clients make labels and DNS records of these names.
-fn meta(pairs: BTreeMap<String, String>) -> Result<Vec<Pair>, Failure> {
+fn meta(pairs: BTreeMap<String, String>) -> Result<Vec<Pair>, ConsulError> {
     let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
     let is_valid = |(name, value): (&String, &String)| {
         (1..=128).contains(&name.len()) && name.bytes().all(is_letter) && value.len() <= 512
     };
     if pairs.len() > 64 || !pairs.iter().all(is_valid) {
-        return Err(Failure::invalid(
+        return Err(ConsulError::invalid(
             "Invalid Service Meta: it has at most 64 pairs, each with a key of up to 128 letters, digits, _ and -, \
              and a value of up to 512 bytes",
         ));
@@ -145,7 +145,7 @@ fn meta(pairs: BTreeMap<String, String>) -> Result<Vec<Pair>, Failure> {
 }
 
 /// A check without its instance.
-fn check(name: String, mut fields: Fields) -> Result<Check, Failure> {
+fn check(name: String, mut fields: Fields) -> Result<Check, ConsulError> {
     let status = match fields.take::<String>("Status")?.as_str() {
         "" => Status::Critical,
         word => status(word)?,
@@ -164,7 +164,7 @@ fn check(name: String, mut fields: Fields) -> Result<Check, Failure> {
         _ => {
             let why =
                 "Invalid check: it needs either a TTL, or an Interval with one of HTTP and TCP";
-            return Err(Failure::invalid(why));
+            return Err(ConsulError::invalid(why));
         }
     };
     let check = Check {
@@ -179,14 +179,14 @@ fn check(name: String, mut fields: Fields) -> Result<Check, Failure> {
     if check.encoded_len() > CHECK_BYTES_MAX { Err(too_long()) } else { Ok(check) }
 }
 
-fn too_long() -> Failure {
-    Failure::invalid(format!(
+fn too_long() -> ConsulError {
+    ConsulError::invalid(format!(
         "Invalid check: its texts and headers have at most {} KiB",
         CHECK_BYTES_MAX >> 10
     ))
 }
 
-fn probe(fields: &mut Fields) -> Result<Probe, Failure> {
+fn probe(fields: &mut Fields) -> Result<Probe, ConsulError> {
     let (mut headers, mut name_bytes) = (Vec::new(), 0);
     for (name, values) in fields.take::<BTreeMap<String, Vec<String>>>("Header")? {
         // Each value repeats the name, so the body's size does not bound theirs.
@@ -214,15 +214,15 @@ fn probe(fields: &mut Fields) -> Result<Probe, Failure> {
 }
 
 /// Consul's documentation has both names for the field.
-fn given_id(fields: &mut Fields) -> Result<String, Failure> {
+fn given_id(fields: &mut Fields) -> Result<String, ConsulError> {
     let other = fields.take("CheckID")?;
     Ok(or_else(fields.take("ID")?, || other))
 }
 
-fn check_id(id: &str) -> Result<String, Failure> {
+fn check_id(id: &str) -> Result<String, ConsulError> {
     match id {
         NODE_CHECK => {
-            Err(Failure::invalid(format!("Invalid check: the ID {NODE_CHECK} is reserved")))
+            Err(ConsulError::invalid(format!("Invalid check: the ID {NODE_CHECK} is reserved")))
         }
         id => name(id, "check ID"),
     }

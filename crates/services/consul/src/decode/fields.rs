@@ -6,7 +6,7 @@ use quorate_frontend::duration;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 
 /// The longest TTL, interval or other time.
 const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -17,7 +17,7 @@ pub(super) struct Fields(Map<String, Value>);
 
 impl Fields {
     /// An empty body has no fields.
-    pub(super) fn of_body(body: &[u8]) -> Result<Self, Failure> {
+    pub(super) fn of_body(body: &[u8]) -> Result<Self, ConsulError> {
         if body.trim_ascii().is_empty() {
             return Ok(Fields::default());
         }
@@ -36,27 +36,30 @@ impl Fields {
     pub(super) fn optional<T: DeserializeOwned>(
         &mut self,
         name: &str,
-    ) -> Result<Option<T>, Failure> {
+    ) -> Result<Option<T>, ConsulError> {
         let Some(value) = self.remove(name) else { return Ok(None) };
         serde_json::from_value(value).map_err(|error| malformed(format_args!("{name}: {error}")))
     }
 
     /// A field, or its type's default.
-    pub(super) fn take<T: DeserializeOwned + Default>(&mut self, name: &str) -> Result<T, Failure> {
+    pub(super) fn take<T: DeserializeOwned + Default>(
+        &mut self,
+        name: &str,
+    ) -> Result<T, ConsulError> {
         Ok(self.optional(name)?.unwrap_or_default())
     }
 
-    pub(super) fn object(&mut self, name: &str) -> Result<Fields, Failure> {
+    pub(super) fn object(&mut self, name: &str) -> Result<Fields, ConsulError> {
         self.take(name).map(Fields)
     }
 
-    pub(super) fn objects(&mut self, name: &str) -> Result<Vec<Fields>, Failure> {
+    pub(super) fn objects(&mut self, name: &str) -> Result<Vec<Fields>, ConsulError> {
         let objects: Vec<Option<_>> = self.take(name)?;
         Ok(objects.into_iter().flatten().map(Fields).collect())
     }
 
     /// A text like `10s`, or a number of nanoseconds.
-    pub(super) fn duration(&mut self, name: &str) -> Result<Option<Duration>, Failure> {
+    pub(super) fn duration(&mut self, name: &str) -> Result<Option<Duration>, ConsulError> {
         let time = match self.remove(name) {
             None => return Ok(None),
             Some(Value::String(text)) if text.is_empty() => return Ok(None),
@@ -72,7 +75,7 @@ impl Fields {
     }
 
     /// The same, rounded up to milliseconds; 0 if it is absent. Less than one is refused: the client has meant seconds.
-    pub(super) fn milliseconds(&mut self, name: &str) -> Result<u64, Failure> {
+    pub(super) fn milliseconds(&mut self, name: &str) -> Result<u64, ConsulError> {
         let time = self.duration(name)?.unwrap_or_default();
         if !time.is_zero() && time < Duration::from_millis(1) {
             return Err(malformed(format_args!(
@@ -83,9 +86,9 @@ impl Fields {
     }
 
     /// Refuses a remaining field, unless it has its type's zero value: clients send those for what they do not use.
-    pub(super) fn finish(self) -> Result<(), Failure> {
+    pub(super) fn finish(self) -> Result<(), ConsulError> {
         match self.0.iter().find(|(_, value)| !is_blank(value)) {
-            Some((name, _)) => Err(Failure::unsupported(format_args!("the field {name:?}"))),
+            Some((name, _)) => Err(ConsulError::unsupported(format_args!("the field {name:?}"))),
             None => Ok(()),
         }
     }
@@ -105,14 +108,14 @@ impl Fields {
     }
 }
 
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ConsulError> {
     // Some editors and shells begin a file with a byte order mark.
     serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body))
         .map_err(malformed)
 }
 
-pub(super) fn malformed(why: impl std::fmt::Display) -> Failure {
-    Failure::invalid(format!("Request decode failed: {why}"))
+pub(super) fn malformed(why: impl std::fmt::Display) -> ConsulError {
+    ConsulError::invalid(format!("Request decode failed: {why}"))
 }
 
 pub(super) fn milliseconds(time: Duration) -> u64 {

@@ -11,12 +11,12 @@ use super::fields::{self, Fields, malformed};
 use super::params::Params;
 use super::{Request, limited, name, not_allowed};
 use crate::call::{Call, Query};
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 
 /// As in Consul.
 const OPERATIONS_MAX: usize = 64;
 
-pub(super) fn call(request: Request<'_>, key: &str, params: &Params) -> Result<Call, Failure> {
+pub(super) fn call(request: Request<'_>, key: &str, params: &Params) -> Result<Call, ConsulError> {
     let (verb, value) = match *request.method {
         Method::GET => return params.read(query(key, params)?),
         Method::PUT => {
@@ -29,14 +29,14 @@ pub(super) fn call(request: Request<'_>, key: &str, params: &Params) -> Result<C
     Ok(Call::Write(Write::Key(operation(verb, key, value)?)))
 }
 
-pub(super) fn transaction(body: &[u8]) -> Result<Write, Failure> {
+pub(super) fn transaction(body: &[u8]) -> Result<Write, ConsulError> {
     let given: Vec<_> = fields::parse::<Option<_>>(body)?.unwrap_or_default();
     if given.len() > OPERATIONS_MAX {
         let why = format!(
             "Transaction contains too many operations ({} > {OPERATIONS_MAX})",
             given.len()
         );
-        return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, why));
+        return Err(ConsulError::new(StatusCode::PAYLOAD_TOO_LARGE, why));
     }
     let operations = given.into_iter().map(|object| {
         let mut outer = Fields::of(object);
@@ -47,7 +47,7 @@ pub(super) fn transaction(body: &[u8]) -> Result<Write, Failure> {
     operations.collect::<Result<_, _>>().map(Write::Transaction)
 }
 
-fn query(key: &str, params: &Params) -> Result<Query, Failure> {
+fn query(key: &str, params: &Params) -> Result<Query, ConsulError> {
     Ok(if params.has("keys") {
         let separator = params.get("separator").unwrap_or_default().into();
         Query::Keys { prefix: key.into(), separator }
@@ -60,26 +60,28 @@ fn query(key: &str, params: &Params) -> Result<Query, Failure> {
     })
 }
 
-fn put(params: &Params) -> Result<Verb, Failure> {
+fn put(params: &Params) -> Result<Verb, ConsulError> {
     match (params.number("cas")?, params.get("acquire"), params.get("release")) {
         (None, None, None) => Ok(Verb::Set),
         (Some(index), None, None) => Ok(Verb::Cas(index)),
         (None, Some(session), None) => Ok(Verb::Lock(name(session, "session")?)),
         (None, None, Some(session)) => Ok(Verb::Unlock(name(session, "session")?)),
-        _ => Err(Failure::invalid("Conflicting flags: give one of cas, acquire and release")),
+        _ => Err(ConsulError::invalid("Conflicting flags: give one of cas, acquire and release")),
     }
 }
 
-fn delete(params: &Params) -> Result<Verb, Failure> {
+fn delete(params: &Params) -> Result<Verb, ConsulError> {
     match (params.number("cas")?, params.has("recurse")) {
         (None, false) => Ok(Verb::Delete),
         (None, true) => Ok(Verb::DeleteTree),
         (Some(index), false) => Ok(Verb::DeleteCas(index)),
-        (Some(_), true) => Err(Failure::invalid("Conflicting flags: give one of cas and recurse")),
+        (Some(_), true) => {
+            Err(ConsulError::invalid("Conflicting flags: give one of cas and recurse"))
+        }
     }
 }
 
-fn transaction_operation(mut fields: Fields) -> Result<KeyOperation, Failure> {
+fn transaction_operation(mut fields: Fields) -> Result<KeyOperation, ConsulError> {
     let (index, session) = (fields.take("Index")?, fields.take::<String>("Session")?);
     let verb = match fields.take::<String>("Verb")?.as_str() {
         "set" => Verb::Set,
@@ -94,7 +96,7 @@ fn transaction_operation(mut fields: Fields) -> Result<KeyOperation, Failure> {
         "delete" => Verb::Delete,
         "delete-tree" => Verb::DeleteTree,
         "delete-cas" => Verb::DeleteCas(index),
-        other => return Err(Failure::unsupported(format_args!("the KV verb {other:?}"))),
+        other => return Err(ConsulError::unsupported(format_args!("the KV verb {other:?}"))),
     };
     let data = STANDARD.decode(fields.take::<String>("Value")?);
     let data = data.map_err(|error| malformed(format_args!("Value is not Base64: {error}")))?;
@@ -104,7 +106,7 @@ fn transaction_operation(mut fields: Fields) -> Result<KeyOperation, Failure> {
     operation(verb, limited(&key)?, value)
 }
 
-fn operation(verb: Verb, key: &str, value: Value) -> Result<KeyOperation, Failure> {
+fn operation(verb: Verb, key: &str, value: Value) -> Result<KeyOperation, ConsulError> {
     let is_prefix = matches!(verb, Verb::GetTree | Verb::DeleteTree);
     let key = if is_prefix { key.into() } else { name(key, "key name")? };
     Ok(KeyOperation { verb, key, value })

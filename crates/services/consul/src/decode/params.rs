@@ -8,7 +8,7 @@ use quorate_registry::DATACENTER;
 use quorate_registry::layout::NAME_BYTES_MAX;
 
 use crate::call::{Call, Consistency, Query, ReadOptions, Seen};
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 use crate::json::NODE_META;
 
 const WAIT_DEFAULT: Duration = Duration::from_secs(5 * 60);
@@ -53,23 +53,25 @@ const UNUSED_IF_EMPTY: [&str; 4] = ["filter", "ns", "partition", "peer"];
 pub(super) struct Params(Vec<(String, String)>);
 
 impl Params {
-    pub(super) fn of(uri: &Uri) -> Result<Self, Failure> {
+    pub(super) fn of(uri: &Uri) -> Result<Self, ConsulError> {
         let pairs = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
         let params = Params(pairs.into_owned().take(PARAMS_MAX + 1).collect());
         if params.0.len() > PARAMS_MAX {
-            return Err(Failure::invalid(format!("a request has at most {PARAMS_MAX} parameters")));
+            return Err(ConsulError::invalid(format!(
+                "a request has at most {PARAMS_MAX} parameters"
+            )));
         }
         for (name, value) in &params.0 {
             let is_unused = value.is_empty() && UNUSED_IF_EMPTY.contains(&name.as_str());
             if !is_unused && !KNOWN.contains(&name.as_str()) {
-                return Err(Failure::unsupported(format_args!("the parameter {name:?}")));
+                return Err(ConsulError::unsupported(format_args!("the parameter {name:?}")));
             }
         }
         match params.get("dc") {
             None | Some("" | DATACENTER) => Ok(params),
-            Some(_) => {
-                Err(Failure::internal(format!("No path to datacenter: there is only {DATACENTER}")))
-            }
+            Some(_) => Err(ConsulError::internal(format!(
+                "No path to datacenter: there is only {DATACENTER}"
+            ))),
         }
     }
 
@@ -83,19 +85,19 @@ impl Params {
     }
 
     /// A flag that is true without a value.
-    pub(super) fn switch(&self, name: &str) -> Result<bool, Failure> {
+    pub(super) fn switch(&self, name: &str) -> Result<bool, ConsulError> {
         match self.get(name) {
             Some("" | "1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(true),
             None | Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(false),
             Some(_) => {
-                Err(Failure::invalid(format!("Invalid value for ?{name}: write true or false")))
+                Err(ConsulError::invalid(format!("Invalid value for ?{name}: write true or false")))
             }
         }
     }
 
-    pub(super) fn number(&self, name: &str) -> Result<Option<u64>, Failure> {
+    pub(super) fn number(&self, name: &str) -> Result<Option<u64>, ConsulError> {
         let invalid =
-            |_| Failure::invalid(format!("Invalid {name}: write a number from 0 to 2^64 - 1"));
+            |_| ConsulError::invalid(format!("Invalid {name}: write a number from 0 to 2^64 - 1"));
         self.get(name).map(|text| text.parse().map_err(invalid)).transpose()
     }
 
@@ -108,18 +110,18 @@ impl Params {
         self.all("node-meta").all(|pair| pair.split_once(':').unwrap_or((pair, "")) == NODE_META)
     }
 
-    pub(super) fn read(&self, query: Query) -> Result<Call, Failure> {
+    pub(super) fn read(&self, query: Query) -> Result<Call, ConsulError> {
         // A blocking query keeps them in memory.
         if self.all("tag").chain(self.all("separator")).map(str::len).sum::<usize>()
             > NAME_BYTES_MAX
         {
-            return Err(Failure::invalid(format!(
+            return Err(ConsulError::invalid(format!(
                 "the tags or the separator have at most {NAME_BYTES_MAX} bytes"
             )));
         }
         let consistency = match (self.has("stale") || self.has("cached"), self.has("consistent")) {
             (true, true) => {
-                return Err(Failure::invalid(
+                return Err(ConsulError::invalid(
                     "Cannot specify ?stale or ?cached with ?consistent, conflicting semantics.",
                 ));
             }
@@ -142,9 +144,9 @@ impl Params {
     }
 
     /// None if it is absent, empty or zero.
-    fn duration(&self, name: &str) -> Result<Option<Duration>, Failure> {
+    fn duration(&self, name: &str) -> Result<Option<Duration>, ConsulError> {
         let Some(text) = self.get(name).filter(|text| !text.is_empty()) else { return Ok(None) };
-        let invalid = || Failure::invalid(format!("Invalid {name} time: write it like 30s"));
+        let invalid = || ConsulError::invalid(format!("Invalid {name} time: write it like 30s"));
         Ok(Some(duration::parse(text).ok_or_else(invalid)?).filter(|time| !time.is_zero()))
     }
 

@@ -12,7 +12,7 @@ use super::fields::{Fields, milliseconds};
 use super::params::Params;
 use super::{NODE_CHECK, Request, name, split, uuid};
 use crate::call::{Call, Query};
-use crate::failure::Failure;
+use crate::failure::ConsulError;
 
 // The limits and the default are Consul's.
 const TTLS: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(24 * 3600);
@@ -23,7 +23,7 @@ pub(super) fn call(
     request: Request<'_>,
     path: &str,
     params: &Params,
-) -> Result<Option<Call>, Failure> {
+) -> Result<Option<Call>, ConsulError> {
     let (verb, id) = split(path);
     Ok(Some(match (verb, id) {
         ("create", "") => Call::Write(Write::CreateSession(
@@ -39,17 +39,17 @@ pub(super) fn call(
     }))
 }
 
-fn session(body: &[u8]) -> Result<Session, Failure> {
+fn session(body: &[u8]) -> Result<Session, ConsulError> {
     let mut fields = Fields::of_body(body)?;
     if !matches!(fields.take::<String>("Node")?.as_str(), "" | NODE) {
-        return Err(Failure::internal(format!(
+        return Err(ConsulError::internal(format!(
             "Missing node registration: the only node is {NODE}"
         )));
     }
     let deletes_keys = match fields.take::<String>("Behavior")?.as_str() {
         "" | "release" => false,
         "delete" => true,
-        _ => return Err(Failure::invalid("Invalid Behavior setting: write release or delete")),
+        _ => return Err(ConsulError::invalid("Invalid Behavior setting: write release or delete")),
     };
     let lock_delay = match fields.duration("LockDelay")? {
         None => LOCK_DELAY_DEFAULT,
@@ -60,7 +60,7 @@ fn session(body: &[u8]) -> Result<Session, Failure> {
     let ttl_text: String = fields.take("TTL")?;
     let ttl = if ttl_text.is_empty() { Some(Duration::ZERO) } else { duration::parse(&ttl_text) };
     let Some(ttl) = ttl.filter(|ttl| ttl.is_zero() || TTLS.contains(ttl)) else {
-        return Err(Failure::invalid("Invalid Session TTL: it must be between 10s and 24h"));
+        return Err(ConsulError::invalid("Invalid Session TTL: it must be between 10s and 24h"));
     };
     let (checks, names_node_check) = checks(&mut fields)?;
     let name = fields.take("Name")?;
@@ -70,7 +70,7 @@ fn session(body: &[u8]) -> Result<Session, Failure> {
 }
 
 /// The ids of the checks, and whether that of the node is among them.
-fn checks(fields: &mut Fields) -> Result<(Vec<String>, bool), Failure> {
+fn checks(fields: &mut Fields) -> Result<(Vec<String>, bool), ConsulError> {
     let lists: [Option<Vec<String>>; 2] =
         [fields.optional("Checks")?, fields.optional("NodeChecks")?];
     let has_default = lists.iter().all(Option::is_none);

@@ -15,7 +15,7 @@ use quorate_kafka_keyspace::groups::{
     Command, Commit, Fetch, GroupState, Membership, Offset, Partition, Refusal, Reply, Request,
     shard_of,
 };
-use quorate_kafka_keyspace::{KafkaClient, NewTopic, Shard, log};
+use quorate_kafka_keyspace::{KafkaClient, KafkaShard, NewTopic, log};
 use quorate_kafka_wire::batch::{self, Builder, Compression, Marker};
 use quorate_multiraft::Model;
 use quorate_node::directory::{Directory, Kind, RestoredShard};
@@ -94,7 +94,7 @@ pub(super) async fn transact(node: LocalNode, ledger: SharedLedger) -> Option<()
 async fn append(
     client: &KafkaClient,
     ledger: &SharedLedger,
-    shard: &Shard,
+    shard: &KafkaShard,
     ticket: Ticket,
 ) -> Option<i64> {
     let leader = client.leaders([shard]).await.get(&shard.group)?.node;

@@ -13,7 +13,7 @@ use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis_eventual::machine::{
     Command, Element, Error, Eventual, Reply, Request, Response, export,
 };
-use quorate_redis_eventual::{AskMachine, Change};
+use quorate_redis_eventual::{AskMachine, DeclarationStep};
 use quorate_redis_eventual::{EventualPrefix, PrefixDirectory};
 use quorate_sim::{Clients, Cluster, Loss, Plan, Rng, Workload};
 
@@ -118,8 +118,13 @@ pub(super) fn declare(prefixes: &[(&str, [u32; 3])], clients: &mut Clients<'_, N
     };
     let change = prefixes.iter().find_map(|(text, quorums)| {
         match directory.eventual_overlap(text.as_bytes()) {
-            None => Some(Change::Declare(EventualPrefix::new(text.to_string().into(), *quorums))),
-            Some(known) => (!is_active(known)).then(|| Change::Decide(known.clone(), true)),
+            None => Some(DeclarationStep::Declare(EventualPrefix::new(
+                text.to_string().into(),
+                *quorums,
+            ))),
+            Some(known) => {
+                (!is_active(known)).then(|| DeclarationStep::Decide(known.clone(), true))
+            }
         }
     });
     let Some(change) = change else { return true };

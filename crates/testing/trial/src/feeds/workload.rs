@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId, UnixMillis};
 use quorate_duties::LocalNode;
-use quorate_kafka_catalog::{Feed, FeedDirectory, NewTopic, TOPIC_REPLICAS, TopicDirectory};
+use quorate_kafka_catalog::{FeedDirectory, FeedEntry, NewTopic, TOPIC_REPLICAS, TopicDirectory};
 use quorate_kafka_keyspace::{AskPartitions, KafkaClient};
 use quorate_kv::request::{
     Command, CompactRequest, LeaseId, Operation, PutRequest, Response, TxnRequest,
@@ -79,7 +79,7 @@ struct TaskPlacement {
 /// One feed of a run.
 pub(super) struct Planned {
     pub(super) topic: &'static str,
-    feed: Feed,
+    feed: FeedEntry,
     /// Whether it may pass its bound.
     pub(super) is_tight: bool,
     created_at: Duration,
@@ -119,7 +119,7 @@ impl TaskPlacement {
 
 impl Planned {
     /// What a directory says of it.
-    pub(super) fn in_directory<'a>(&self, directory: &'a Directory) -> Option<&'a Feed> {
+    pub(super) fn in_directory<'a>(&self, directory: &'a Directory) -> Option<&'a FeedEntry> {
         directory.feeds().find(|(topic, _)| *topic == self.topic).map(|(_, feed)| feed)
     }
 }
@@ -136,13 +136,13 @@ impl Feeds {
         ];
         let feeds = kinds.map(|(topic, is_redis, bound)| Planned {
             topic,
-            feed: Feed {
+            feed: FeedEntry {
                 is_redis,
                 prefix: PREFIX.into(),
                 has_contents: rng.below(2) == 0,
                 backlog_max: bound.unwrap_or(1 << 30),
                 partitions: 1 + rng.below(2) as u32,
-                ..Feed::default()
+                ..FeedEntry::default()
             },
             is_tight: bound.is_some(),
             created_at: rng.duration(&(Duration::ZERO..faults_end / 3)),
@@ -434,7 +434,7 @@ fn supervisors(mutants: Mutants, placement: Arc<Mutex<TaskPlacement>>) -> Duties
 }
 
 /// As `quorate feed create`. Root's leader starts the feed if this fails to.
-async fn create(node: KafkaClient, name: &'static str, feed: Feed) {
+async fn create(node: KafkaClient, name: &'static str, feed: FeedEntry) {
     let settings = [("retention.ms".into(), "-1".into())].into();
     let topic = NewTopic {
         name: name.into(),

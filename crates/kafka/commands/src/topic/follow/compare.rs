@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::reader::{Entry, Reader, Side, fetch};
+use super::reader::{HashedRecord, PartitionReader, PartitionSide, fetch};
 use super::{Fault, Follower, Place, defer, describe};
 use crate::brokers::Brokers;
 
@@ -16,8 +16,8 @@ const AGAIN: &str = "delete the topic here, and follow again";
 
 /// Reads a copy and its source side by side, up to the end of the copy.
 struct Pair {
-    here: Reader,
-    source: Reader,
+    here: PartitionReader,
+    source: PartitionReader,
     from: i64,
     end: i64,
     is_compacted: bool,
@@ -28,10 +28,10 @@ type Last = [i64; 2];
 const ABSENT: i64 = -1;
 
 impl Pair {
-    fn new([here, source]: [&Side; 2], from: i64, end: i64, is_compacted: bool) -> Self {
+    fn new([here, source]: [&PartitionSide; 2], from: i64, end: i64, is_compacted: bool) -> Self {
         Pair {
-            here: Reader::new(here, from),
-            source: Reader::new(source, from),
+            here: PartitionReader::new(here, from),
+            source: PartitionReader::new(source, from),
             from,
             end,
             is_compacted,
@@ -48,7 +48,7 @@ impl Pair {
         &mut self,
         cluster: &mut Brokers,
         source: &mut Brokers,
-    ) -> Result<Option<[Option<Entry>; 2]>, Fault> {
+    ) -> Result<Option<[Option<HashedRecord>; 2]>, Fault> {
         loop {
             let heads = [
                 self.here.peek(cluster, Some(self.end)).await?,
@@ -178,7 +178,8 @@ impl Follower<'_> {
                 move |key: u64, width: u64| key.checked_sub(low).is_some_and(|it| it <= width);
             while let Some(records) = pair.next(self.cluster, &mut self.source).await? {
                 for (side, entry) in records.into_iter().enumerate() {
-                    let Some(Entry { key: Some(key), offset, is_tombstone, .. }) = entry else {
+                    let Some(HashedRecord { key: Some(key), offset, is_tombstone, .. }) = entry
+                    else {
                         continue;
                     };
                     if is_in(key, width) {
@@ -207,7 +208,7 @@ impl Follower<'_> {
 /// Removes the keys that have a record in the rest of a partition.
 async fn drop_rewritten(
     keys: &mut HashMap<u64, Last>,
-    reader: &mut Reader,
+    reader: &mut PartitionReader,
     brokers: &mut Brokers,
 ) -> Result<(), Fault> {
     while !keys.is_empty()

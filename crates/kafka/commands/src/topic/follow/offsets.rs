@@ -15,15 +15,15 @@ use super::{Fault, Follower, Place, defer, describe, is_among};
 use crate::brokers::address;
 
 /// A group's offsets, each with its metadata.
-pub(super) type Offsets = BTreeMap<Place, (i64, Option<String>)>;
+pub(super) type OffsetsByPartition = BTreeMap<Place, (i64, Option<String>)>;
 /// For each group, the source's offsets when they were last copied, and what they became here.
-pub(super) type Copies = BTreeMap<String, (Offsets, Offsets)>;
+pub(super) type Copies = BTreeMap<String, (OffsetsByPartition, OffsetsByPartition)>;
 
 /// A group at the source.
 #[derive(PartialEq)]
-pub(super) struct Group {
+pub(super) struct SourceGroup {
     pub(super) has_members: bool,
-    pub(super) offsets: Offsets,
+    pub(super) offsets: OffsetsByPartition,
 }
 
 impl Follower<'_> {
@@ -34,18 +34,19 @@ impl Follower<'_> {
         if deferred.is_ok() {
             self.offsets.retain(|name, _| groups.contains_key(name));
         }
-        for (name, Group { offsets, .. }) in groups {
+        for (name, SourceGroup { offsets, .. }) in groups {
             let reachable = offsets.iter().filter_map(|(place, (offset, metadata))| {
                 let end = self.partitions.get(place)?.end?;
                 Some((place.clone(), (end.min(*offset), metadata.clone())))
             });
-            let wanted = Offsets::from_iter(reachable);
+            let wanted = OffsetsByPartition::from_iter(reachable);
             let (seen, copied) = self.offsets.get(&name).cloned().unwrap_or_default();
             let changed =
                 wanted.clone().into_iter().filter(|(place, it)| copied.get(place) != Some(it));
-            let (back, forward): (Offsets, Offsets) = changed.partition(|(place, _)| {
-                seen.get(place).zip(offsets.get(place)).is_some_and(|(old, new)| new.0 < old.0)
-            });
+            let (back, forward): (OffsetsByPartition, OffsetsByPartition) =
+                changed.partition(|(place, _)| {
+                    seen.get(place).zip(offsets.get(place)).is_some_and(|(old, new)| new.0 < old.0)
+                });
             let outcome = async {
                 Ok(self.commit(&name, &back, false).await?
                     && self.commit(&name, &forward, true).await?)
@@ -65,7 +66,7 @@ impl Follower<'_> {
     pub(super) async fn finish_offsets(
         &mut self,
         name: &str,
-        wanted: &Offsets,
+        wanted: &OffsetsByPartition,
     ) -> Result<(), Fault> {
         let has_members = !self.commit(name, wanted, true).await?;
         let request =
@@ -101,7 +102,7 @@ impl Follower<'_> {
     pub(super) async fn read_groups(
         &mut self,
         require_stable: bool,
-        groups: &mut BTreeMap<String, Group>,
+        groups: &mut BTreeMap<String, SourceGroup>,
     ) -> Result<(), Fault> {
         let mut deferred = Ok(());
         // The broker that lists a group is its coordinator.
@@ -128,7 +129,7 @@ impl Follower<'_> {
         broker: &str,
         group: &ListedGroup,
         require_stable: bool,
-    ) -> Result<Option<Group>, Fault> {
+    ) -> Result<Option<SourceGroup>, Fault> {
         let (group_id, what) =
             (group.group_id.clone(), format!("group {} at the source", group.group_id));
         if group.protocol_type == "share" {
@@ -152,14 +153,18 @@ impl Follower<'_> {
             Fault::check(described.error_code, None, &what)?;
             state = described.group_state;
         }
-        Ok(Some(Group { has_members: !matches!(&*state, "Empty" | "Dead"), offsets }))
+        Ok(Some(SourceGroup { has_members: !matches!(&*state, "Empty" | "Dead"), offsets }))
     }
 
-    fn offsets_in(&self, answer: OffsetFetchResponse, what: &str) -> Result<Offsets, Fault> {
+    fn offsets_in(
+        &self,
+        answer: OffsetFetchResponse,
+        what: &str,
+    ) -> Result<OffsetsByPartition, Fault> {
         if answer.error_code != ErrorCode::GROUP_ID_NOT_FOUND {
             Fault::check(answer.error_code, None, what)?;
         }
-        let mut offsets = Offsets::new();
+        let mut offsets = OffsetsByPartition::new();
         for topic in answer.topics {
             for found in topic.partitions {
                 let place = (topic.name.clone(), found.partition_index);
@@ -178,7 +183,7 @@ impl Follower<'_> {
     async fn commit(
         &mut self,
         group: &str,
-        offsets: &Offsets,
+        offsets: &OffsetsByPartition,
         only_advances: bool,
     ) -> Result<bool, Fault> {
         if offsets.is_empty() {

@@ -12,7 +12,7 @@ use quorate_kafka_wire::{ErrorCode, Uuid};
 use super::records::BY_NAME_VERSION;
 use super::{Fault, Place, describe};
 use crate::brokers::{Brokers, EARLIEST};
-use crate::topic::committed::{Committed, READ_COMMITTED, holes_end};
+use crate::topic::committed::{CommittedRecords, READ_COMMITTED, holes_end};
 
 /// What the first fetch takes. Each later one takes twice as much, up to the second value.
 const FETCH_BYTES_MIN: i32 = 64 << 10;
@@ -23,7 +23,7 @@ static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// A record, with hashes for its bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct HashedRecord {
     pub(super) offset: i64,
     pub(super) key: Option<u64>,
     pub(super) is_tombstone: bool,
@@ -32,7 +32,7 @@ pub(super) struct Entry {
 
 /// A partition in one of the clusters.
 #[derive(Clone)]
-pub(super) struct Side {
+pub(super) struct PartitionSide {
     pub(super) place: Place,
     pub(super) topic_id: Uuid,
     pub(super) leader: String,
@@ -40,8 +40,8 @@ pub(super) struct Side {
     pub(super) whose: &'static str,
 }
 
-pub(super) struct Reader {
-    pub(super) side: Side,
+pub(super) struct PartitionReader {
+    pub(super) side: PartitionSide,
     /// The partition's start offset, as far as it is known.
     pub(super) start: i64,
     /// The next offset to fetch.
@@ -53,13 +53,13 @@ pub(super) struct Reader {
     fetch_bytes: i32,
     /// The batches of the last answer, each with the offset that was asked for. They are decompressed one at a time.
     batches: VecDeque<(Bytes, i64)>,
-    entries: VecDeque<Entry>,
+    entries: VecDeque<HashedRecord>,
 }
 
-impl Entry {
+impl HashedRecord {
     fn of(record: &Record<'_>) -> Self {
         let headers = Vec::from_iter(record.headers());
-        Entry {
+        HashedRecord {
             offset: record.offset,
             key: record.key.map(|key| HASHER.hash_one(key)),
             is_tombstone: record.value.is_none(),
@@ -68,9 +68,9 @@ impl Entry {
     }
 }
 
-impl Reader {
-    pub(super) fn new(side: &Side, position: i64) -> Self {
-        Reader {
+impl PartitionReader {
+    pub(super) fn new(side: &PartitionSide, position: i64) -> Self {
+        PartitionReader {
             side: side.clone(),
             start: 0,
             position,
@@ -82,12 +82,13 @@ impl Reader {
         }
     }
 
-    /// The next record before `end`, or without one before the last stable offset. It stays the next until [`Reader::pass`].
+    /// The next record before `end`, or without one before the last stable offset. It stays the next until
+    /// [`PartitionReader::pass`].
     pub(super) async fn peek(
         &mut self,
         brokers: &mut Brokers,
         end: Option<i64>,
-    ) -> Result<Option<Entry>, Fault> {
+    ) -> Result<Option<HashedRecord>, Fault> {
         loop {
             if let Some(entry) = self.entries.front() {
                 return Ok(end.is_none_or(|end| entry.offset < end).then_some(*entry));
@@ -116,7 +117,7 @@ impl Reader {
 
     async fn accept(&mut self, brokers: &mut Brokers, data: &PartitionData) -> Result<(), Fault> {
         if data.error_code == ErrorCode::OFFSET_OUT_OF_RANGE {
-            let Side { place: (topic, index), leader, .. } = &self.side;
+            let PartitionSide { place: (topic, index), leader, .. } = &self.side;
             let leaders = BTreeMap::from([(*index, leader.clone())]);
             let start = brokers.offsets_at(topic, &leaders, EARLIEST).await.remove(index);
             let missing =
@@ -126,7 +127,7 @@ impl Reader {
             return Ok(());
         }
         Fault::check(data.error_code, None, &self.name())?;
-        let committed = Committed::of(data).map_err(|error| self.unreadable(error))?;
+        let committed = CommittedRecords::of(data).map_err(|error| self.unreadable(error))?;
         let (from, records) = (self.position, data.records.clone().unwrap_or_default());
         self.batches.extend(committed.batches.iter().map(|it| (records.slice_ref(it), from)));
         self.has_holes |= holes_end(data, from).is_some();
@@ -148,10 +149,10 @@ impl Reader {
 /// Fetches once for readers of one cluster, with one request to each broker. The outcomes are in their order.
 pub(super) async fn fetch(
     brokers: &mut Brokers,
-    readers: &mut [&mut Reader],
+    readers: &mut [&mut PartitionReader],
 ) -> Vec<Result<(), Fault>> {
     let mut requests = BTreeMap::<String, FetchRequest>::new();
-    for Reader { side, position, fetch_bytes, .. } in readers.iter().map(|it| &**it) {
+    for PartitionReader { side, position, fetch_bytes, .. } in readers.iter().map(|it| &**it) {
         let (topic, index) = &side.place;
         let wanted = FetchPartition {
             partition: *index,
@@ -179,7 +180,7 @@ pub(super) async fn fetch(
     let (answers, mut outcomes) =
         (BTreeMap::from_iter(requests.into_keys().zip(answers)), Vec::new());
     for reader in readers {
-        let Side { place: (name, index), topic_id, leader, .. } = reader.side.clone();
+        let PartitionSide { place: (name, index), topic_id, leader, .. } = reader.side.clone();
         let answer = answers.get(&leader);
         let topics = answer.into_iter().flatten().flatten();
         let topics = topics
@@ -200,8 +201,8 @@ pub(super) async fn fetch(
 }
 
 /// The records of a batch from an offset on.
-pub(super) fn entries(batch: &[u8], from: i64) -> Result<VecDeque<Entry>, BatchError> {
+pub(super) fn entries(batch: &[u8], from: i64) -> Result<VecDeque<HashedRecord>, BatchError> {
     let records = Records::of(batch)?;
     let wanted = records.iter().filter(|it| !it.as_ref().is_ok_and(|it| it.offset < from));
-    wanted.map(|it| it.map(|it| Entry::of(&it))).collect()
+    wanted.map(|it| it.map(|it| HashedRecord::of(&it))).collect()
 }

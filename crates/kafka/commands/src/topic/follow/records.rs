@@ -9,11 +9,11 @@ use quorate_kafka_wire::messages::{
 };
 use quorate_kafka_wire::{ErrorCode, Uuid};
 
-use super::reader::{Side, entries};
-use super::tombstones::{Compaction, Moment};
+use super::reader::{PartitionSide, entries};
+use super::tombstones::{Moment, SourceCompaction};
 use super::{Fault, Follower, Place, defer, describe};
 use crate::brokers::{EARLIEST, LATEST, TIMEOUT_MS};
-use crate::topic::committed::{Committed, READ_COMMITTED, cut_to, headers, holes_end};
+use crate::topic::committed::{CommittedRecords, READ_COMMITTED, cut_to, headers, holes_end};
 
 /// What a round fetches from all brokers together, and from one partition.
 const ROUND_BYTES: usize = 16 << 20;
@@ -27,7 +27,7 @@ const WAIT_MS: i32 = 200;
 pub(super) const BY_NAME_VERSION: i16 = 12;
 
 /// A partition that is being copied.
-pub(super) struct Partition {
+pub(super) struct FollowedPartition {
     pub(super) source_leader: Option<String>,
     /// The source's leader epoch in its metadata. A restart of the leader raises it, also if no request has failed.
     source_term: Option<i32>,
@@ -41,7 +41,7 @@ pub(super) struct Partition {
     pub(super) source_start: i64,
     /// Whether the source was seen to have the last records of the copy, since it last may have lost any.
     pub(super) is_checked: bool,
-    pub(super) compaction: Compaction,
+    pub(super) compaction: SourceCompaction,
     source_id: Uuid,
     origin: String,
     /// The start offset that the cluster was given last.
@@ -60,9 +60,9 @@ struct Piece {
     counts: Vec<(i64, u64)>,
 }
 
-impl Partition {
+impl FollowedPartition {
     pub(super) fn new(source_id: Uuid, origin: String) -> Self {
-        Partition {
+        FollowedPartition {
             source_leader: None,
             source_term: None,
             leader: None,
@@ -71,7 +71,7 @@ impl Partition {
             source_ends: None,
             source_start: 0,
             is_checked: false,
-            compaction: Compaction::default(),
+            compaction: SourceCompaction::default(),
             source_id,
             origin,
             start: 0,
@@ -86,9 +86,9 @@ impl Partition {
     }
 
     /// The partition here and at the source, if both have a leader.
-    pub(super) fn sides(&self, place: &Place) -> Option<[Side; 2]> {
+    pub(super) fn sides(&self, place: &Place) -> Option<[PartitionSide; 2]> {
         let side = |topic_id, leader: &Option<String>, whose| {
-            Some(Side { place: place.clone(), topic_id, leader: leader.clone()?, whose })
+            Some(PartitionSide { place: place.clone(), topic_id, leader: leader.clone()?, whose })
         };
         Some([
             side(self.term?.0, &self.leader, "here")?,
@@ -182,7 +182,7 @@ impl Follower<'_> {
                     .partitions
                     .values_mut()
                     .filter(|it| it.source_leader.as_ref() == Some(leader));
-                led.for_each(Partition::doubt);
+                led.for_each(FollowedPartition::doubt);
                 defer(topics.map(drop), &mut deferred)?;
                 continue;
             };
@@ -275,7 +275,7 @@ impl Follower<'_> {
         // What a survey has covered is copied first. A busy source may have new holes after each one.
         let covered = partition.compaction.limit().and_then(|limit| cut_to(data, base..limit));
         let data = covered.as_ref().unwrap_or(data);
-        let committed = Committed::of(data).map_err(unreadable)?;
+        let committed = CommittedRecords::of(data).map_err(unreadable)?;
         piece.copied.end_offset = committed.next_offset(base);
         partition.compaction.observe(base, data.last_stable_offset, asked);
         if let Some(holes_end) = holes_end(data, base).filter(|_| !partition.is_empty()) {

@@ -8,9 +8,9 @@ use quorate_command::{counted, print};
 use quorate_quoting::printable;
 use tokio::time::{Instant, sleep_until};
 
-use super::offsets::Group;
+use super::offsets::SourceGroup;
 use super::{Fault, FollowArgs, Follower, Place, describe, passing};
-use crate::brokers::{Brokers, LATEST, Retry};
+use crate::brokers::{Brokers, LATEST, RetryPacer};
 
 /// For how long the source must not change.
 const REST: Duration = Duration::from_secs(2);
@@ -20,7 +20,7 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The followed part of the source at one time.
 struct Source {
     ends: BTreeMap<Place, i64>,
-    groups: BTreeMap<String, Group>,
+    groups: BTreeMap<String, SourceGroup>,
 }
 
 /// `quorate topic switch`
@@ -151,7 +151,7 @@ impl Follower<'_> {
 
     /// Copies until each partition ends where the source does. It gives up after some time without progress.
     async fn copy_up_to(&mut self, ends: &BTreeMap<Place, i64>) -> Result<(), CliError> {
-        let (mut retry, mut left_before) = (Retry::begin(), i128::MAX);
+        let (mut retry, mut left_before) = (RetryPacer::begin(), i128::MAX);
         loop {
             let surveys = self.surveys;
             let mut fault = passing(self.copy_records().await)?;
@@ -180,7 +180,7 @@ impl Follower<'_> {
                 fault = passing(self.refresh().await)?.or(fault);
             }
             if left < left_before || self.surveys > surveys {
-                (retry, left_before) = (Retry::begin(), left);
+                (retry, left_before) = (RetryPacer::begin(), left);
             } else {
                 let why =
                     fault.unwrap_or_else(|| "the copy does not reach the end of the source".into());

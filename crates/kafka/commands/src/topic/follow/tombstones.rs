@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime};
 
-use super::reader::Reader;
+use super::reader::PartitionReader;
 use super::{Fault, Follower, Place};
 
 /// The most tombstones that a survey lists. It ends there, and another one follows.
@@ -14,7 +14,7 @@ const TOMBSTONES_MAX: usize = 1 << 20;
 
 /// What a follower knows of the compaction of a partition at the source.
 #[derive(Default)]
-pub(super) struct Compaction {
+pub(super) struct SourceCompaction {
     pub(super) is_on: bool,
     /// The lowest `delete.retention.ms` that this run has seen.
     retention: Option<Duration>,
@@ -46,7 +46,7 @@ impl Moment {
     }
 }
 
-impl Compaction {
+impl SourceCompaction {
     pub(super) fn configure(&mut self, is_on: bool, retention: Duration) {
         self.is_on |= is_on;
         self.retention = Some(self.retention.map_or(retention, |it| it.min(retention)));
@@ -97,7 +97,7 @@ impl Follower<'_> {
         let Some((end, [_, source])) = partition.and_then(|it| it.end.zip(it.sides(place))) else {
             return Ok(());
         };
-        let (mut reader, mut tombstones) = (Reader::new(&source, end), BTreeSet::new());
+        let (mut reader, mut tombstones) = (PartitionReader::new(&source, end), BTreeSet::new());
         let began = Moment::now();
         let (horizon, since) = loop {
             match reader.peek(&mut self.source, None).await? {
@@ -109,7 +109,7 @@ impl Follower<'_> {
         };
         self.check_keys(place).await?;
         self.surveys += 1;
-        if let Some(Compaction { assurance, next, .. }) =
+        if let Some(SourceCompaction { assurance, next, .. }) =
             self.partitions.get_mut(place).map(|it| &mut it.compaction)
         {
             (*assurance, *next) = (Some(Assurance { horizon, tombstones, since }), None);
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn holes_are_harmless_for_a_while_after_the_copy_was_up_to_date() {
-        let mut compaction = Compaction::default();
+        let mut compaction = SourceCompaction::default();
         compaction.configure(true, Duration::from_secs(86_400));
         compaction.observe(5, 9, Moment::now());
         assert!(!compaction.allows(5..9, 7, &NONE));
@@ -143,7 +143,8 @@ mod tests {
         let tombstones = BTreeSet::from([7]);
         let survey =
             Assurance { horizon: 10, tombstones: tombstones.clone(), since: Some(Moment::now()) };
-        let mut compaction = Compaction { assurance: Some(survey), ..Compaction::default() };
+        let mut compaction =
+            SourceCompaction { assurance: Some(survey), ..SourceCompaction::default() };
         assert!(compaction.allows(5..12, 10, &tombstones) && compaction.allows(8..12, 10, &NONE));
         assert!(!compaction.allows(5..12, 10, &NONE) && !compaction.allows(5..12, 11, &tombstones));
         assert_eq!(compaction.limit(), Some(10));

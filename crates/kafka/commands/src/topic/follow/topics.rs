@@ -14,7 +14,7 @@ use quorate_kafka_wire::messages::{
     MetadataResponseTopic,
 };
 
-use super::records::Partition;
+use super::records::FollowedPartition;
 use super::{Fault, Follower, defer, is_among};
 use crate::brokers::{Brokers, TIMEOUT_MS, leaders};
 use crate::topic::{DELETE, SET, TOPIC_RESOURCE, TOPIC_SOURCE};
@@ -103,7 +103,7 @@ impl Follower<'_> {
             let is_compacted = value("cleanup.policy").is_some_and(|it| it.contains("compact"));
             let retention_ms = value("delete.retention.ms").and_then(|it| it.parse().ok());
             for index in 0..their.partitions.len() as i32 {
-                let new = || Partition::new(their.topic_id, origin(&source, their));
+                let new = || FollowedPartition::new(their.topic_id, origin(&source, their));
                 let partition = self.partitions.entry((name.into(), index)).or_insert_with(new);
                 let term = epochs.get(&index).map(|epoch| (our.topic_id, *epoch));
                 if partition.term != term {

@@ -13,7 +13,7 @@ use crate::command::UnixMillis;
 use crate::level::StoreLevel;
 use crate::reply::Reply;
 use crate::store::Store;
-use crate::store::elements::{Failure, Outcome};
+use crate::store::elements::{ExecuteError, Outcome};
 use crate::store::named::check_names;
 use crate::stream::{Claim, ClaimOptions, Id, Start};
 
@@ -73,7 +73,7 @@ impl Store {
         for (key, after) in streams {
             let stream = match self.look_stream(now, key) {
                 // A value of another type may make room for a stream.
-                Err(Failure::Refused(_)) => None,
+                Err(ExecuteError::Refused(_)) => None,
                 stream => stream?,
             };
             let has_entry = |stream, after| first_id(self.entries_after(stream, after));
@@ -377,8 +377,8 @@ fn gather(
 fn if_it_fits(outcome: Outcome) -> Result<Option<Reply>, EngineError> {
     match outcome {
         Ok(reply) => Ok(Some(reply)),
-        Err(Failure::Refused(_)) => Ok(None),
-        Err(Failure::Engine(error)) => Err(error),
+        Err(ExecuteError::Refused(_)) => Ok(None),
+        Err(ExecuteError::Engine(error)) => Err(error),
     }
 }
 

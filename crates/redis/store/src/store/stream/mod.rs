@@ -31,7 +31,7 @@ use bytes::Bytes;
 use quorate_engine::EngineError;
 
 use super::Store;
-use super::elements::{Elements, Failure, Open, Outcome};
+use super::elements::{Elements, ExecuteError, Open, Outcome};
 use super::layout::damaged;
 use super::named::check_names;
 use crate::command::{Kind, UnixMillis};
@@ -80,9 +80,9 @@ impl Budget {
     }
 }
 
-impl From<StreamRefusal> for Failure {
+impl From<StreamRefusal> for ExecuteError {
     fn from(refusal: StreamRefusal) -> Self {
-        Failure::Refused(refusal.into())
+        ExecuteError::Refused(refusal.into())
     }
 }
 
@@ -101,7 +101,9 @@ impl Store {
     fn counted(&self, outcome: Outcome) -> Outcome {
         match &outcome {
             Ok(reply) => self.passed.set(self.passed.get() + leaves(reply) / 2),
-            Err(Failure::Refused(Refusal::AnswerTooLong)) => self.count_bytes(ANSWER_BYTES_MAX),
+            Err(ExecuteError::Refused(Refusal::AnswerTooLong)) => {
+                self.count_bytes(ANSWER_BYTES_MAX)
+            }
             Err(_) => {}
         }
         outcome

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use quorate_engine::EngineError;
 
 use super::Store;
-use super::elements::{Failure, Outcome};
+use super::elements::{ExecuteError, Outcome};
 use crate::reply::{Refusal, Reply};
 use crate::task::life::Life;
 use crate::task::records::{NEVER, Record};
@@ -37,9 +37,9 @@ const REMOVED_BY_AN_ADDITION: usize = 2;
 const ENDED_BY_A_CLAIM: usize = 16;
 const ROUNDS_OF_A_CLAIM: usize = 64;
 
-impl From<TaskRefusal> for Failure {
+impl From<TaskRefusal> for ExecuteError {
     fn from(refusal: TaskRefusal) -> Self {
-        Failure::Refused(refusal.into())
+        ExecuteError::Refused(refusal.into())
     }
 }
 
