@@ -139,7 +139,7 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
 }
 
 /// Some calls and replies hold a whole directory, so only their beginning is shown.
-fn abridged(payload: &quorate_duties::call::Payload) -> Label {
+fn abridged(payload: &quorate_duties::call::CallPayload) -> Label {
     let mut text = Cursor::new([0; 400]);
     // The formatting fails, and so stops, when the buffer is full.
     write!(text, "{payload:?}").ok();
