@@ -101,6 +101,8 @@ impl SimulatedProcess {
             SIMULATOR.with(|simulator| {
                 let sender = simulator.get_or_init(|| sender);
                 work();
+                // Work on a view of a partition may start that node's workers, and they are queued on this thread.
+                crate::kafka::files::run_threads();
                 sender.send(None).ok();
             });
         }));

@@ -19,6 +19,12 @@ fn all_keyspaces_and_duties_keep_their_rules_together() {
 }
 
 #[test]
+fn partitions_still_flush_after_a_backup_has_read_them_on_another_thread() {
+    let result = EVERYTHING.run(Mutants::NONE, 517_984_290_122).result;
+    assert_eq!(result.err().map(|it| it.what), None);
+}
+
+#[test]
 fn a_run_with_duties_is_a_function_of_its_seed() {
     let [first, second] = [2, 2].map(|seed| EVERYTHING.run(Mutants::NONE, seed).workload);
     assert_eq!(first, second);
