@@ -213,7 +213,8 @@ pub struct LongDigest {
     pub compact_revision: Revision,
     /// The newest.
     pub upto: Revision,
-    is_sharded: bool,
+    /// Whether the keys are in shards. The same keys then have another digest.
+    pub is_sharded: bool,
     digest: Arc<dyn Fn() -> Result<u64, EngineError> + Send + Sync>,
 }
 

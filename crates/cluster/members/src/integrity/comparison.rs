@@ -229,16 +229,22 @@ fn computed(answers: &[DigestAnswer]) -> Fingerprints {
     answers.iter().filter_map(fingerprint).collect_map()
 }
 
-/// The members that get root's alarm. A fingerprint from another compaction than the leader's cannot be compared.
+/// The members that get root's alarm.
 fn accused(leader: NodeId, found: &Fingerprints) -> Vec<NodeId> {
     let mut compared = found.clone();
-    compared.retain(|_, it| found.get(&leader).is_some_and(|own| own.compacted == it.compacted));
+    compared.retain(|_, it| found.get(&leader).is_some_and(|own| are_comparable(own, it)));
     match verdict_on_both(&compared, compared.len()) {
         Agreement::Unanimous => Vec::new(),
         Agreement::Outvoted(nodes) => nodes,
         // An alarm needs a member, and the leader's data differs from that of some others.
         Agreement::Disputed => vec![leader],
     }
+}
+
+/// A compaction and the move of the keys into shards both change the digest at a revision.
+fn are_comparable(one: &Fingerprint, other: &Fingerprint) -> bool {
+    one.compacted == other.compacted
+        && one.is_sharded.zip(other.is_sharded).is_none_or(|(one, other)| one == other)
 }
 
 /// A replica of an earlier version gives no second digest, and has no say about it.
@@ -287,8 +293,12 @@ mod tests {
     #[test]
     fn second_digests_are_compared_among_the_replicas_that_give_one() {
         let of = |firsts: [u64; 3], seconds: [Option<u64>; 3]| {
-            let of =
-                |(hash, second_hash)| Fingerprint { compacted: Revision(0), hash, second_hash };
+            let of = |(hash, second_hash)| Fingerprint {
+                compacted: Revision(0),
+                is_sharded: None,
+                hash,
+                second_hash,
+            };
             verdict_on_both(
                 &(1..).map(NodeId).zip(firsts.into_iter().zip(seconds).map(of)).collect(),
                 3,
@@ -312,7 +322,12 @@ mod tests {
         let found = (1..).zip(found).map(|(node, (compacted, hash))| {
             (
                 NodeId(node),
-                Fingerprint { compacted: Revision(*compacted), hash: *hash, second_hash: None },
+                Fingerprint {
+                    compacted: Revision(*compacted),
+                    is_sharded: None,
+                    hash: *hash,
+                    second_hash: None,
+                },
             )
         });
         accused(LEADER, &found.collect()).into_iter().map(|node| node.0).collect()
@@ -348,7 +363,12 @@ mod tests {
 
     #[test]
     fn without_the_leaders_own_nothing_is_compared() {
-        let one = |hash| Fingerprint { compacted: Revision(1), hash, second_hash: None };
+        let one = |hash| Fingerprint {
+            compacted: Revision(1),
+            is_sharded: None,
+            hash,
+            second_hash: None,
+        };
         let found = BTreeMap::from([(NodeId(2), one(7)), (NodeId(3), one(8))]);
         assert_eq!(accused(LEADER, &found), []);
     }

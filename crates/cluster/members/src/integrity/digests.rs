@@ -45,6 +45,8 @@ pub(super) enum DigestPoint {
 pub(super) struct Fingerprint {
     /// The oldest revision that root's digest covers; 0 for a shard.
     pub(super) compacted: Revision,
+    /// Whether root's keys are in shards; none for a shard, and from an earlier version.
+    pub(super) is_sharded: Option<bool>,
     pub(super) hash: u64,
     /// None unless the replica's kind and version have a second digest.
     pub(super) second_hash: Option<u64>,
@@ -91,6 +93,8 @@ struct WireRootDigest {
     hash: u64,
     #[prost(int64, tag = "3")]
     compacted: i64,
+    #[prost(bool, optional, tag = "4")]
+    is_sharded: Option<bool>,
 }
 
 #[derive(Message)]
@@ -148,11 +152,13 @@ pub(super) async fn ask(
         return poll(node, at).map_err(PeerError::Refused);
     }
     let member = find(node, member).await.ok_or(PeerError::Refused(Error::MemberNotFound))?;
-    let (compacted, hash, second_hash) = match at {
+    let (compacted, is_sharded, hash, second_hash) = match at {
         DigestPoint::Root(Revision(upto)) => {
             let is_final = |it: &PeerError| matches!(it, PeerError::Refused(_));
             match call_until(node, &member, &DigestRoot { upto }, is_final).await?.digest {
-                Some(digest) if digest.is_computed => (digest.compacted, digest.hash, None),
+                Some(digest) if digest.is_computed => {
+                    (digest.compacted, digest.is_sharded, digest.hash, None)
+                }
                 Some(_) => return Ok(DigestState::Pending),
                 None => return Err(PeerError::invalid_answer()),
             }
@@ -160,14 +166,21 @@ pub(super) async fn ask(
         DigestPoint::Shard(GroupId(group), index) => {
             let call = DigestShard { group, index: Some(index.0) };
             match node.call_member(&member, &call).await?.digest {
-                WireShardDigest { hash: Some(hash), second_hash, .. } => (0, hash, second_hash),
+                WireShardDigest { hash: Some(hash), second_hash, .. } => {
+                    (0, None, hash, second_hash)
+                }
                 WireShardDigest { is_pending: true, .. } => return Ok(DigestState::Pending),
                 WireShardDigest { is_missed: true, .. } => return Ok(DigestState::Missed),
                 _ => return Err(PeerError::Refused(UNUSABLE)),
             }
         }
     };
-    Ok(DigestState::Computed(Fingerprint { compacted: Revision(compacted), hash, second_hash }))
+    Ok(DigestState::Computed(Fingerprint {
+        compacted: Revision(compacted),
+        is_sharded,
+        hash,
+        second_hash,
+    }))
 }
 
 /// Asks another member to compare its replica of a shard with the others.
@@ -191,7 +204,12 @@ async fn find(node: &LocalNode, member: NodeId) -> Option<Member> {
 fn answer_for_root(node: &LocalNode, call: DigestRoot) -> Result<RootDigestReply, Error> {
     let mut digest = WireRootDigest::default();
     if let DigestState::Computed(it) = poll(node, DigestPoint::Root(Revision(call.upto)))? {
-        digest = WireRootDigest { is_computed: true, hash: it.hash, compacted: it.compacted.0 };
+        digest = WireRootDigest {
+            is_computed: true,
+            hash: it.hash,
+            compacted: it.compacted.0,
+            is_sharded: it.is_sharded,
+        };
     }
     Ok(RootDigestReply { digest: Some(digest) })
 }
@@ -249,9 +267,9 @@ fn poll(node: &LocalNode, at: DigestPoint) -> DigestOutcome {
 
 async fn compute_root(node: &LocalNode, upto: Revision) -> DigestOutcome {
     let digest = node.digest(Some(upto)).await?;
-    let compacted = digest.compact_revision;
+    let (compacted, is_sharded) = (digest.compact_revision, Some(digest.is_sharded));
     let hash = node.run_blocking(move || digest.compute()).await??;
-    Ok(DigestState::Computed(Fingerprint { compacted, hash, second_hash: None }))
+    Ok(DigestState::Computed(Fingerprint { compacted, is_sharded, hash, second_hash: None }))
 }
 
 async fn compute_shard(node: &LocalNode, group: GroupId, index: Index) -> DigestOutcome {
@@ -274,7 +292,12 @@ async fn compute_shard(node: &LocalNode, group: GroupId, index: Index) -> Digest
     let _computing = digests.computing.lock().await;
     let compute = move || -> DigestOutcome {
         let (hash, second_hash) = (first()?, second.map(|it| it()).transpose()?);
-        Ok(DigestState::Computed(Fingerprint { compacted: Revision(0), hash, second_hash }))
+        Ok(DigestState::Computed(Fingerprint {
+            compacted: Revision(0),
+            is_sharded: None,
+            hash,
+            second_hash,
+        }))
     };
     let outcome = node.run_blocking(compute).await?;
     if outcome.is_err() {

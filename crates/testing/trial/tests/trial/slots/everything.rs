@@ -25,6 +25,13 @@ fn partitions_still_flush_after_a_backup_has_read_them_on_another_thread() {
 }
 
 #[test]
+fn the_move_of_etcds_keys_into_shards_raises_no_alarm() {
+    for seed in [552_575_157_084, 552_575_157_114] {
+        assert_eq!(EVERYTHING.run(Mutants::NONE, seed).result.err().map(|it| it.what), None);
+    }
+}
+
+#[test]
 fn a_run_with_duties_is_a_function_of_its_seed() {
     let [first, second] = [2, 2].map(|seed| EVERYTHING.run(Mutants::NONE, seed).workload);
     assert_eq!(first, second);
