@@ -35,21 +35,24 @@ impl Evaluator for Interpreter {
         }
         // The script is within the limits, so there is no reply only while the engine fails.
         let reply = run(call, data);
-        let is_aborted = reply.is_none();
+        let is_aborted = reply.as_ref().is_none_or(Reply::is_redirect);
         // Long enough for rounds to end early, and for event loops to pause.
         Evaluation { reply: reply.unwrap_or(Reply::Missing), is_aborted, spent: time_max / 20 }
     }
 }
 
+/// As in Lua, a redirect ends the script. A command gets one if it meets a lock, such as that of a backup.
 fn run(call: &Call, data: &mut dyn Data) -> Option<Reply> {
     let key = KEYS.into_iter().find(|key| call.keys == [*key])?;
     let read = data.carry_out(command(key, &TextInput::Read))?;
-    let Some(more) = call.arguments.first() else { return Some(read) };
+    let Some(more) = call.arguments.first().filter(|_| !read.is_redirect()) else {
+        return Some(read);
+    };
     let text = match read {
         Reply::Value(text) => [text, more.clone()].concat(),
         _ => more.to_vec(),
     };
     let length = text.len() as i64;
-    data.carry_out(command(key, &TextInput::Set(text)))?;
-    Some(Reply::Integer(length))
+    let written = data.carry_out(command(key, &TextInput::Set(text)))?;
+    Some(if written.is_redirect() { written } else { Reply::Integer(length) })
 }

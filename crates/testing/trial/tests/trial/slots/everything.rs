@@ -32,6 +32,11 @@ fn the_move_of_etcds_keys_into_shards_raises_no_alarm() {
 }
 
 #[test]
+fn a_script_whose_write_is_redirected_is_not_acknowledged() {
+    assert_eq!(EVERYTHING.run(Mutants::NONE, 24).result.err().map(|it| it.what), None);
+}
+
+#[test]
 fn a_run_with_duties_is_a_function_of_its_seed() {
     let [first, second] = [2, 2].map(|seed| EVERYTHING.run(Mutants::NONE, seed).workload);
     assert_eq!(first, second);
