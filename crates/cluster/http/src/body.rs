@@ -130,7 +130,7 @@ impl<S: MessageStream> Body for ResponseBodyOf<S> {
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Whole { data, has_status: false } => SizeHint::with_exact(data.len() as u64),
-            // A length known beforehand becomes a header, which only plain HTTP has a use for.
+            // A known length becomes the header Content-Length, which only plain HTTP needs.
             Self::Whole { .. } | Self::Stream { .. } => SizeHint::default(),
         }
     }
