@@ -14,6 +14,7 @@ pub use quorate_duties::{LONG_WRITE_TRIES, Ranged};
 use quorate_kv::auth::Principal;
 use quorate_multiraft::EventLoop;
 use quorate_root::error::Error;
+use quorate_runtime::memory::NodeMemory;
 use quorate_runtime::{Handle, Metrics, Routes, enquire_timed, tasks};
 use ring::rand::{self, SystemRandom};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -53,6 +54,7 @@ struct TokioProcess {
     spans: Option<Arc<Spans>>,
     peering: Option<Peering>,
     mutants: Mutants,
+    memory: NodeMemory,
 }
 
 impl NodeClient {
@@ -73,6 +75,7 @@ impl NodeClient {
             spans,
             peering,
             mutants,
+            memory: NodeMemory::default(),
         });
         NodeClient { node: LocalNode::new(process.clone()), process }
     }
@@ -100,6 +103,16 @@ impl NodeClient {
     /// The same client, whose duties have deliberate bugs.
     pub fn with_mutants(self, mutants: Mutants) -> Self {
         self.with(|process| process.mutants = mutants)
+    }
+
+    /// The same client, for a node with this memory budget.
+    pub fn with_memory(self, memory: NodeMemory) -> Self {
+        self.with(|process| process.memory = memory)
+    }
+
+    /// The node's memory budget.
+    pub fn memory(&self) -> &NodeMemory {
+        &self.process.memory
     }
 
     /// The same client, for the requests of a user.

@@ -52,7 +52,8 @@ use crate::{Config, Root};
 /// | 14 | the participants of Kafka transactions store their verdicts, and a recovered coordinator asks for them |
 /// | 15 | replica counts that the cluster chooses: of coordinators, of the topics of feeds, and of topics with two replicas |
 /// | 16 | compactions of the service registry's prefix |
-pub const LEVEL: Level = Level(16);
+/// | 17 | each node chooses its own event loops; quotas of clients; more than 4,096 partitions |
+pub const LEVEL: Level = Level(17);
 
 /// The level from which on there may be a Redis keyspace.
 pub const HASH_KEYSPACE: Level = Level(1);

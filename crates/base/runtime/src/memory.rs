@@ -1,0 +1,81 @@
+//! The memory budget of a process, and its division into shares.
+//!
+//! Each part of a node that holds memory takes its limit from a [`MemoryShare`]. Memory that clients cause is reserved from a
+//! [`MemoryPool`] before it is allocated.
+
+mod pool;
+
+use std::sync::Arc;
+
+pub use pool::{MemoryPool, MemoryRefusal, Reservation};
+
+/// The most bytes of unread replies and events, whatever the budget.
+const REPLY_BYTES_MAX: usize = 512 << 20;
+/// The budget if neither the operator nor the system states a limit.
+const DEFAULT_BYTES: usize = 4 << 30;
+
+/// A use of memory. The shares leave a part of the budget for code, stacks and the allocator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemoryShare {
+    /// Connections, and requests from their first byte until they are answered.
+    Requests,
+    /// Replies and events, from before they are built until the client has taken them.
+    Replies,
+    /// Copies of data that is also on the disk.
+    Caches,
+    /// Applied writes that await their flush, and the buffers of merges.
+    WriteBuffers,
+    /// Log entries, kept replies of forwarded writes, and messages between nodes.
+    Replication,
+}
+
+/// The memory budget of one node. Its clones share the pools.
+#[derive(Clone, Debug)]
+pub struct NodeMemory {
+    bytes: usize,
+    /// The pool of [`MemoryShare::Requests`], for all APIs.
+    pub requests: Arc<MemoryPool>,
+    /// The pool of [`MemoryShare::Replies`], for all APIs.
+    pub replies: Arc<MemoryPool>,
+}
+
+impl MemoryShare {
+    fn of(self, budget_bytes: usize) -> usize {
+        let sixteenth = budget_bytes / 16;
+        match self {
+            MemoryShare::Replies => (3 * sixteenth).min(REPLY_BYTES_MAX),
+            MemoryShare::Requests => 3 * sixteenth,
+            MemoryShare::Caches | MemoryShare::WriteBuffers | MemoryShare::Replication => {
+                2 * sixteenth
+            }
+        }
+    }
+}
+
+impl NodeMemory {
+    /// A budget of `bytes` for the whole process.
+    pub fn new(bytes: usize) -> Self {
+        let pool = |name, share: MemoryShare| MemoryPool::new(name, share.of(bytes), bytes);
+        NodeMemory {
+            bytes,
+            requests: pool("requests", MemoryShare::Requests),
+            replies: pool("unread replies", MemoryShare::Replies),
+        }
+    }
+
+    /// The whole budget.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The bytes of one share.
+    pub fn share(&self, share: MemoryShare) -> usize {
+        share.of(self.bytes)
+    }
+}
+
+impl Default for NodeMemory {
+    fn default() -> Self {
+        NodeMemory::new(DEFAULT_BYTES)
+    }
+}
