@@ -147,8 +147,11 @@ fn time_calls() {
         nodes,
         ..Shard::default()
     };
-    let mut shards: Vec<Shard> =
-        place_new(&members[..3], &[], 1_000, 3, &[]).into_iter().zip(0..).map(shard).collect();
+    let mut shards: Vec<Shard> = place_new(&members[..3], &Default::default(), 1_000, 3, &[])
+        .into_iter()
+        .zip(0..)
+        .map(shard)
+        .collect();
     let mut times = Vec::new();
     loop {
         let began = std::time::Instant::now();

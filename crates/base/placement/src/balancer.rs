@@ -27,6 +27,7 @@
 //! Omitted: the request load of shards, the capacity of members, and zones within zones.
 
 mod leaders;
+mod loads;
 mod rebalance;
 mod repair;
 mod round;
@@ -36,6 +37,7 @@ mod zones;
 
 use quorate_core::NodeId;
 
+pub use loads::{Loads, NodeLoad};
 use round::Round;
 pub use zones::{critical_zones, replica_count};
 
@@ -213,15 +215,17 @@ pub fn next_steps(members: &[Member], shards: &[Shard], rules: &Rules) -> Vec<(u
     round.into_steps()
 }
 
-/// The nodes for `count` new shards beside `shards`: the emptiest members that are up, as far as their zones allow. A shard gets
+/// The nodes for `count` new shards beside `loads`: the emptiest members that are up, as far as their zones allow. A shard gets
 /// fewer than `replicas` if fewer members are up, or if only fewer survive the loss of any zone. See [`Shard::servers`].
 pub fn place_new(
     members: &[Member],
-    shards: &[Shard],
+    loads: &Loads,
     count: usize,
     replicas: usize,
     servers: &[NodeId],
 ) -> Vec<Vec<NodeId>> {
-    let mut round = Round::new(members, shards, &Rules::DEFAULT);
+    let mut round = Round::new(members, &[], &Rules::DEFAULT);
+    (round.loads, round.bytes) =
+        round.members.iter().map(|it| loads.at(it.node)).map(|it| (it.replicas, it.bytes)).unzip();
     (0..count).map(|_| round.place_new(replicas, servers)).collect()
 }

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_duties::LocalNode;
 use quorate_duties::event_loops::{GetCluster, TELL_EVERY};
-use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
 
 /// What all loops know of recovered shards.
@@ -12,25 +11,17 @@ use quorate_root::error::Error;
 pub(crate) struct KnownRecoveries {
     /// A number that rises with each recovery.
     last: AtomicU64,
-    /// A version of the directory that has no later recovery.
-    directory_version: AtomicU64,
 }
 
 impl KnownRecoveries {
     /// Waits until all loops know what the first one knows of recovered shards. An older directory may lead to their old groups.
     pub(crate) async fn refresh(&self, node: &LocalNode) -> Result<(), Error> {
-        let root = node.root_state().await?;
-        // Each attempt to log in comes here, and a directory of thousands of partitions takes long to read.
-        if root.directory_version <= self.directory_version.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        let directory = Directory::read(root.directory).unwrap_or_default();
+        let directory = node.root_state().await?.directory;
         let last = directory.last_raised_token();
         if last > self.last.load(Ordering::Acquire) && directory.event_loops() != 1 {
             await_directory(node, directory.version).await?;
         }
         self.last.fetch_max(last, Ordering::Release);
-        self.directory_version.fetch_max(root.directory_version, Ordering::Release);
         Ok(())
     }
 }

@@ -51,7 +51,7 @@ async fn try_once(
     // A node that is cut off from root would take all shards for lost.
     node.members(true).await?;
     let root = node.root_state().await?;
-    let directory = Directory::read(root.directory.clone()).unwrap_or_default();
+    let directory = root.directory.clone();
     let reports = endpoints.vitals.ask_members().await.ok_or(Error::NoLeader)?;
     let asked = Request {
         shards: &request.ids.iter().copied().map(GroupId).collect(),

@@ -12,6 +12,7 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_core::CollectMap;
 use quorate_engine::EngineError;
 use quorate_kv::request::{KeyRange, Level, RangeEnd};
 use quorate_multiraft::backup::{ChunkStream, StateInfo};
@@ -121,22 +122,15 @@ impl Manifest {
     pub fn keyspaces(&self) -> Vec<BackedUpKeyspace> {
         let keyspaces = self.directory.keyspaces().filter(|it| it.kind != Kind::RANGES);
         let (used, is_overlapping) = self.directory.used_for_slots(&self.states);
-        let summaries = keyspaces.map(|keyspace| {
-            let is_own = |(place, state): &(usize, &StateInfo)| match keyspace.kind {
-                Kind::SLOTS => used.contains(place),
-                _ => keyspace.shards.iter().any(|shard| shard.group().0 == state.group),
-            };
-            BackedUpKeyspace {
-                name: keyspace.name.into(),
-                shards: keyspace.shards.len(),
-                keys: sum(self
-                    .states
-                    .iter()
-                    .enumerate()
-                    .filter(is_own)
-                    .map(|(_, it)| it.description.keys)),
-                is_overcounted: keyspace.kind == Kind::SLOTS && is_overlapping,
-            }
+        let keys = self.states.iter().map(|it| (it.group, it.description.keys)).collect_map();
+        let summaries = keyspaces.map(|keyspace| BackedUpKeyspace {
+            name: keyspace.name.into(),
+            shards: keyspace.shards.len(),
+            keys: match keyspace.kind {
+                Kind::SLOTS => sum(used.iter().map(|place| self.states[*place].description.keys)),
+                _ => sum(keyspace.shards.iter().filter_map(|it| keys.get(&it.group().0).copied())),
+            },
+            is_overcounted: keyspace.kind == Kind::SLOTS && is_overlapping,
         });
         summaries.collect()
     }

@@ -59,6 +59,11 @@ impl FeedEntry {
 }
 
 impl KeyspaceRecord {
+    /// Whether the keyspace is or was filled from another. Only such a keyspace holds history, or is concerned by recoveries.
+    pub fn has_source(&self) -> bool {
+        self.feed.is_some()
+    }
+
     /// The feed that writes to the keyspace, unless it has stopped.
     pub fn live_feed(&self) -> Option<&FeedEntry> {
         self.feed.as_deref().filter(|it| it.is_live())

@@ -1,12 +1,13 @@
 //! What the keyspaces keep in root's directory, beside their shards.
 //!
 //! The directory carries one [`ClusterRecord`], and a [`KeyspaceRecord`] for each keyspace of partitions. They are decoded with
-//! the directory, once for each of its versions. `quorate-multiraft` and `quorate-root` read none of their fields. They only ask
+//! the directory, whenever they have changed. `quorate-multiraft` and `quorate-root` read none of their fields. They only ask
 //! questions and report events that name no data model:
 //!
 //! | subject | methods |
 //! |---|---|
 //! | which members may lead a keyspace | [`ClusterRecord::servers_of`], [`ClusterRecord::may_lead`] |
+//! | how the directory indexes it | [`KeyspaceRecord::unique_id`], [`KeyspaceRecord::has_source`] |
 //! | how many replicas it has | [`ClusterRecord::wanted_replicas`] |
 //! | whether a member may be drained | [`ClusterRecord::check_drain`] |
 //! | how far history may be compacted | [`KeyspaceRecord::history_hold`] |

@@ -97,6 +97,11 @@ impl BrokerRegistry {
 }
 
 impl KeyspaceRecord {
+    /// The id by which the directory finds the keyspace, if it has one.
+    pub fn unique_id(&self) -> Option<&bytes::Bytes> {
+        Some(&self.id).filter(|id| !id.is_empty())
+    }
+
     /// The id of the topic; all zeros if it is no topic.
     pub fn topic_id(&self) -> [u8; 16] {
         self.id[..].try_into().unwrap_or_default()

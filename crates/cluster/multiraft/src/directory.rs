@@ -15,6 +15,8 @@ mod ranges;
 mod records;
 mod recoveries;
 mod restored;
+mod shared_map;
+mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -33,9 +35,12 @@ use crate::{EVENT_LOOPS_MAX, EventLoop};
 pub use keyspaces::{Keyspace, KeyspaceRef};
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{Halves, RANGE_GROUPS, RANGES_MAX};
+pub use records::DirectoryRecords;
 use recoveries::Floor;
 pub use recoveries::Recovery;
 pub use restored::RestoredShard;
+pub use shared_map::SharedMap;
+use table::KeyspaceTable;
 
 /// The number of hash slots.
 pub const SLOTS: u16 = 16_384;
@@ -71,8 +76,8 @@ pub struct Directory {
     #[prost(message, repeated, tag = "6")]
     retired: Vec<ShardEntry>,
     /// The keyspaces with numbered partitions.
-    #[prost(message, repeated, tag = "7")]
-    keyspaces: Vec<Keyspace>,
+    #[prost(oneof = "KeyspaceTable", tags = "7")]
+    keyspaces: Option<KeyspaceTable>,
     /// The replica count of the slot keyspace, if it is not [`Placement::replicas`]. Since level 8.
     #[prost(uint32, optional, tag = "8")]
     slot_replicas: Option<u32>,
@@ -182,7 +187,8 @@ impl Directory {
     /// # Errors
     /// If it is not well formed, or contradicts itself.
     pub fn read(bytes: Bytes) -> Result<Self, WireError> {
-        let mut directory = Directory::decode(bytes)?;
+        // From a slice, so that no field keeps all the bytes in memory.
+        let mut directory = Directory::decode(&bytes[..])?;
         directory.join_records();
         if directory.event_loops > EVENT_LOOPS_MAX {
             return Err(WireError::Unknown("number of event loops"));
@@ -221,7 +227,7 @@ impl Directory {
     /// Whether the number of event loops is fixed: there are slots or partitions, or ranges in several loops.
     pub fn has_event_loops(&self) -> bool {
         !self.shards.is_empty()
-            || !self.keyspaces.is_empty()
+            || self.keyspaces.is_some()
             || (self.event_loops > 1 && !self.ranges.is_empty())
     }
 
@@ -257,17 +263,7 @@ impl Directory {
 
     /// The live shards of all keyspaces: those that the balancer places.
     pub fn placed(&self) -> impl Iterator<Item = &ShardEntry> {
-        self.shards
-            .iter()
-            .chain(&self.ranges)
-            .chain(self.keyspaces.iter().flat_map(|it| &it.shards))
-    }
-
-    fn placed_mut(&mut self) -> impl Iterator<Item = &mut ShardEntry> {
-        self.shards
-            .iter_mut()
-            .chain(&mut self.ranges)
-            .chain(self.keyspaces.iter_mut().flat_map(|it| &mut it.shards))
+        self.shards.iter().chain(&self.ranges).chain(self.partitioned().flat_map(|it| &it.shards))
     }
 
     /// All shards, the retired ones too.
@@ -277,12 +273,21 @@ impl Directory {
 
     /// The shard that is a group.
     pub fn shard(&self, group: GroupId) -> Option<&ShardEntry> {
-        self.all().find(|shard| shard.group == group.0)
+        self.placed_shard(group).or_else(|| self.retired.iter().find(|it| it.group == group.0))
+    }
+
+    /// The shard that is a group, unless it is retired.
+    pub(crate) fn placed_shard(&self, group: GroupId) -> Option<&ShardEntry> {
+        let partition = self.partition(group).map(|(_, shard)| shard);
+        partition.or_else(|| self.shards.iter().chain(&self.ranges).find(|it| it.group == group.0))
     }
 
     /// The nodes that may have a replica of a group, also of one that a planned split will make.
     pub fn replicas_of(&self, group: GroupId) -> Vec<NodeId> {
-        let shard = self.all().find(|shard| shard.groups().any(|it| it == group));
+        let shard = self
+            .shards_with(group)
+            .map(|(_, shard)| shard)
+            .find(|shard| shard.groups().any(|it| it == group));
         shard.into_iter().flat_map(|shard| shard.nodes().chain(shard.leaving())).collect()
     }
 
@@ -292,7 +297,7 @@ impl Directory {
             true => self.ranges.iter().any(|shard| shard.group > group.0),
             false => (FIRST_GROUP..self.next_group).contains(&group.0),
         };
-        was_allocated && self.all().flat_map(ShardEntry::all_groups).all(|it| it != group)
+        was_allocated && self.shards_with(group).next().is_none()
     }
 
     /// The first directory: so many empty shards of about the same size, each with so many replicas, or one at every voter of
@@ -351,8 +356,8 @@ impl Directory {
     }
 
     /// A shard that is not being changed.
-    fn idle_shard(&mut self, group: GroupId) -> Result<&mut ShardEntry, &'static str> {
-        let shard = self.placed_mut().find(|shard| shard.group == group.0);
+    fn idle_shard(&self, group: GroupId) -> Result<&ShardEntry, &'static str> {
+        let shard = self.placed_shard(group);
         let shard =
             shard.ok_or("a change of a shard that does not exist; see quorate shards list")?;
         if !shard.is_idle() {
@@ -372,7 +377,7 @@ impl Directory {
         }
         let mut next = self.clone();
         let child = next.allocate_groups(1);
-        let shard = next.idle_shard(group)?;
+        let shard = self.idle_shard(group)?;
         let middle = (shard.first_slot + shard.last_slot).div_ceil(2);
         let at = at.map_or(middle, u32::from);
         if at <= shard.first_slot || at > shard.last_slot {
@@ -380,7 +385,7 @@ impl Directory {
                 "a split that leaves a half without slots; choose a slot of the shard other than its first",
             );
         }
-        shard.plan = Some(Plan { at, group: child });
+        next.change_shard(group, &mut |shard| shard.plan = Some(Plan { at, group: child }));
         next.version += 1;
         Ok(next)
     }
@@ -393,7 +398,7 @@ impl Directory {
         to: NodeId,
     ) -> Result<Directory, &'static str> {
         let mut next = self.clone();
-        let shard = next.idle_shard(group)?;
+        let shard = self.idle_shard(group)?;
         if !shard.is_at(from) {
             return Err(
                 "a move from a member that has no replica of the shard; see quorate shards list",
@@ -405,9 +410,11 @@ impl Directory {
         if self.placement().is_some_and(|placement| placement.is_draining(to)) {
             return Err("a move to a member that is draining; run quorate shards undrain first");
         }
-        shard.begin(Step::Move { from, to });
-        shard.is_pinned = self.placement.is_some();
-        shard.joining_node = shard.joining_node.filter(|_| self.placement.is_some());
+        next.change_shard(group, &mut |shard| {
+            shard.begin(Step::Move { from, to });
+            shard.is_pinned = self.placement.is_some();
+            shard.joining_node = shard.joining_node.filter(|_| self.placement.is_some());
+        });
         next.version += 1;
         Ok(next)
     }
@@ -415,9 +422,11 @@ impl Directory {
     /// The next directory, in which the nodes that were to join or to leave these shards have done so.
     pub fn complete_moves(&self, groups: &BTreeSet<GroupId>) -> Directory {
         let mut next = self.clone();
-        for shard in next.placed_mut().filter(|shard| groups.contains(&shard.group())) {
-            shard.leaving.clear();
-            shard.joining_node = None;
+        for group in groups {
+            next.change_shard(*group, &mut |shard| {
+                shard.leaving.clear();
+                shard.joining_node = None;
+            });
         }
         next.version += 1;
         next

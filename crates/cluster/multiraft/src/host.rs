@@ -111,8 +111,8 @@ pub struct RootState {
     pub level: u32,
     /// The version of `directory`.
     pub directory_version: u64,
-    /// The encoded [`Directory`].
-    pub directory: Bytes,
+    /// The shards.
+    pub directory: Arc<Directory>,
 }
 
 /// See the [module](self).
@@ -163,16 +163,13 @@ pub struct Host {
 impl RootState {
     /// Among how many event loops the shards are divided; none while that is not [fixed](Directory::has_event_loops).
     pub fn event_loops(&self) -> Option<u32> {
-        let directory = Directory::read(self.directory.clone()).ok()?;
-        directory.has_event_loops().then(|| directory.event_loops())
+        self.directory.has_event_loops().then(|| self.directory.event_loops())
     }
 
     /// Whether a node is the only voter, and has data in an event loop that no data node has.
     pub fn has_only_copy(&self, node: NodeId, event_loop: crate::EventLoop) -> bool {
         self.members.voters().iter().eq([&node])
-            && Directory::read(self.directory.clone())
-                .ok()
-                .is_none_or(|it| it.has_only_replica(node, event_loop))
+            && self.directory.has_only_replica(node, event_loop)
     }
 }
 

@@ -196,7 +196,7 @@ pub fn plan(directory: &Directory, request: Request<'_>) -> Result<Plan, &'stati
         }
     }
     let Planner { mut next, mut findings, .. } = planner;
-    let is_unknown = |group: &&GroupId| directory.placed().all(|it| it.group() != **group);
+    let is_unknown = |group: &&GroupId| directory.placed_shard(**group).is_none();
     findings.extend(request.shards.iter().filter(is_unknown).map(|group| Finding {
         group: *group,
         keyspace: String::new(),
@@ -424,7 +424,7 @@ impl<'a> Planner<'a> {
         }
         let nodes = holders(self.request.members).into_iter().map(|it| it.node);
         let nodes = nodes.filter(|it| self.has_answered(*it) && !self.next.is_unavailable(*it));
-        let load = |node: &NodeId| self.next.placed().filter(|it| it.is_at(*node)).count();
+        let load = |node: &NodeId| self.next.loads().at(*node).replicas;
         nodes.min_by_key(load).ok_or(Refusal::NoMember)
     }
 

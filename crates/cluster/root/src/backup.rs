@@ -124,7 +124,7 @@ impl Backup {
             compact_revision: store.compact_revision(),
             prefix_compaction: store.prefix_compaction(),
             level: store.level(),
-            directory: store.directory().clone(),
+            directory: store.directory(),
             gaps: Gaps::default(),
             is_sharded: store.ledger().is_some(),
             store: Arc::new(store.dump()),

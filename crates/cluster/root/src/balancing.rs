@@ -21,6 +21,11 @@ use crate::error::Error;
 use crate::levels::{KEYSPACES, PLACEMENT, REPLICA_COUNTS};
 use crate::members::MemberInfo;
 
+/// A run reads all shards. While no shard is changing, the pause after a run grows by one interval for so many shards.
+const SHARDS_PER_INTERVAL: usize = 2_000;
+/// The most steps of one run. It bounds the entry in root's log.
+const STEPS_MAX: usize = 4_096;
+
 /// How patient placement is.
 #[derive(Clone, Copy, Debug)]
 pub struct PlacementConfig {
@@ -68,6 +73,8 @@ pub(crate) struct Balancing {
     ran_at: Duration,
     /// The state for which it had nothing to do.
     at_rest: Option<Seen>,
+    /// Until when in its term a new directory alone causes no run.
+    rests_until: Duration,
 }
 
 /// All that the balancer's steps depend on.
@@ -109,10 +116,16 @@ impl Root {
         self.balancing.ran_at = self.balancing.led_for;
         let (level, voters) = (self.store().level(), root.voters().len());
         let seen = Seen { directory_version: version, level, voters, holders: self.holders(&root) };
-        if self.balancing.at_rest.as_ref() == Some(&seen) {
+        let may_rest = self.balancing.led_for < self.balancing.rests_until;
+        if self
+            .balancing
+            .at_rest
+            .as_ref()
+            .is_some_and(|it| *it == seen || (may_rest && it.holders == seen.holders))
+        {
             return None;
         }
-        let directory = Directory::read(self.replica.state.store.directory().clone()).ok()?;
+        let directory = Some(self.directory()).filter(|it| it.version == version)?;
         let Some(placement) = directory.placement() else { return Some(directory.adopt()) };
         let mut members = seen.holders.clone();
         members.iter_mut().for_each(|it| it.is_draining = placement.is_draining(it.node));
@@ -123,6 +136,7 @@ impl Root {
             false => directory.for_repair(&members),
         };
         let mut steps = balancer::next_steps(&members, &shards, &rules);
+        steps.truncate(STEPS_MAX);
         if self.config.mutants().has("never_cancels_a_copy") {
             steps.retain(|(_, step)| !matches!(step, balancer::Step::Cancel { .. }));
         }
@@ -138,6 +152,11 @@ impl Root {
             observed.version += 1;
             has_news.then_some(observed)
         });
+        if next.is_none() && directory.changing().next().is_none() {
+            let intervals = (directory.shard_count() / SHARDS_PER_INTERVAL) as u32;
+            self.balancing.rests_until =
+                self.balancing.led_for + self.config.placement.interval * intervals;
+        }
         self.balancing.at_rest = next.is_none().then_some(seen);
         next
     }

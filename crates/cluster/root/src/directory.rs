@@ -1,5 +1,7 @@
 //! Changes of the directory, as entries of root's log.
 
+use std::sync::Arc;
+
 use quorate_core::{GroupId, NodeId};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{LedgerCommand, Route};
@@ -15,10 +17,53 @@ use crate::error::Error;
 use crate::levels::KEYSPACES;
 use crate::{Admitted, Root};
 
+/// The directory of a store, decoded. A change decodes only the keyspaces of partitions that it touches.
+pub(crate) struct DecodedDirectory {
+    /// The empty directory if the store's directory cannot be read.
+    pub(crate) current: Arc<Directory>,
+    store_version: u64,
+    /// Whether `current` was read from records. A change of records cannot be applied to a directory in one piece.
+    is_of_records: bool,
+}
+
+impl DecodedDirectory {
+    pub(crate) fn of(store: &Store) -> Self {
+        Self::new(Directory::read(store.directory()).ok(), store)
+    }
+
+    fn new(read: Option<Directory>, store: &Store) -> Self {
+        DecodedDirectory {
+            is_of_records: read.is_some() && store.has_directory_records(),
+            current: Arc::new(read.unwrap_or_default()),
+            store_version: store.directory_version(),
+        }
+    }
+
+    /// Follows the store, which has just been given a command.
+    pub(crate) fn follow(&mut self, store: &Store, command: &Command) {
+        if self.store_version == store.directory_version() {
+            return;
+        }
+        *self = match command {
+            Command::SetDirectory(SetDirectoryRequest { records, .. })
+            | Command::Ledger(LedgerCommand::Route(Route { records, .. }))
+                if self.is_of_records =>
+            {
+                let mut keys = records.iter().map(|record| &record.key);
+                Self::new(
+                    self.current.read_change(&mut keys, &|it| store.directory_under(it)).ok(),
+                    store,
+                )
+            }
+            _ => Self::of(store),
+        };
+    }
+}
+
 impl Root {
     /// The directory that this replica has.
     pub fn directory(&self) -> Directory {
-        Directory::read(self.replica.state.store.directory().clone()).unwrap_or_default()
+        Directory::clone(&self.replica.state.directory.current)
     }
 
     /// The number of event loops that this node asks for, if it creates the first keyspace.
@@ -55,7 +100,9 @@ impl Root {
     /// Proposes the next directory, or says what is refused.
     pub fn plan(&self, next: Result<Directory, &'static str>) -> Admitted {
         let next = next.map_err(Error::Refused);
-        match next.and_then(|next| Ok(change_to(&next, self.store())?)) {
+        match next
+            .and_then(|next| Ok(change_to(&next, &self.replica.state.directory, self.store())?))
+        {
             Ok(command) => Admitted::Propose(wire::encode(&command)),
             Err(error) => self.refuse(error),
         }
@@ -63,15 +110,24 @@ impl Root {
 }
 
 /// The command that turns the store's directory into the next. It also tells the ledger if other shards have etcd's keys then.
-pub(crate) fn change_to(next: &Directory, store: &Store) -> Result<Command, StoreError> {
+pub(crate) fn change_to(
+    next: &Directory,
+    decoded: &DecodedDirectory,
+    store: &Store,
+) -> Result<Command, StoreError> {
     let version = next.version;
     // A delta against another version could still be accepted later, and would then give a wrong directory.
     if version != store.directory_version() + 1 {
         return Err(StoreError::DirectoryChanged);
     }
     let is_delta = store.level() >= KEYSPACES;
-    let (directory, records) =
-        if is_delta { next.to_records() } else { (next.to_bytes(), [].into()) };
+    let (directory, records) = if is_delta {
+        let empty = Directory::default();
+        let new = next.records_since(if decoded.is_of_records { &decoded.current } else { &empty });
+        (new.head, store.directory_delta(&new.prefixes, &new.records))
+    } else {
+        (next.to_bytes(), Vec::new())
+    };
     // The ledger keeps the commits of the groups that a recovery keeps: the survivor may have staged them.
     let replaced = next.ranges().iter().flat_map(|shard| shard.all_groups().skip(1));
     // A range that was dropped stays out. The ledger would take it for new, and have it settle to the present revision.
@@ -82,7 +138,7 @@ pub(crate) fn change_to(next: &Directory, store: &Store) -> Result<Command, Stor
     let route = Route {
         version,
         directory,
-        records: store.directory_delta(&records),
+        records,
         live: next.ranges().iter().map(|shard| shard.group().0).collect(),
         retired: retired.map(|group| group.0).collect(),
         is_recovery: next.ranges().iter().any(|shard| shard.recovery().is_some() && is_new(shard)),
@@ -109,17 +165,29 @@ mod tests {
         store: &mut Store,
         change: impl Fn(Directory) -> Result<Directory, &'static str>,
     ) -> usize {
-        let read = |store: &Store| Directory::read(store.directory().clone()).expect("it is valid");
-        let next = change(read(store)).expect("the change is valid");
-        let entry = wire::encode(&change_to(&next, store).expect("it is the next version"));
-        store.apply(&wire::decode(entry.clone()).expect("it is a command")).expect("it applies");
-        assert_eq!(read(store), next);
+        let mut decoded = DecodedDirectory::of(store);
+        let earlier = decoded.current.clone();
+        let next = change(Directory::clone(&earlier)).expect("the change is valid");
+        let entry =
+            wire::encode(&change_to(&next, &decoded, store).expect("it is the next version"));
+        let command = wire::decode(entry.clone()).expect("it is a command");
+        store.apply(&command).expect("it applies");
+        decoded.follow(store, &command);
+        assert_eq!(*DecodedDirectory::of(store).current, next);
+        assert_eq!(*decoded.current, next);
+        for (old, new) in earlier.partitioned().zip(decoded.current.partitioned()) {
+            assert_eq!(
+                old == new,
+                std::ptr::eq(old, new),
+                "only a keyspace that changes is decoded"
+            );
+        }
         assert!(
             next.ranges()
                 .iter()
                 .all(|shard| store.ledger().is_some_and(|it| it.is_live(shard.group().0)))
         );
-        assert!(change_to(&next, store).is_err(), "it is not the next version any more");
+        assert!(change_to(&next, &decoded, store).is_err(), "it is not the next version any more");
         entry.len()
     }
 
@@ -130,7 +198,7 @@ mod tests {
         apply(store, |it| Ok(it.create_slots(1_000, 3, root)));
         apply(store, |it| it.first_ranges(&["m".into()], 3, root));
         assert!(apply(store, |it| it.plan_split(first, None)) > 30_000);
-        assert_eq!(store.directory_delta(&[].into()), [], "earlier versions know no records");
+        assert!(!store.has_directory_records(), "earlier versions know no records");
 
         let raise = RaiseLevelRequest { level: KEYSPACES, term: 1 };
         store.apply(&Command::RaiseLevel(raise)).expect("it applies");

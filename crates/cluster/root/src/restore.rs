@@ -17,7 +17,7 @@ use quorate_multiraft::wire::encode_snapshot;
 use quorate_raft::{Index, Membership, Snapshot, Term};
 use thiserror::Error;
 
-use crate::directory::change_to;
+use crate::directory::{DecodedDirectory, change_to};
 use crate::levels::KEYSPACES;
 
 /// Why a store was not restored.
@@ -104,7 +104,7 @@ pub fn set_directory(
 ) -> Result<(), RestoreError> {
     let level = level.max(KEYSPACES);
     store.apply(&Command::RaiseLevel(RaiseLevelRequest { level, term: 1 }))?;
-    store.apply(&change_to(directory, store)?)?;
+    store.apply(&change_to(directory, &DecodedDirectory::of(store), store)?)?;
     Ok(())
 }
 

@@ -153,7 +153,7 @@ impl Root {
             members: self.raft().committed_membership().clone(),
             level: self.store().level().0,
             directory_version: self.store().directory_version(),
-            directory: self.store().directory().clone(),
+            directory: self.replica.state.directory.current.clone(),
         })
     }
 

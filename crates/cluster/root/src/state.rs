@@ -11,10 +11,10 @@ use quorate_kv::request::{Command, CompactResponse, Query, Response, Revision};
 use quorate_kv::reserved;
 use quorate_kv::store::{Allowance, Answered, Applied, Read, Store};
 use quorate_kv::wire::{self, WireError};
-use quorate_multiraft::directory::Directory;
 use quorate_multiraft::model::{Committed, Digest, StateMachine, Stop, Storage};
 use quorate_raft::Raft;
 
+use crate::directory::DecodedDirectory;
 use crate::error::Error;
 use crate::expiries::Expiries;
 use crate::long_read::{LongAnswer, LongRead};
@@ -26,6 +26,7 @@ use crate::{Answer, Config, KeyOperation, KeyRequest, levels};
 pub(crate) struct State {
     config: Arc<Config>,
     pub(crate) store: Store,
+    pub(crate) directory: DecodedDirectory,
     pub(crate) stats: Stats,
     pub(crate) expiries: Expiries,
     /// Compactions whose answer waits until their garbage is gone, in the order of the log.
@@ -42,6 +43,7 @@ impl State {
     pub(crate) fn new(store: Store, config: Arc<Config>) -> Self {
         State {
             config,
+            directory: DecodedDirectory::of(&store),
             store,
             stats: Stats::default(),
             expiries: Expiries::default(),
@@ -108,18 +110,18 @@ impl State {
 
     /// Whether a valid compaction would drop changes that a feed has not delivered.
     fn is_held_by_feeds(&self, revision: Revision) -> bool {
-        let hold = || Directory::read(self.store.directory().clone()).ok()?.history_hold();
         self.store.compact_revision() < revision
             && revision <= self.store.revision()
-            && hold().is_some_and(|hold| hold < revision.0)
+            && self.directory.current.history_hold().is_some_and(|hold| hold < revision.0)
             && !self.config.mutants().has("compacts_past_a_feed")
     }
 
     /// The revision up to which the feeds of reserved keys have delivered.
     fn prefix_hold(&self) -> Revision {
-        let Ok(directory) = Directory::read(self.store.directory().clone()) else {
+        let directory = &self.directory.current;
+        if directory.version != self.store.directory_version() {
             return Revision(0);
-        };
+        }
         let holds = directory.history_holds().filter(|(prefix, _)| reserved::meets_prefix(prefix));
         holds.map(|(_, revision)| Revision(revision)).min().unwrap_or(Revision::LAST)
     }
@@ -177,7 +179,9 @@ impl StateMachine for State {
             return Ok(Some(Answer::ForShards(KeyRequest { user, operation })));
         }
         let term = entry.raft.term().0;
-        let applied = match self.execute(user.as_ref(), &command, &entry).map_err(unknown)? {
+        let executed = self.execute(user.as_ref(), &command, &entry);
+        self.directory.follow(&self.store, &command);
+        let applied = match executed.map_err(unknown)? {
             Ok(applied) => applied,
             Err(StoreError::Storage(error)) => return Err(error.into()),
             Err(error) => return Ok(Some(Answer::Done { term, outcome: Err(error.into()) })),
@@ -275,6 +279,7 @@ impl Storage for State {
     fn install(&mut self, import: Self::Import) -> Result<bool, EngineError> {
         let is_installed = import.install(&mut self.store);
         if is_installed {
+            self.directory = DecodedDirectory::of(&self.store);
             self.expiries.forget();
             self.answer_compactions(Revision::LAST);
         }

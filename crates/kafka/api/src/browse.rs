@@ -1,7 +1,6 @@
 //! Reads for the console. They run the handlers of Kafka's requests in a session of the user, so the same ACLs apply.
 
 use std::net::SocketAddr;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -107,17 +106,18 @@ impl Browser {
     /// The first `count` topics that the user may see, from a name on, with their partitions.
     pub async fn topics(&self, from: &str, count: usize) -> Vec<(String, Vec<PartitionSummary>)> {
         let (cx, catalog) = (&self.0, self.0.cluster().await);
-        let rest = catalog.topics.range::<str, _>((Bound::Included(from), Bound::Unbounded));
+        let rest = catalog.topics.values_from(from.as_bytes());
+        let visible =
+            Vec::from_iter(rest.filter(|it| metadata::is_visible(cx, &it.name)).take(count));
         let mut topics = Vec::new();
-        let visible = rest.filter(|(name, _)| metadata::is_visible(cx, name));
-        for (name, topic) in Vec::from_iter(visible.take(count)) {
+        for topic in visible {
             let leaders = cx.node().leaders(Vec::from_iter(&topic.partitions)).await;
             let partitions = topic.partitions.iter().map(|shard| PartitionSummary {
                 shard: shard.group.0,
                 leader: leaders.get(&shard.group).map(|leader| leader.node),
                 replicas: shard.replicas.clone(),
             });
-            topics.push((name.clone(), partitions.collect()));
+            topics.push((topic.name.clone(), partitions.collect()));
         }
         topics
     }

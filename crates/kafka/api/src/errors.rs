@@ -4,7 +4,7 @@
 
 use std::io;
 
-use quorate_kafka_catalog::{PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
+use quorate_kafka_catalog::TOPIC_PARTITIONS_MAX;
 use quorate_kafka_keyspace::{Failure, TopicError, TopicRefusal};
 use quorate_kafka_log::Refusal;
 use quorate_kafka_wire::{DecodeError, ErrorCode};
@@ -142,10 +142,9 @@ impl From<TopicRefusal> for Refused {
                     "a topic has 1 to {TOPIC_PARTITIONS_MAX} partitions, and their number can only grow"
                 ),
             ),
-            TopicRefusal::TooManyPartitions => Refused::new(
-                ErrorCode::POLICY_VIOLATION,
-                format!("all topics together have at most {PARTITIONS_MAX} partitions"),
-            ),
+            TopicRefusal::Capacity(limit) => {
+                Refused::new(ErrorCode::POLICY_VIOLATION, limit.to_string())
+            }
             TopicRefusal::InvalidReplicas => Refused::new(
                 ErrorCode::INVALID_REPLICATION_FACTOR,
                 "a partition has 1 to 15 replicas, each on another node",

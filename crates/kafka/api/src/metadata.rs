@@ -73,8 +73,9 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
             }
         }
     }
-    let topics = if named.is_some() { &found } else { &catalog.topics };
-    let topics: Vec<_> = topics.values().filter(|topic| is_visible(cx, &topic.name)).collect();
+    let mut topics: Vec<_> =
+        if named.is_some() { found.values().collect() } else { catalog.topics.values().collect() };
+    topics.retain(|topic| is_visible(cx, &topic.name));
     let shards: Vec<&KafkaShard> = topics.iter().flat_map(|topic| &topic.partitions).collect();
     let leaders = cx.node().leaders(shards).await;
     let broken = broken_replicas(cx);

@@ -104,6 +104,7 @@ impl KeyspacePlugin for KafkaPlugin {
     }
 
     fn start(&mut self, node: &PluginHost, parts: &mut NodeParts) {
+        KafkaClient::new(&node.client).limit_partitions(node.client.memory().bytes());
         verdicts::start(&node.client);
         let broker = self.config.api.as_ref().map(|api| BrokerSettings {
             host: api.advertised.host.clone(),

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_catalog::KeyspaceRecord;
 use quorate_catalog::feeds::FeedEntry;
 use quorate_multiraft::directory::{Directory, Keyspace};
 use thiserror::Error;
@@ -84,7 +83,7 @@ pub trait FeedDirectory {
 
 impl FeedDirectory for Directory {
     fn feeds(&self) -> impl Iterator<Item = (&str, &FeedEntry)> {
-        self.partitioned().iter().filter_map(|it| Some((it.topic_name()?, it.feed.as_deref()?)))
+        self.keyspaces_with_source().filter_map(|it| Some((it.topic_name()?, it.feed.as_deref()?)))
     }
 
     fn feeds_version(&self) -> u64 {
@@ -113,57 +112,52 @@ impl FeedDirectory for Directory {
         }
         let mut next = self.clone();
         let id = next.catalog_mut().raise_feeds_version();
-        for keyspace in
-            next.partitioned_mut().iter_mut().filter(|it| it.topic_name() == Some(topic))
-        {
-            let partitions = keyspace.shards.len() as u32;
-            let feed =
-                FeedEntry { id, partitions, start: None, hold: 0, error: None, ..feed.clone() };
-            keyspace.record_mut().feed = Some(Box::new(feed));
-            keyspace.record_mut().settings.insert(FEED_SETTING.into(), topic.into());
-        }
+        let mut keyspace = keyspace.clone();
+        let partitions = keyspace.shards.len() as u32;
+        let feed = FeedEntry { id, partitions, start: None, hold: 0, error: None, ..feed.clone() };
+        keyspace.record_mut().feed = Some(Box::new(feed));
+        keyspace.record_mut().settings.insert(FEED_SETTING.into(), topic.into());
+        next.put_keyspace(keyspace);
         Ok((next, id))
     }
 
     fn delete_feed(&self, id: u64) -> Option<Directory> {
-        let mut next = self.successor();
-        let keyspace = keyspace_of_feed(&mut next, id)?;
-        keyspace.feed = None;
-        keyspace.settings.remove(FEED_SETTING);
+        let (mut topic, mut next) = (topic_of_feed(self, id)?.clone(), self.successor());
+        topic.record_mut().feed = None;
+        topic.record_mut().settings.remove(FEED_SETTING);
+        next.put_keyspace(topic);
         next.catalog_mut().raise_feeds_version();
         Some(next)
     }
 
     fn start_feed(&self, id: u64, revision: i64) -> Option<Directory> {
-        let mut next = self.successor();
-        let feed = live_feed(&mut next, id).filter(|it| it.start.is_none())?;
-        (feed.start, feed.hold) = (Some(revision), revision);
-        Some(next)
+        let feed = topic_of_feed(self, id)?.live_feed().filter(|it| it.start.is_none())?;
+        replace_feed(self, FeedEntry { start: Some(revision), hold: revision, ..feed.clone() })
     }
 
     fn release_history(&self, id: u64, revision: i64) -> Option<Directory> {
-        let mut next = self.successor();
-        live_feed(&mut next, id).filter(|it| it.hold < revision)?.hold = revision;
-        Some(next)
+        let feed = topic_of_feed(self, id)?.live_feed().filter(|it| it.hold < revision)?;
+        replace_feed(self, FeedEntry { hold: revision, ..feed.clone() })
     }
 
     fn stop_feed(&self, id: u64, why: &str) -> Option<Directory> {
-        let mut next = self.successor();
-        live_feed(&mut next, id)?.error = Some(why.into());
+        let feed = topic_of_feed(self, id)?.live_feed()?;
+        let mut next = replace_feed(self, FeedEntry { error: Some(why.into()), ..feed.clone() })?;
         next.catalog_mut().raise_feeds_version();
         Some(next)
     }
 }
 
-fn keyspace_of_feed(directory: &mut Directory, id: u64) -> Option<&mut KeyspaceRecord> {
-    let mut keyspaces = directory.partitioned_mut().iter_mut();
-    keyspaces
-        .find(|it| it.feed.as_ref().is_some_and(|feed| feed.id == id))
-        .map(Keyspace::record_mut)
+fn topic_of_feed(directory: &Directory, id: u64) -> Option<&Keyspace> {
+    directory.keyspaces_with_source().find(|it| it.feed.as_ref().is_some_and(|feed| feed.id == id))
 }
 
-fn live_feed(directory: &mut Directory, id: u64) -> Option<&mut FeedEntry> {
-    keyspace_of_feed(directory, id)?.feed.as_deref_mut().filter(|it| it.is_live())
+/// The next directory, with this feed in the place of the feed of the same id.
+fn replace_feed(directory: &Directory, feed: FeedEntry) -> Option<Directory> {
+    let (mut topic, mut next) = (topic_of_feed(directory, feed.id)?.clone(), directory.successor());
+    topic.record_mut().feed = Some(Box::new(feed));
+    next.put_keyspace(topic);
+    Some(next)
 }
 
 /// Whether a topic with these settings keeps all that the consumers of its feed need.

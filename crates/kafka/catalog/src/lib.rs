@@ -11,6 +11,7 @@
 //! Open first: `topics.rs`, `brokers.rs`, `feeds.rs`.
 
 mod brokers;
+mod capacity;
 mod feeds;
 mod topics;
 
@@ -20,8 +21,9 @@ pub use quorate_catalog::topics::{
 };
 
 pub use brokers::BrokerDirectory;
+pub use capacity::{CapacityRefusal, TopicCapacity};
 pub use feeds::{FEED_SETTING, FeedDirectory, FeedRefusal};
 pub use topics::{
-    COORDINATORS, NewTopic, PARTITIONS_MAX, PRODUCER_ID_BLOCK, SETTINGS_BYTES_MAX,
-    TOPIC_PARTITIONS_MAX, TopicDirectory, TopicKeyspace, TopicRefusal, is_topic_name,
+    COORDINATORS, NewTopic, PRODUCER_ID_BLOCK, SETTINGS_BYTES_MAX, TOPIC_PARTITIONS_MAX,
+    TopicDirectory, TopicKeyspace, TopicRefusal, is_topic_name,
 };

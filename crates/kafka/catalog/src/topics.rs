@@ -11,14 +11,13 @@ use quorate_catalog::topics::{COORDINATOR_KEYSPACE, TOPIC_PREFIX, TOPIC_REPLICAS
 use quorate_multiraft::directory::{Directory, Keyspace, Kind, REPLICAS, SHARDS_MAX, ShardEntry};
 use quorate_raft::Membership;
 
+use crate::CapacityRefusal;
 use crate::feeds::permits;
 
 /// The number of coordinator shards. It never changes, because a hash of a group's id chooses among them.
 pub const COORDINATORS: u32 = 16;
 /// The most partitions of one topic.
 pub const TOPIC_PARTITIONS_MAX: u32 = SHARDS_MAX;
-/// The most partitions of all topics together. Each node reads the whole directory at each change.
-pub const PARTITIONS_MAX: u32 = 4096;
 /// The most bytes in the names and values of one topic's settings.
 pub const SETTINGS_BYTES_MAX: usize = 4096;
 /// How many producer ids a node takes at a time: one for each microsecond of a millisecond.
@@ -56,8 +55,8 @@ pub enum TopicRefusal {
     NotFound,
     /// The number of partitions does not grow, or exceeds [`TOPIC_PARTITIONS_MAX`].
     InvalidPartitions,
-    /// All topics together would exceed [`PARTITIONS_MAX`].
-    TooManyPartitions,
+    /// All topics together would exceed a limit.
+    Capacity(CapacityRefusal),
     /// The replica count is not 1 to 15, or no member can have a replica.
     InvalidReplicas,
     /// The settings exceed [`SETTINGS_BYTES_MAX`].
@@ -155,11 +154,11 @@ pub trait TopicDirectory {
 
 impl TopicDirectory for Directory {
     fn topics(&self) -> impl Iterator<Item = &Keyspace> {
-        self.partitioned().iter().filter(|keyspace| keyspace.topic_name().is_some())
+        self.partitioned().filter(|keyspace| keyspace.topic_name().is_some())
     }
 
     fn topic(&self, name: &str) -> Option<&Keyspace> {
-        self.partitioned().iter().find(|keyspace| keyspace.topic_name() == Some(name))
+        self.keyspace(&[TOPIC_PREFIX, name].concat()).filter(|it| it.kind() == Kind::TOPIC)
     }
 
     fn coordinators(&self) -> &[ShardEntry] {
@@ -201,10 +200,10 @@ impl TopicDirectory for Directory {
         if !is_topic_name(&topic.name) {
             return Err(TopicRefusal::InvalidName);
         }
-        if self.topic(&topic.name).is_some() || place_of_topic(self, id).is_ok() {
+        if self.topic(&topic.name).is_some() || topic_with_id(self, id).is_ok() {
             return Err(TopicRefusal::Exists);
         }
-        check_growth(self, 0, topic.partitions)?;
+        check_growth(0, topic.partitions)?;
         check_settings(&topic.settings)?;
         let name = format!("{TOPIC_PREFIX}{}", topic.name);
         let next =
@@ -213,7 +212,7 @@ impl TopicDirectory for Directory {
         let registry = next.catalog_mut().registry_mut();
         registry.topics_created += 1;
         let (serial, epoch_floor) = (registry.topics_created, registry.epoch_floor);
-        if let Some(keyspace) = next.partitioned_mut().last_mut() {
+        if let Some(mut keyspace) = next.keyspace(&name).cloned() {
             keyspace.shards.iter_mut().for_each(|shard| shard.set_epoch_base(epoch_floor));
             *keyspace.record_mut() = KeyspaceRecord {
                 id: Bytes::copy_from_slice(&id),
@@ -223,19 +222,19 @@ impl TopicDirectory for Directory {
                 epoch_floor,
                 feed: None,
             };
+            next.put_keyspace(keyspace);
         }
         next.prefer_leaders(self);
         Ok(next)
     }
 
     fn delete_topic(&self, id: [u8; 16]) -> Result<Directory, TopicRefusal> {
-        let place = place_of_topic(self, id)?;
-        let mut next = self.successor();
-        if self.partitioned()[place].feed.is_some() {
+        let topic = topic_with_id(self, id)?;
+        let mut next = self.drop_keyspace(&topic.name).ok_or(TopicRefusal::NotFound)?;
+        if topic.feed.is_some() {
             next.catalog_mut().raise_feeds_version();
         }
-        let bases =
-            next.partitioned_mut().remove(place).shards.into_iter().map(|shard| shard.epoch_base());
+        let bases = topic.shards.iter().map(ShardEntry::epoch_base);
         let registry = next.catalog_mut().registry_mut();
         registry.producer_id_floor = registry.next_producer_id.saturating_sub(1);
         Ok(next.with_epochs_above(bases.max().unwrap_or_default()))
@@ -253,22 +252,19 @@ impl TopicDirectory for Directory {
         partitions: u32,
         root: &Membership,
     ) -> Result<Directory, TopicRefusal> {
-        let place = place_of_topic(self, id)?;
-        let (before, replicas) = (
-            self.partitioned()[place].shards.len(),
-            self.wanted_replicas(&self.partitioned()[place]),
-        );
-        check_growth(self, before as u32, partitions)?;
+        let topic = topic_with_id(self, id)?;
+        let (before, replicas) = (topic.shards.len(), self.wanted_replicas(topic));
+        check_growth(before as u32, partitions)?;
         let mut next = self.successor();
         let mut shards =
             next.new_partitions(Kind::TOPIC, partitions - before as u32, replicas, root);
         if shards.iter().any(|shard| shard.nodes().len() == 0) {
             return Err(TopicRefusal::InvalidReplicas);
         }
-        shards
-            .iter_mut()
-            .for_each(|shard| shard.set_epoch_base(self.partitioned()[place].epoch_floor));
-        next.partitioned_mut()[place].shards.extend(shards);
+        shards.iter_mut().for_each(|shard| shard.set_epoch_base(topic.epoch_floor));
+        let mut grown = topic.clone();
+        grown.shards.extend(shards);
+        next.put_keyspace(grown);
         next.prefer_leaders(self);
         Ok(next)
     }
@@ -278,13 +274,15 @@ impl TopicDirectory for Directory {
         id: [u8; 16],
         settings: BTreeMap<String, String>,
     ) -> Result<Directory, TopicRefusal> {
-        let place = place_of_topic(self, id)?;
+        let topic = topic_with_id(self, id)?;
         check_settings(&settings)?;
-        if self.partitioned()[place].feed.as_ref().is_some_and(|feed| !permits(feed, &settings)) {
+        if topic.feed.as_ref().is_some_and(|feed| !permits(feed, &settings)) {
             return Err(TopicRefusal::CompactsFeed);
         }
         let mut next = self.successor();
-        next.partitioned_mut()[place].record_mut().settings = settings;
+        let mut changed = topic.clone();
+        changed.record_mut().settings = settings;
+        next.put_keyspace(changed);
         Ok(next)
     }
 
@@ -300,20 +298,15 @@ impl TopicDirectory for Directory {
     }
 }
 
-fn place_of_topic(directory: &Directory, id: [u8; 16]) -> Result<usize, TopicRefusal> {
-    let is_it = |it: &Keyspace| it.topic_name().is_some() && it.topic_id() == id;
-    directory.partitioned().iter().position(is_it).ok_or(TopicRefusal::NotFound)
+fn topic_with_id(directory: &Directory, id: [u8; 16]) -> Result<&Keyspace, TopicRefusal> {
+    directory.keyspace_with_id(&id).ok_or(TopicRefusal::NotFound)
 }
 
-fn check_growth(directory: &Directory, before: u32, after: u32) -> Result<(), TopicRefusal> {
+fn check_growth(before: u32, after: u32) -> Result<(), TopicRefusal> {
     if after <= before || after > TOPIC_PARTITIONS_MAX {
         return Err(TopicRefusal::InvalidPartitions);
     }
-    let all: usize = directory.topics().map(|topic| topic.shards.len()).sum();
-    match all + (after - before) as usize <= PARTITIONS_MAX as usize {
-        true => Ok(()),
-        false => Err(TopicRefusal::TooManyPartitions),
-    }
+    Ok(())
 }
 
 /// Whether Kafka allows a name for a topic.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_duties::LocalNode;
 use quorate_kafka_catalog::{
-    FeedDirectory, FeedEntry, FeedRefusal, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX, is_topic_name,
+    FeedDirectory, FeedEntry, FeedRefusal, TOPIC_PARTITIONS_MAX, is_topic_name,
 };
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::{NewTopic, TopicError, TopicRefusal};
@@ -124,9 +124,7 @@ impl From<TopicError> for FeedError {
         FeedError::Refused(match error {
             TopicError::Node(error) => return error.into(),
             TopicError::NotReady => error.to_string(),
-            TopicError::Refused(TopicRefusal::TooManyPartitions) => {
-                format!("a cluster has at most {PARTITIONS_MAX} partitions")
-            }
+            TopicError::Refused(TopicRefusal::Capacity(limit)) => limit.to_string(),
             TopicError::Refused(_) => "no member can have the new topic now; try again".into(),
         })
     }

@@ -12,7 +12,7 @@ mod changes;
 mod feeds;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use quorate_core::{GroupId, NodeId};
 use quorate_duties::{Call, LocalNode};
@@ -44,6 +44,7 @@ pub struct KafkaLeader {
 #[derive(Debug, Default)]
 pub(crate) struct KafkaClientState {
     catalog: RwLock<Arc<TopicCatalog>>,
+    memory_bytes: OnceLock<usize>,
     producer_ids: tokio::sync::Mutex<Option<changes::ProducerIdBlock>>,
 }
 
@@ -51,6 +52,11 @@ impl KafkaClient {
     /// All clients of one node share their cached catalog.
     pub fn new(node: &LocalNode) -> Self {
         KafkaClient { node: node.clone(), kafka: node.state() }
+    }
+
+    /// Has all clients of this node refuse more partitions than a memory budget carries. Only the first call counts.
+    pub fn limit_partitions(&self, memory_bytes: usize) {
+        self.kafka.memory_bytes.get_or_init(|| memory_bytes);
     }
 
     /// The newest catalog that was read, without asking the node. A broker's server reads one several times a second.

@@ -241,7 +241,12 @@ impl KafkaClient {
 fn locate(participant: &Participant, directory: &Directory) -> Location {
     let shards = match participant.is_partition() {
         false => directory.coordinators(),
-        true => match directory.topics().find(|it| it.serial == participant.serial) {
+        true => match directory
+            .topic(&participant.topic)
+            .into_iter()
+            .chain(directory.topics())
+            .find(|it| it.serial == participant.serial)
+        {
             Some(topic) => &topic.shards[..],
             None if directory.topics_created() >= participant.serial => return Location::Deleted,
             None => return Location::Unknown,

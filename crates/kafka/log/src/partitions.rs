@@ -9,6 +9,7 @@ use quorate_core::{GroupId, RequestId, UnixMillis};
 use quorate_kafka_catalog::{FeedDirectory, TopicDirectory};
 use quorate_kafka_groups::transactions::{Producer, Ticket};
 use quorate_kafka_wire::batch::set_log_append_time;
+use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{
     Config, Context, Event, Failure, Fill, Host, Replica, SURVEY_TICKS, Shards, Volumes,
@@ -43,8 +44,8 @@ pub struct Partitions {
     waits: Waits,
     /// The trims and compactions in flight.
     maintenance: BTreeMap<GroupId, RequestId>,
-    /// The settings of all partitions, and the version of the directory that they are from.
-    settings: (BTreeMap<GroupId, Arc<Settings>>, u64),
+    /// The settings of all partitions, and the directory that they are from.
+    settings: (BTreeMap<GroupId, Arc<Settings>>, Arc<Directory>),
     /// The first producer id that this directory has not given out.
     next_producer: i64,
     /// The cluster time at the last tick or request, for the requests of other nodes.
@@ -62,7 +63,7 @@ impl Partitions {
             answers: VecDeque::new(),
             waits: Waits::default(),
             maintenance: BTreeMap::new(),
-            settings: (BTreeMap::new(), 0),
+            settings: Default::default(),
             next_producer: 0,
             now: None,
             overdraft: Overdraft::default(),
@@ -165,12 +166,22 @@ impl Partitions {
 
     fn settings(&mut self, group: GroupId, host: &Host) -> Option<Settings> {
         let directory = host.directory();
-        if self.settings.1 != directory.version {
-            let all = directory.topics().flat_map(|topic| {
+        if self.settings.1.version != directory.version {
+            let earlier = std::mem::replace(&mut self.settings.1, directory.clone());
+            for shard in earlier.partitioned_unlike(directory).into_iter().flat_map(|it| &it.shards)
+            {
+                self.settings.0.remove(&shard.group());
+            }
+            for topic in directory
+                .partitioned_unlike(&earlier)
+                .into_iter()
+                .filter(|it| it.kind() == Kind::TOPIC)
+            {
                 let settings = Arc::new(Settings::of(topic));
-                topic.shards.iter().map(move |shard| (shard.group(), settings.clone()))
-            });
-            self.settings = (all.collect(), directory.version);
+                self.settings
+                    .0
+                    .extend(topic.shards.iter().map(|it| (it.group(), settings.clone())));
+            }
             self.next_producer =
                 directory.take_producer_ids(0).1.start.try_into().unwrap_or(i64::MAX);
         }

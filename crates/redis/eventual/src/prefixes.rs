@@ -240,7 +240,8 @@ fn feed_overlap<'a>(directory: &'a Directory, prefix: &[u8]) -> Option<&'a str> 
     let overlaps = |it: &FeedEntry| {
         it.is_redis && (it.prefix.starts_with(prefix) || prefix.starts_with(&it.prefix))
     };
-    let topic = directory.partitioned().iter().find(|it| it.live_feed().is_some_and(overlaps))?;
+    let topic =
+        directory.keyspaces_with_source().find(|it| it.live_feed().is_some_and(overlaps))?;
     topic.name.strip_prefix(TOPIC_PREFIX)
 }
 
@@ -295,7 +296,9 @@ mod tests {
         for (is_redis, refusal) in [(true, Some(EventualRefusal::Feed("r".into()))), (false, None)]
         {
             let feed = FeedEntry { is_redis, prefix: "user:".into(), ..FeedEntry::default() };
-            directory.partitioned_mut()[0].record_mut().feed = Some(Box::new(feed));
+            let mut topic = directory.keyspace(name.0).unwrap().clone();
+            topic.record_mut().feed = Some(Box::new(feed));
+            directory.put_keyspace(topic);
             assert_eq!(declare(&directory, "user:1", [3, 1, 1]).err(), refusal);
         }
     }

@@ -29,15 +29,14 @@ const RECORDS_END: &[u8] = b"d0";
 pub(super) struct Directory {
     version: u64,
     records: BTreeMap<Bytes, Bytes>,
-    /// The head and all records.
-    bytes: Bytes,
+    head: Bytes,
 }
 
 impl Directory {
-    fn new(version: u64, head: &[u8], records: BTreeMap<Bytes, Bytes>) -> Self {
-        let mut bytes = head.to_vec();
-        records.values().for_each(|record| bytes.extend_from_slice(record));
-        Directory { version, records, bytes: bytes.into() }
+    fn under<'a>(&'a self, prefixes: &'a [Bytes]) -> impl Iterator<Item = (&'a Bytes, &'a Bytes)> {
+        prefixes.iter().flat_map(|prefix| {
+            self.records.range(prefix.clone()..).take_while(move |(key, _)| key.starts_with(prefix))
+        })
     }
 }
 
@@ -57,13 +56,25 @@ pub(super) fn read(map: Map<'_>) -> Result<Directory, EngineError> {
         records
             .insert(Bytes::copy_from_slice(&raw[RECORDS.len()..]), Bytes::copy_from_slice(&value));
     }
-    Ok(Directory::new(version, &record, records))
+    Ok(Directory { version, records, head: Bytes::copy_from_slice(&record) })
 }
 
 impl Store {
-    /// The directory of shards; empty if there is none.
-    pub fn directory(&self) -> &Bytes {
-        &self.directory.bytes
+    /// A copy of the whole directory of shards; empty if there is none.
+    pub fn directory(&self) -> Bytes {
+        self.directory_under(&[Bytes::new()])
+    }
+
+    /// The directory's head, followed by the records whose keys have some prefixes.
+    pub fn directory_under(&self, prefixes: &[Bytes]) -> Bytes {
+        let mut bytes = self.directory.head.to_vec();
+        self.directory.under(prefixes).for_each(|(_, record)| bytes.extend_from_slice(record));
+        bytes.into()
+    }
+
+    /// Whether the directory has more than its head.
+    pub fn has_directory_records(&self) -> bool {
+        !self.directory.records.is_empty()
     }
 
     /// How often the directory was changed.
@@ -71,10 +82,18 @@ impl Store {
         self.directory.version
     }
 
-    /// The changes after which the directory has exactly these records.
-    pub fn directory_delta(&self, wanted: &BTreeMap<Bytes, Bytes>) -> Vec<DirectoryRecord> {
+    /// The changes after which the directory has exactly these records under some prefixes.
+    pub fn directory_delta(
+        &self,
+        prefixes: &[Bytes],
+        wanted: &BTreeMap<Bytes, Bytes>,
+    ) -> Vec<DirectoryRecord> {
         let held = &self.directory.records;
-        let removed = held.keys().filter(|key| !wanted.contains_key(*key));
+        let removed = self
+            .directory
+            .under(prefixes)
+            .map(|(key, _)| key)
+            .filter(|key| !wanted.contains_key(*key));
         let changed = wanted.keys().filter(|key| held.get(*key) != wanted.get(*key));
         let change =
             |key: &Bytes| DirectoryRecord { key: key.clone(), value: wanted.get(key).cloned() };
@@ -104,7 +123,7 @@ impl Store {
                 None => records.remove(key),
             };
         }
-        self.directory = Directory::new(version, head, records);
+        self.directory = Directory { version, records, head: Bytes::copy_from_slice(head) };
         Ok(())
     }
 }
@@ -145,8 +164,10 @@ mod tests {
             (2, [("a", "1"), ("b", "4"), ("c", "3")], 1, "head143"),
             (3, [("", "5"), ("a", "1"), ("b", "4")], 2, "head514"),
         ] {
-            let records = store
-                .directory_delta(&wanted.map(|(key, value)| (key.into(), value.into())).into());
+            let records = store.directory_delta(
+                &[Bytes::new()],
+                &wanted.map(|(key, value)| (key.into(), value.into())).into(),
+            );
             assert_eq!(records.len(), changed);
             let request = SetDirectoryRequest { version, directory: "head".into(), records };
             let logged = wire::decode(wire::encode(&Command::SetDirectory(request)));

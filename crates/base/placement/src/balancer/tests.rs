@@ -236,7 +236,9 @@ fn each_shard_gets_a_replica_and_its_leader_on_a_server_whatever_the_zones() {
             let leader = shard.leader.filter(|it| shard.nodes.contains(it));
             assert!(leader.is_some_and(|it| servers.contains(&it)), "{shard:?}");
         }
-        for nodes in place_new(&cluster.members, &cluster.shards, 6, replicas, &servers) {
+        for nodes in
+            place_new(&cluster.members, &cluster.shards.iter().collect(), 6, replicas, &servers)
+        {
             assert!(nodes.iter().any(|it| servers.contains(it)), "{nodes:?}");
         }
     }

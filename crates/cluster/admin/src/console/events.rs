@@ -280,7 +280,10 @@ impl Log {
         if before.directory.version == now.directory.version {
             return;
         }
-        let (old, new) = (placement(&before.directory), placement(&now.directory));
+        let (old, new) = (
+            placement(&before.directory, &now.directory),
+            placement(&now.directory, &before.directory),
+        );
         let mut moves = BTreeMap::<_, Affected<'_>>::new();
         for (shard, (keyspace, nodes)) in &new {
             if old.get(shard).is_some_and(|(_, before)| before != nodes) {
@@ -337,10 +340,13 @@ pub(super) fn alarm_text(alarm: Alarm) -> &'static str {
     }
 }
 
-/// The keyspace and the nodes of each shard.
-fn placement(directory: &Directory) -> BTreeMap<u32, (&str, BTreeSet<NodeId>)> {
+/// The keyspace and the nodes of each shard that may differ in another directory.
+fn placement<'a>(
+    directory: &'a Directory,
+    other: &Directory,
+) -> BTreeMap<u32, (&'a str, BTreeSet<NodeId>)> {
     let mut shards = BTreeMap::new();
-    for keyspace in directory.keyspaces() {
+    for keyspace in directory.keyspaces_unlike(other) {
         for shard in keyspace.shards {
             shards.insert(shard.group().0, (keyspace.name, shard.nodes().collect()));
         }

@@ -36,14 +36,9 @@ impl Directory {
         self.catalog.get_or_insert_default()
     }
 
-    /// Whether the cluster has created a keyspace [for itself](Kind::is_internal).
-    pub fn has_internal_keyspace(&self) -> bool {
-        self.keyspaces.iter().any(|it| it.kind().is_internal())
-    }
-
     /// The key prefixes whose history some keyspace needs, each with the revision up to which it may be compacted.
     pub fn history_holds(&self) -> impl Iterator<Item = (&Bytes, i64)> {
-        self.keyspaces.iter().filter_map(|it| it.record.as_ref()?.history_hold())
+        self.keyspaces_with_source().filter_map(|it| it.record.as_ref()?.history_hold())
     }
 
     /// The lowest revision of the [holds](Directory::history_holds).
@@ -94,8 +89,8 @@ impl Directory {
     /// This directory, in which a keyspace keeps the replica count that it was given. The version stays.
     pub fn with_chosen_count(mut self, name: &str) -> Directory {
         let has_level = self.catalog().chooses_replicas();
-        for keyspace in self.keyspaces.iter_mut().filter(|it| it.name == name) {
-            keyspace.is_count_chosen = has_level;
+        if let Some(keyspace) = self.keyspace(name).cloned() {
+            self.put_keyspace(Keyspace { is_count_chosen: has_level, ..keyspace });
         }
         self
     }
@@ -117,10 +112,20 @@ impl Directory {
 
     /// Tells the records that a group is recovered, and may lose data.
     pub(super) fn note_recovery(&mut self, group: GroupId, kind: Kind) {
-        let Some(catalog) = &mut self.catalog else { return };
-        for Keyspace { shards, record, .. } in &mut self.keyspaces {
-            let Some(record) = record else { continue };
-            catalog.note_recovery(record, kind, shards.iter().position(|it| it.group() == group));
+        let earlier = self.clone();
+        for keyspace in earlier.keyspaces_with_source() {
+            let (Some(catalog), Some(mut record)) = (&mut self.catalog, keyspace.record.clone())
+            else {
+                continue;
+            };
+            catalog.note_recovery(
+                &mut record,
+                kind,
+                keyspace.shards.iter().position(|it| it.group() == group),
+            );
+            if record != **keyspace {
+                self.put_keyspace(Keyspace { record: Some(record), ..keyspace.clone() });
+            }
         }
     }
 }
@@ -150,12 +155,14 @@ mod tests {
             let id = directory.catalog_mut().raise_feeds_version();
             let feed =
                 FeedEntry { id, is_redis: place == 0, partitions: 1, ..FeedEntry::default() };
-            directory.keyspaces[place].record_mut().feed = Some(Box::new(feed));
+            let mut keyspace = directory.keyspace(name).unwrap().clone();
+            keyspace.record_mut().feed = Some(Box::new(feed));
+            directory.put_keyspace(keyspace);
         }
         for (group, live) in [(1024, [false, true]), (1027, [true, false]), (1028, [true, true])] {
             let mut next = directory.before_recoveries(0).unwrap();
             next.begin_recovery(GroupId(group), Default::default(), None).unwrap();
-            assert!(next.keyspaces.iter().map(|it| it.live_feed().is_some()).eq(live), "{group}");
+            assert!(next.partitioned().map(|it| it.live_feed().is_some()).eq(live), "{group}");
         }
     }
 }

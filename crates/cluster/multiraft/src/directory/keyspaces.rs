@@ -1,9 +1,7 @@
 //! Named keyspaces. Each has a kind, which says which data model hosts its shards, and a replica count.
 
-use std::collections::BTreeMap;
-
 use quorate_catalog::{KeyspaceRecord, Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
-use quorate_core::{GroupId, NodeId};
+use quorate_core::GroupId;
 use quorate_raft::Membership;
 
 use super::placement::checked_replicas;
@@ -82,6 +80,30 @@ impl ShardEntry {
 impl Directory {
     /// All keyspaces, in the order of [`Directory::placed`].
     pub fn keyspaces(&self) -> impl Iterator<Item = KeyspaceRef<'_>> {
+        self.built_in_and(self.partitioned())
+    }
+
+    /// The keyspaces that another directory may lack, or have in another form. Those of slots and ranges are always among them.
+    pub fn keyspaces_unlike<'a>(&'a self, other: &Directory) -> Vec<KeyspaceRef<'a>> {
+        self.built_in_and(self.partitioned_unlike(other).into_iter()).collect()
+    }
+
+    /// The groups about which this directory and another may differ, with their kinds. A group may come twice.
+    pub(crate) fn changed_groups(&self, other: &Directory) -> Vec<(Kind, GroupId)> {
+        let mut groups = Vec::new();
+        for (one, other) in [(self, other), (other, self)] {
+            let live = one.keyspaces_unlike(other).into_iter().map(|it| (it.kind, it.shards));
+            for (kind, shards) in live.chain([(Kind::RANGES, one.retired())]) {
+                groups.extend(shards.iter().flat_map(ShardEntry::all_groups).map(|it| (kind, it)));
+            }
+        }
+        groups
+    }
+
+    fn built_in_and<'a>(
+        &'a self,
+        named: impl Iterator<Item = &'a Keyspace>,
+    ) -> impl Iterator<Item = KeyspaceRef<'a>> {
         let built_in = [
             (
                 SLOT_KEYSPACE,
@@ -103,35 +125,12 @@ impl Directory {
             is_count_raised: false,
             shards,
         });
-        let named = self.keyspaces.iter().map(|it| {
+        let named = named.map(|it| {
             let (kind, replicas) = (it.kind(), self.wanted_replicas(it));
             let is_count_raised = replicas > it.replicas;
             KeyspaceRef { name: &it.name, kind, replicas, is_count_raised, shards: &it.shards }
         });
         built_in.into_iter().chain(named).filter(|it| !it.shards.is_empty())
-    }
-
-    /// The keyspace of partitions with a name.
-    pub fn keyspace(&self, name: &str) -> Option<&Keyspace> {
-        self.keyspaces.iter().find(|keyspace| keyspace.name == name)
-    }
-
-    /// The keyspaces of partitions, oldest first.
-    pub fn partitioned(&self) -> &[Keyspace] {
-        &self.keyspaces
-    }
-
-    /// The keyspaces of partitions, for a data model that changes its own.
-    pub fn partitioned_mut(&mut self) -> &mut Vec<Keyspace> {
-        &mut self.keyspaces
-    }
-
-    /// The keyspace of which a group is a partition, and the partition's number. It searches all partitions.
-    pub fn partition_of(&self, group: GroupId) -> Option<(&Keyspace, u32)> {
-        self.keyspaces.iter().find_map(|keyspace| {
-            let number = keyspace.shards.iter().position(|shard| shard.group == group.0)?;
-            Some((keyspace, number as u32))
-        })
     }
 
     /// The shards of all keyspaces of a kind, the retired ones too.
@@ -141,8 +140,11 @@ impl Directory {
             (Kind::RANGES, &self.ranges),
             (Kind::RANGES, &self.retired),
         ];
-        let named = self.keyspaces.iter().map(|it| (it.kind(), &it.shards));
-        built_in.into_iter().chain(named).filter(move |it| it.0 == kind).flat_map(|it| it.1)
+        let named =
+            self.partitioned().filter(move |it| it.kind() == kind).flat_map(|it| &it.shards);
+        let built_in = built_in.into_iter().filter(move |it| it.0 == kind).flat_map(|it| it.1);
+        // The count ends the search after the last keyspace of the kind.
+        built_in.chain(named.take(self.partition_count(kind)))
     }
 
     /// Those of them that are in an event loop.
@@ -181,30 +183,30 @@ impl Directory {
         if shards.iter().any(|shard| shard.nodes.is_empty()) {
             return Err("a new shard while no member can have it");
         }
-        next.keyspaces.push(Keyspace { shards, ..keyspace });
+        next.put_keyspace(Keyspace { shards, ..keyspace });
         next.version += 1;
         Ok(next)
     }
 
     /// The next directory, without a keyspace; none if there is no such keyspace. Each node then deletes its replicas.
     pub fn drop_keyspace(&self, name: &str) -> Option<Directory> {
-        self.keyspace(name)?;
-        let mut next = self.clone();
-        next.keyspaces.retain(|keyspace| keyspace.name != name);
-        next.version += 1;
+        let mut next = self.successor();
+        next.remove_keyspace(self.keyspace(name)?.key());
         Some(next)
     }
 
     /// The next directory, in which a keyspace has another replica count. The error completes the words "refused:".
     pub fn set_replicas(&self, name: &str, replicas: u32) -> Result<Directory, &'static str> {
         let mut next = self.clone();
+        let mut named = self.keyspace(name).cloned();
         let count = match name {
             SLOT_KEYSPACE if !self.shards.is_empty() => Some(next.slot_replicas.insert(0)),
             RANGE_KEYSPACE if !self.ranges.is_empty() => Some(next.range_replicas.insert(0)),
-            _ => next.keyspaces.iter_mut().find(|it| it.name == name).map(|it| &mut it.replicas),
+            _ => named.as_mut().map(|it| &mut it.replicas),
         };
         let count = count.ok_or("a keyspace that does not exist; see quorate shards topology")?;
         *count = checked_replicas(replicas)?;
+        named.into_iter().for_each(|keyspace| next.put_keyspace(keyspace));
         next.version += 1;
         Ok(next.with_chosen_count(name))
     }
@@ -225,17 +227,17 @@ impl Directory {
 
     /// Gives the partitions that `earlier` lacks preferred leaders, which campaign without waiting for a timeout.
     pub fn prefer_leaders(&mut self, earlier: &Directory) {
-        let mut led = BTreeMap::<u64, usize>::new();
-        self.placed().filter_map(|it| it.leader).for_each(|it| *led.entry(it).or_default() += 1);
-        for keyspace in &mut self.keyspaces {
-            let kind = keyspace.kind();
-            for shard in keyspace.shards.iter_mut().filter(|it| it.group >= earlier.next_group) {
-                shard.leader = shard.nodes.iter().copied().min_by_key(|it| {
-                    let may_lead = earlier.catalog().may_lead(kind, NodeId(*it));
-                    (self.unavailable.contains(it), !may_lead, led.get(it).copied())
-                });
-                shard.leader.into_iter().for_each(|node| *led.entry(node).or_default() += 1);
-            }
+        let (unled, mut loads) = (self.clone(), self.loads());
+        for (kind, new) in unled.partitions_from(GroupId(earlier.next_group)) {
+            let leader = new.nodes().min_by_key(|it| {
+                (
+                    unled.is_unavailable(*it),
+                    !earlier.catalog().may_lead(kind, *it),
+                    loads.at(*it).led,
+                )
+            });
+            loads.count_leader(leader, 1);
+            self.change_shard(new.group(), &mut |shard| shard.leader = leader.map(|it| it.0));
         }
     }
 
@@ -246,6 +248,7 @@ impl Directory {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::NodeId;
     use quorate_raft::Standing;
 
     use super::*;

@@ -137,8 +137,8 @@ impl Directory {
             }
             PlacementChange::Undrain(node) => placement.draining.retain(|other| *other != node.0),
             PlacementChange::Unpin(group) => {
-                let shard = next.placed_mut().find(|shard| shard.group == group.0);
-                shard.ok_or("a shard that does not exist")?.is_pinned = false;
+                self.placed_shard(group).ok_or("a shard that does not exist")?;
+                next.change_shard(group, &mut |shard| shard.is_pinned = false);
             }
         }
         next.version += 1;
@@ -192,8 +192,8 @@ impl Directory {
             && !members.iter().any(|it| root.is_voter(it.node) && is_draining(it.node));
         members.retain(|it| !is_draining(it.node) && (!starts_on_voters || root.is_voter(it.node)));
         let replicas = if replicas == 0 { members.len() } else { replicas as usize };
-        let (shards, servers) = (self.for_balancer(), self.catalog().servers_of(kind));
-        let placed = balancer::place_new(&members, &shards, count, replicas, &servers);
+        let (loads, servers) = (self.loads(), self.catalog().servers_of(kind));
+        let placed = balancer::place_new(&members, &loads, count, replicas, &servers);
         if starts_on_voters && placed.iter().all(|nodes| nodes.len() == members.len()) {
             return placed;
         }
@@ -202,7 +202,7 @@ impl Directory {
         let is_full =
             |nodes: &Vec<Vec<NodeId>>| nodes.first().map(Vec::len) == placed.first().map(Vec::len);
         let on_first =
-            |so_many| balancer::place_new(&members[..so_many], &shards, count, replicas, &servers);
+            |so_many| balancer::place_new(&members[..so_many], &loads, count, replicas, &servers);
         (available..members.len()).map(on_first).find(is_full).unwrap_or(placed)
     }
 
@@ -227,8 +227,8 @@ impl Directory {
     /// The next directory, with new sizes of some shards.
     pub(crate) fn with_sizes(&self, sizes: &BTreeMap<GroupId, u64>) -> Directory {
         let mut next = self.clone();
-        for shard in next.placed_mut() {
-            shard.bytes = sizes.get(&shard.group()).copied().unwrap_or(shard.bytes);
+        for (group, bytes) in sizes {
+            next.change_shard(*group, &mut |shard| shard.bytes = *bytes);
         }
         next.version += 1;
         next
@@ -238,9 +238,9 @@ impl Directory {
     pub fn begin_steps(&self, steps: &[(usize, Step)], root: &Membership) -> Option<Directory> {
         let mut next = self.clone();
         next.placement.as_mut()?.draining.retain(|node| root.get(NodeId(*node)).is_some());
-        let mut shards: Vec<&mut ShardEntry> = next.placed_mut().collect();
+        let groups: Vec<GroupId> = self.placed().map(ShardEntry::group).collect();
         for (place, step) in steps {
-            shards.get_mut(*place)?.begin(*step);
+            next.change_shard(*groups.get(*place)?, &mut |shard| shard.begin(*step));
         }
         (next != *self).then(|| Directory { version: self.version + 1, ..next })
     }

@@ -168,7 +168,7 @@ impl Directory {
             .map(ShardEntry::group)
             .ok_or("a split before the keyspace has shards; start all members with --shards")?;
         let mut next = self.clone();
-        let parent = next.idle_shard(named.unwrap_or(group))?;
+        let parent = self.idle_shard(named.unwrap_or(group))?;
         if parent.group != group.0 {
             return Err(
                 "a split before a key of another shard; leave the id out, or see quorate shards list",
@@ -178,8 +178,8 @@ impl Directory {
             return Err("a split before a key at which a shard begins already");
         }
         let (at, lower) = (Bytes::copy_from_slice(at), self.youngest_range() + 1);
-        parent.halves = Some(Box::new(Halves { at, lower, ready: Vec::new() }));
         let place = self.ranges.partition_point(|shard| shard.start < parent.start);
+        next.ranges[place].halves = Some(Box::new(Halves { at, lower, ready: Vec::new() }));
         next.version += 1;
         Ok((next, place))
     }

@@ -118,10 +118,10 @@ impl Directory {
         let unnamed = if RANGE_GROUPS.contains(&old.0) { Kind::RANGES } else { Kind::SLOTS };
         let kind = self.partition_of(old).map_or(unnamed, |(it, _)| it.kind());
         self.note_recovery(old, kind);
-        let shard = self.placed_mut().find(|it| it.group() == old)?;
+        let shard = self.placed_shard(old)?;
         let kept: BTreeSet<u32> = shard.ancestry().chain(source).map(|it| it.0).collect();
         let (kept, copied) = (kept.into_iter().collect(), source.map(|it| it.0));
-        *shard = ShardEntry {
+        let new = ShardEntry {
             group,
             first_slot: shard.first_slot,
             last_slot: shard.last_slot,
@@ -132,14 +132,15 @@ impl Directory {
             recovery: Some(Recovery { member, copied, kept, floor }),
             ..ShardEntry::default()
         };
+        self.change_shard(old, &mut |shard| shard.clone_from(&new));
         Some((GroupId(group), floor.last_token))
     }
 
     /// The next directory, in which these shards are recovered. Their former groups are dropped.
     pub(crate) fn complete_recoveries(&self, groups: &BTreeSet<GroupId>) -> Directory {
         let mut next = self.clone();
-        for shard in next.placed_mut().filter(|it| groups.contains(&it.group())) {
-            shard.recovery = None;
+        for group in groups {
+            next.change_shard(*group, &mut |shard| shard.recovery = None);
         }
         next.version += 1;
         next

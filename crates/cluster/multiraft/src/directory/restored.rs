@@ -5,10 +5,10 @@
 //!
 //! Ranges have no states: a backup has their keys in one piece. They keep the boundaries that the directory has.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{CollectMap, GroupId, NodeId};
 use quorate_raft::Membership;
 
 use super::{Directory, Keyspace, Kind, Placement, RANGE_GROUPS, SLOT_KEYSPACE, SLOTS, ShardEntry};
@@ -54,22 +54,23 @@ impl Directory {
             next.shards.push(entry.clone());
             restored.push(RestoredShard { kind: Kind::SLOTS, entry, state });
         }
-        for old in &self.keyspaces {
+        let places = places_by_group(states);
+        for old in self.partitioned() {
             let kind = old.kind();
             let mut shards =
                 next.new_partitions(kind, old.shards.len() as u32, self.wanted_replicas(old), root);
             for (entry, before) in shards.iter_mut().zip(&old.shards) {
                 entry.bootstrap = None;
-                let state = state_of(before, states);
+                let state = places.get(&before.group).copied();
                 entry.epoch_base =
                     before.next_epoch_base(kind, state.map_or(0, |at| states[at].term));
                 restored.push(RestoredShard { kind, entry: entry.clone(), state });
             }
-            next.keyspaces.push(Keyspace { shards, ..old.clone() });
-        }
-        if let Some(catalog) = &mut next.catalog {
-            let records = next.keyspaces.iter_mut().filter_map(|it| it.record.as_mut());
-            records.for_each(|record| catalog.note_restore(record));
+            let mut keyspace = Keyspace { shards, ..old.clone() };
+            if let (Some(catalog), Some(record)) = (&mut next.catalog, &mut keyspace.record) {
+                catalog.note_restore(record);
+            }
+            next.put_keyspace(keyspace);
         }
         (next, restored)
     }
@@ -78,9 +79,10 @@ impl Directory {
     pub fn lost(&self, states: &[StateInfo]) -> Vec<String> {
         let slots = self.pieces(states).into_iter().filter(|(_, state)| state.is_none());
         let slots = slots.map(|(slots, _)| in_words(&slots));
-        let partitions = self.keyspaces.iter().flat_map(|keyspace| {
+        let places = places_by_group(states);
+        let partitions = self.partitioned().flat_map(|keyspace| {
             let shards = keyspace.shards.iter().enumerate();
-            let lost = shards.filter(|(_, shard)| state_of(shard, states).is_none());
+            let lost = shards.filter(|(_, shard)| !places.contains_key(&shard.group));
             lost.map(|(number, _)| format!("partition {number} of {:?}", keyspace.name))
         });
         slots.chain(partitions).collect()
@@ -160,8 +162,9 @@ fn in_words(slots: &RangeInclusive<u32>) -> String {
     format!("slots {}-{} of {SLOT_KEYSPACE}", slots.start(), slots.end())
 }
 
-fn state_of(shard: &ShardEntry, states: &[StateInfo]) -> Option<usize> {
-    states.iter().position(|state| state.group == shard.group)
+/// The place of each group's first state.
+fn places_by_group(states: &[StateInfo]) -> BTreeMap<u32, usize> {
+    states.iter().enumerate().rev().map(|(place, state)| (state.group, place)).collect_map()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use quorate_raft::{self as raft, Raft};
 
 use super::readiness::Vote;
 use super::{Context, RootState, Timer};
-use crate::directory::{Directory, Kind};
+use crate::directory::Kind;
 use crate::health::ReplicaReport;
 use crate::router::Relay;
 use crate::{Envelope, Notice};
@@ -91,12 +91,10 @@ impl Context<'_> {
         if before.run != self.host.root.run {
             self.signal(owners, &Signal::Run);
         }
-        // A directory that cannot be read was refused when it was proposed.
-        if (is_first || before.directory_version != self.host.root.directory_version)
-            && let Ok(directory) = Directory::read(self.host.root.directory.clone())
-        {
-            self.host.leaders.follow(&directory);
-            self.host.directory = Arc::new(directory);
+        if is_first || before.directory_version != self.host.root.directory_version {
+            let earlier =
+                std::mem::replace(&mut self.host.directory, self.host.root.directory.clone());
+            self.host.leaders.follow(&self.host.directory, &earlier);
             self.signal(owners, &Signal::Directory);
         }
     }

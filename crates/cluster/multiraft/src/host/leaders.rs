@@ -5,9 +5,9 @@
 //!
 //! All this is a hint. To forget a leader is always safe: the next request asks the replicas before it is sent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{CollectMap, GroupId, NodeId};
+use quorate_core::{GroupId, NodeId};
 use quorate_raft::Index;
 
 use crate::directory::Directory;
@@ -25,6 +25,10 @@ pub struct Leader {
 pub(crate) struct Leaders {
     told: BTreeMap<GroupId, Leader>,
     commits: BTreeMap<GroupId, Index>,
+    /// The groups with news that was not compared with a directory yet.
+    unchecked: BTreeSet<GroupId>,
+    /// How often the leaderships of a peer were forgotten.
+    pub(crate) losses: u64,
 }
 
 impl Leaders {
@@ -40,15 +44,21 @@ impl Leaders {
     /// A peer has said who leads in a term, or that it knows no leader.
     pub(crate) fn note(&mut self, group: GroupId, node: Option<NodeId>, term: u64) {
         if term > 0 && self.get(group).is_none_or(|known| term >= known.term) {
-            match node {
+            let known = match node {
                 Some(node) => self.told.insert(group, Leader { node, term }),
                 None => self.told.remove(&group),
             };
+            if known.map(|it| it.node) != node {
+                self.unchecked.insert(group);
+            }
         }
     }
 
     pub(crate) fn note_commit(&mut self, group: GroupId, commit: Index) {
-        let known = self.commits.entry(group).or_default();
+        let known = self.commits.entry(group).or_insert_with(|| {
+            self.unchecked.insert(group);
+            commit
+        });
         *known = commit.max(*known);
     }
 
@@ -64,13 +74,22 @@ impl Leaders {
     }
 
     pub(crate) fn forget_led_by(&mut self, peer: NodeId) {
+        let before = self.told.len();
         self.told.retain(|_, leader| leader.node != peer);
+        self.losses += u64::from(self.told.len() < before);
     }
 
     /// Forgets the leaders that have left their shards. They may have left the cluster too, and would never say so.
-    pub(crate) fn follow(&mut self, directory: &Directory) {
-        let shards = directory.all().map(|shard| (shard.group(), shard)).collect_map();
-        self.told.retain(|group, leader| shards.get(group).is_some_and(|it| it.is_at(leader.node)));
-        self.commits.retain(|group, _| shards.contains_key(group));
+    pub(crate) fn follow(&mut self, directory: &Directory, earlier: &Directory) {
+        let changed = directory.changed_groups(earlier).into_iter().map(|(_, group)| group);
+        for group in changed.chain(std::mem::take(&mut self.unchecked)) {
+            let shard = directory.shard(group);
+            if !shard.zip(self.get(group)).is_some_and(|(shard, leader)| shard.is_at(leader.node)) {
+                self.forget(group);
+            }
+            if shard.is_none() {
+                self.commits.remove(&group);
+            }
+        }
     }
 }

@@ -90,7 +90,7 @@ impl Losses {
             members: self.members.clone(),
             level: LEVEL,
             directory_version: directory.version,
-            directory: directory.to_bytes(),
+            directory: directory.clone().into(),
             ..RootState::default()
         };
         clients.ask(node, Request::Follow(root));

@@ -108,7 +108,8 @@ impl Counters {
             _ => None,
         };
         next.into_iter().for_each(|next| self.directory = next);
-        let (directory_version, directory) = (self.directory.version, self.directory.to_bytes());
+        let (directory_version, directory) =
+            (self.directory.version, self.directory.clone().into());
         let root = RootState {
             members: self.members.clone(),
             level: LEVEL,

@@ -1,9 +1,10 @@
 use quorate_core::NodeId;
 use quorate_multiraft::EventLoop;
 use quorate_multiraft::backup::StateInfo;
+use quorate_multiraft::directory::DirectoryRecords;
 
 use super::*;
-use crate::{BrokerDirectory, FeedDirectory, FeedEntry};
+use crate::{BrokerDirectory, FeedDirectory, FeedEntry, TopicCapacity};
 
 fn root(nodes: impl IntoIterator<Item = u64>) -> Membership {
     Membership::of_voters(nodes.into_iter().map(NodeId))
@@ -19,7 +20,7 @@ fn first(event_loops: u32) -> Directory {
 }
 
 fn through_records(directory: &Directory) -> Directory {
-    let (head, records) = directory.to_records();
+    let DirectoryRecords { head, records, .. } = directory.records_since(&Directory::default());
     let bytes: Vec<u8> = [head].into_iter().chain(records.into_values()).flatten().collect();
     Directory::read(bytes.into()).expect("it is valid")
 }
@@ -46,7 +47,7 @@ fn a_topic_may_have_the_name_of_another_keyspace_and_keeps_its_id_and_settings()
 #[test]
 fn invalid_changes_of_topics_are_refused() -> Result<(), TopicRefusal> {
     let root = root(1..=3);
-    let mut directory = first(1).create_topic(&topic("a", 2), [1; 16], &root)?;
+    let directory = first(1).create_topic(&topic("a", 2), [1; 16], &root)?;
     let large = [("a".to_owned(), "b".repeat(SETTINGS_BYTES_MAX))].into();
     for (new, expected) in [
         (topic("a", 1), TopicRefusal::Exists),
@@ -61,12 +62,25 @@ fn invalid_changes_of_topics_are_refused() -> Result<(), TopicRefusal> {
     }
     assert_eq!(directory.grow_topic([1; 16], 2, &root), Err(TopicRefusal::InvalidPartitions));
     assert_eq!(directory.delete_topic([0; 16]), Err(TopicRefusal::NotFound));
-    for (name, id) in [("b", 2), ("c", 3), ("d", 4)] {
-        directory = directory.create_topic(&topic(name, TOPIC_PARTITIONS_MAX), [id; 16], &root)?;
+    Ok(())
+}
+
+#[test]
+fn partitions_are_limited_by_level_number_and_memory_and_a_new_topic_encodes_only_itself()
+-> Result<(), TopicRefusal> {
+    let (root, mut directory) = (root(1..=3), first(1));
+    for id in 1..=51 {
+        let next = directory.create_topic(&topic(&format!("t{id}"), 1_000), [id; 16], &root)?;
+        assert_eq!(next.records_since(&directory).records.len(), 1_001);
+        let capacity =
+            |has_level, mib: usize| TopicCapacity { has_level, memory_bytes: Some(mib << 20) };
+        let refusal = |has_level, mib| capacity(has_level, mib).check(&directory, &next).err();
+        assert_eq!(refusal(false, 4_096), (id > 4).then_some(CapacityRefusal::EarlierPartitions));
+        assert_eq!(refusal(true, 4_096), (id > 50).then_some(CapacityRefusal::Partitions));
+        assert_eq!(refusal(true, 256).is_some(), id > 4);
+        assert_eq!(capacity(false, 1).check(&next, &directory), Ok(()), "a deletion is allowed");
+        directory = next;
     }
-    let one_too_many =
-        directory.create_topic(&topic("e", TOPIC_PARTITIONS_MAX - 1), [5; 16], &root);
-    assert_eq!(one_too_many, Err(TopicRefusal::TooManyPartitions));
     Ok(())
 }
 

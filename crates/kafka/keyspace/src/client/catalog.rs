@@ -8,11 +8,13 @@ use quorate_core::{GroupId, NodeId};
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::event_loops::EventLoop;
 use quorate_kafka_catalog::{BrokerDirectory, TopicDirectory, TopicKeyspace};
-use quorate_multiraft::directory::{Directory, Keyspace, ShardEntry};
+use quorate_multiraft::directory::{Directory, Keyspace, ShardEntry, SharedMap};
 use quorate_root::members::MemberInfo;
 
 /// The id of a topic. A topic that is created again has another.
 pub type TopicId = [u8; 16];
+
+type TopicIndex = SharedMap<Arc<[u8]>, Arc<CatalogTopic>>;
 
 /// The topics and brokers at one moment.
 #[derive(Debug, Default)]
@@ -23,10 +25,10 @@ pub struct TopicCatalog {
     pub lister: Option<NodeId>,
     lister_changed_at: Option<Duration>,
     /// The topics, by name.
-    pub topics: BTreeMap<String, Arc<CatalogTopic>>,
+    pub topics: TopicIndex,
     /// The coordinator shards; none until they are created.
     pub coordinators: Vec<KafkaShard>,
-    by_id: BTreeMap<TopicId, Arc<CatalogTopic>>,
+    by_id: TopicIndex,
     pub(super) cluster: ClusterView,
 }
 
@@ -99,8 +101,20 @@ impl TopicCatalog {
                 is_available: !directory.is_unavailable(node),
             })
         };
-        let topics: Vec<_> =
-            directory.topics().filter_map(|it| CatalogTopic::of(it, directory)).collect();
+        let (mut topics, mut by_id) = (previous.topics.clone(), previous.by_id.clone());
+        for old in previous.directory().partitioned_unlike(directory) {
+            topics.remove(old.topic_name().unwrap_or_default().as_bytes());
+            by_id.remove(&old.id[..]);
+        }
+        let counts = |it: &Directory| (it.own_replicas(), it.catalog().chooses_replicas());
+        let changed = match counts(directory) == counts(previous.directory()) {
+            true => directory.partitioned_unlike(previous.directory()),
+            false => directory.partitioned().collect(),
+        };
+        for topic in changed.into_iter().filter_map(|it| CatalogTopic::of(it, directory)) {
+            by_id.insert(topic.id[..].into(), topic.clone());
+            topics.insert(topic.name.as_bytes().into(), topic);
+        }
         let brokers: Vec<_> = directory.brokers().filter_map(broker).collect();
         // The directory may still name a member that was removed.
         let lister = directory
@@ -118,20 +132,20 @@ impl TopicCatalog {
                 .iter()
                 .map(|it| KafkaShard::of(it, directory))
                 .collect(),
-            by_id: topics.iter().map(|topic| (topic.id, topic.clone())).collect(),
-            topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
+            by_id,
+            topics,
             cluster,
         }
     }
 
     /// The topic with a name.
     pub fn topic(&self, name: &str) -> Option<&Arc<CatalogTopic>> {
-        self.topics.get(name)
+        self.topics.get(name.as_bytes())
     }
 
     /// The topic with an id.
     pub fn topic_with_id(&self, id: TopicId) -> Option<&Arc<CatalogTopic>> {
-        self.by_id.get(&id)
+        self.by_id.get(&id[..])
     }
 
     /// The broker that a node is; none if it serves no Kafka clients.

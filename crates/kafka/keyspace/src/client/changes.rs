@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_duties::event_loops::ClusterView;
-use quorate_kafka_catalog::{BrokerDirectory, NewTopic, TopicDirectory, TopicRefusal};
+use quorate_kafka_catalog::{
+    BrokerDirectory, NewTopic, TopicCapacity, TopicDirectory, TopicRefusal,
+};
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
-use quorate_root::levels::{KAFKA, REPLICA_COUNTS};
+use quorate_root::levels::{KAFKA, MANY_PARTITIONS, REPLICA_COUNTS};
 
 use super::{CatalogTopic, TopicId};
 use crate::KafkaClient;
@@ -107,12 +109,13 @@ impl KafkaClient {
     ) -> Result<Result<(), E>, TopicError> {
         self.change(|cluster| {
             let directory = with_coordinators(cluster)?;
-            let topic = directory.topics().find(|topic| topic.topic_id() == id);
+            let topic = directory.keyspace_with_id(&id);
             let mut settings = topic.ok_or(TopicRefusal::NotFound)?.settings.clone();
             if let Err(error) = change(&mut settings) {
                 return Ok((None, Err(error)));
             }
             let next = directory.set_topic_settings(id, settings)?;
+            self.check_capacity(cluster, &next)?;
             Ok(((!validate_only).then_some(next), Ok(())))
         })
         .await
@@ -184,6 +187,18 @@ impl KafkaClient {
         self.change(|cluster| Ok((cluster.directory.close_broker(node), ()))).await
     }
 
+    pub(super) fn check_capacity(
+        &self,
+        cluster: &ClusterView,
+        next: &Directory,
+    ) -> Result<(), TopicRefusal> {
+        let capacity = TopicCapacity {
+            has_level: cluster.level >= MANY_PARTITIONS.0,
+            memory_bytes: self.kafka.memory_bytes.get().copied(),
+        };
+        capacity.check(&cluster.directory, next).map_err(TopicRefusal::Capacity)
+    }
+
     async fn change_topics<T>(
         &self,
         validate_only: bool,
@@ -192,6 +207,7 @@ impl KafkaClient {
         self.change(|cluster| {
             with_coordinators(cluster)?;
             let (next, result) = change(cluster)?;
+            self.check_capacity(cluster, &next)?;
             Ok(((!validate_only).then_some(next), result))
         })
         .await

@@ -33,6 +33,7 @@ impl KafkaClient {
                 Some(new) => directory.create_topic(new, id, &cluster.members)?,
                 None => directory.successor().with_chosen_count(&format!("{TOPIC_PREFIX}{topic}")),
             };
+            self.check_capacity(cluster, &next)?;
             Ok(match next.with_feed(topic, feed) {
                 Ok((next, id)) => (Some(next), Ok(id)),
                 Err(refusal) => (None, Err(refusal)),

@@ -20,7 +20,7 @@ impl Cluster {
     }
 
     fn create(&mut self, count: usize, replicas: usize) {
-        for nodes in place_new(&self.members, &self.shards, count, replicas, &[]) {
+        for nodes in place_new(&self.members, &self.shards.iter().collect(), count, replicas, &[]) {
             let key = self.shards.len() as u32;
             self.shards.push(Shard { key, replicas, nodes, ..Shard::default() });
         }

@@ -1,0 +1,83 @@
+//! The limits on all topics together. The node that a client asks checks them before it proposes a change.
+
+use quorate_multiraft::directory::{Directory, Kind};
+use thiserror::Error;
+
+/// The most partitions of all topics together.
+const PARTITIONS_MAX: usize = 50_000;
+/// The same while a member may run an earlier version.
+const EARLIER_PARTITIONS_MAX: usize = 4_096;
+/// The most bytes of all topics in the directory. A backup has the directory in one frame, with the list of its states.
+const DIRECTORY_BYTES_MAX: usize = 40 << 20;
+
+/// The memory that is counted for a replica at rest, and for a partition in the directory and its indexes.
+const REPLICA_BYTES: usize = 14 << 10;
+const PARTITION_BYTES: usize = 1 << 10;
+/// How often a node holds a topic's name and settings.
+const DIRECTORY_COPIES: usize = 4;
+/// Partitions at rest may take one of so many parts of the memory budget.
+const BUDGET_PARTS: usize = 4;
+
+/// What the limits depend on.
+#[derive(Clone, Copy, Debug)]
+pub struct TopicCapacity {
+    /// Whether the feature level allows more than 4,096 partitions.
+    pub has_level: bool,
+    /// The memory budget of this node, if it has one. It stands for the budgets of all members.
+    pub memory_bytes: Option<usize>,
+}
+
+/// The limit that a change would exceed. The change did not happen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum CapacityRefusal {
+    /// The number of partitions.
+    #[error("all topics together have at most {PARTITIONS_MAX} partitions")]
+    Partitions,
+    /// The number of partitions before the feature level.
+    #[error(
+        "all topics together have at most {EARLIER_PARTITIONS_MAX} partitions until all members are upgraded"
+    )]
+    EarlierPartitions,
+    /// The size of the directory.
+    #[error("the names, settings and placement of all topics together take at most {} MiB", DIRECTORY_BYTES_MAX >> 20)]
+    DirectoryBytes,
+    /// The memory budget.
+    #[error(
+        "so many partitions need --memory {needed_mib}MiB, and this node has {budget_mib}MiB; raise it, or delete topics"
+    )]
+    Memory {
+        /// The least budget that carries the partitions.
+        needed_mib: usize,
+        /// This node's budget.
+        budget_mib: usize,
+    },
+}
+
+impl TopicCapacity {
+    /// Checks the change from one directory to the next.
+    ///
+    /// # Errors
+    /// If the change adds to something that is then beyond its limit.
+    pub fn check(self, before: &Directory, next: &Directory) -> Result<(), CapacityRefusal> {
+        let (partitions, bytes) = (next.partition_count(Kind::TOPIC), next.partitioned_bytes());
+        if bytes > before.partitioned_bytes().max(DIRECTORY_BYTES_MAX) {
+            return Err(CapacityRefusal::DirectoryBytes);
+        } else if partitions <= before.partition_count(Kind::TOPIC) {
+            return Ok(());
+        } else if partitions > EARLIER_PARTITIONS_MAX && !self.has_level {
+            return Err(CapacityRefusal::EarlierPartitions);
+        } else if partitions > PARTITIONS_MAX {
+            return Err(CapacityRefusal::Partitions);
+        }
+        let of_replicas = next.loads().replicas_max() * REPLICA_BYTES;
+        let needed =
+            BUDGET_PARTS * (of_replicas + partitions * PARTITION_BYTES + bytes * DIRECTORY_COPIES);
+        match self.memory_bytes {
+            Some(budget) if budget < needed => Err(CapacityRefusal::Memory {
+                needed_mib: needed.div_ceil(1 << 20),
+                budget_mib: budget >> 20,
+            }),
+            _ => Ok(()),
+        }
+    }
+}
