@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_core::GroupId;
 use quorate_engine::{Effort, EngineError};
-use quorate_multiraft::care::{Answer, Position, ReplicaInfo, Request, Task};
+use quorate_multiraft::care::{Answer, DiskUsage, Position, ReplicaInfo, Request, Task};
 use quorate_root::error::Error;
 
 use crate::LocalNode;
@@ -30,10 +31,35 @@ impl LocalNode {
     /// # Errors
     /// See [`LocalNode`].
     pub async fn replicas(&self) -> Result<Vec<LocalReplica>, Error> {
+        self.list_replicas(Request::List).await
+    }
+
+    /// This node's replica of a group.
+    ///
+    /// # Errors
+    /// See [`LocalNode`].
+    pub async fn replica(&self, group: GroupId) -> Result<Option<LocalReplica>, Error> {
+        Ok(self.list_replicas(Request::Find(group)).await?.pop())
+    }
+
+    /// The sum of all replicas on this node. Unlike their list, it is cheap enough to be polled.
+    ///
+    /// # Errors
+    /// See [`LocalNode`].
+    pub async fn disk_usage(&self) -> Result<DiskUsage, Error> {
+        let mut sum = DiskUsage::default();
+        for event_loop in self.loops() {
+            if let Answer::Usage(usage) = self.call_loop(event_loop, Care(Request::Usage)).await? {
+                sum.merge(usage);
+            }
+        }
+        Ok(sum)
+    }
+
+    async fn list_replicas(&self, request: Request) -> Result<Vec<LocalReplica>, Error> {
         let mut all = Vec::new();
         for event_loop in self.loops() {
-            if let Answer::Replicas(infos) = self.call_loop(event_loop, Care(Request::List)).await?
-            {
+            if let Answer::Replicas(infos) = self.call_loop(event_loop, Care(request)).await? {
                 let replica = |info| LocalReplica { info, node: self.clone(), event_loop };
                 all.extend(infos.into_iter().map(replica));
             }

@@ -43,13 +43,21 @@ pub fn start(local: &LocalMember, period: Option<Duration>) {
 async fn report(node: LocalNode, vitals: Vitals) -> Result<(), Error> {
     let mut known: BTreeMap<GroupId, Damage> = BTreeMap::new();
     loop {
-        let replicas = node.replicas().await?;
+        let (damaged, mut gone) = (node.disk_usage().await?.damage, Vec::new());
+        let suspects = {
+            let integrity = vitals.integrity.borrow();
+            &integrity.irreplaceable | &integrity.disputed
+        };
+        for group in suspects {
+            if node.replica(group).await?.is_none() {
+                gone.push(group);
+            }
+        }
         vitals.integrity.send_modify(|integrity| {
-            let is_here = |group: &GroupId| replicas.iter().any(|it| it.info.group == *group);
+            let is_here = |group: &GroupId| !gone.contains(group);
             integrity.irreplaceable.retain(is_here);
             integrity.disputed.retain(is_here);
-            let damaged = replicas.iter().filter_map(|it| Some((it.info.group, it.info.damage.clone()?)));
-            let before = std::mem::replace(&mut known, damaged.collect());
+            let before = std::mem::replace(&mut known, damaged.into_iter().collect());
             for (group, damage) in known.iter().filter(|(group, it)| before.get(group) != Some(it)) {
                 let new = damage.count.saturating_sub(before.get(group).map_or(0, |it| it.count));
                 integrity.damage_found += new;

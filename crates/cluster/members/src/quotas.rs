@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorate_duties::replicas::{self, LocalReplica};
+use quorate_duties::replicas;
 use quorate_duties::service::Alarm;
 use quorate_engine::Effort;
 use quorate_multiraft::directory::Kind;
@@ -46,11 +46,6 @@ pub fn start(local: &LocalMember, quotas: Vec<KeyspaceQuota>) {
 }
 
 impl KeyspaceQuota {
-    fn used_bytes(&self, replicas: &[LocalReplica]) -> u64 {
-        let own = replicas.iter().filter(|replica| replica.info.kind == Some(self.kind));
-        own.map(|it| it.info.size.disk_bytes + it.info.size.unflushed_bytes).sum()
-    }
-
     fn is_exceeded_by(&self, used_bytes: u64) -> bool {
         self.bytes.is_some_and(|bytes| used_bytes > bytes)
     }
@@ -64,7 +59,7 @@ impl LocalMember {
         loop {
             // In this order, so that an alarm that was cleared after a defragmentation is not raised by an older size.
             let is_raised = self.has_alarm(alarm).await;
-            let used_bytes = quota.used_bytes(&self.node.replicas().await?);
+            let used_bytes = self.node.disk_usage().await?.bytes_of(quota.kind);
             self.vitals.keyspaces.send_modify(|all| {
                 all.insert(keyspace, KeyspaceSize { used_bytes, quota_bytes });
             });
@@ -87,16 +82,15 @@ impl LocalMember {
     async fn reclaim_under_pressure(self, quotas: Vec<KeyspaceQuota>) -> Result<(), Error> {
         loop {
             let began = self.node.uptime();
-            let mut replicas = self.node.replicas().await?;
-            if !self.node.is_disk_full() {
-                let exceeded =
-                    quotas.iter().filter(|it| it.is_exceeded_by(it.used_bytes(&replicas)));
-                let mut kinds: Vec<_> = exceeded.map(|quota| Some(quota.kind)).collect();
-                if self.node.status().await?.is_over_quota {
-                    kinds.extend([None, Some(Kind::RANGES)]);
-                }
-                replicas.retain(|replica| kinds.contains(&replica.info.kind));
+            let (usage, is_full) = (self.node.disk_usage().await?, self.node.is_disk_full());
+            let exceeded = quotas.iter().filter(|it| it.is_exceeded_by(usage.bytes_of(it.kind)));
+            let mut kinds: Vec<_> = exceeded.map(|quota| Some(quota.kind)).collect();
+            if self.node.status().await?.is_over_quota {
+                kinds.extend([None, Some(Kind::RANGES)]);
             }
+            let mut replicas =
+                if is_full || !kinds.is_empty() { self.node.replicas().await? } else { Vec::new() };
+            replicas.retain(|replica| is_full || kinds.contains(&replica.info.kind));
             if let Some(error) = replicas::reclaim(replicas, Effort::IfWorthwhile).await
                 && is_news(&self.node, "not reclaimed")
             {

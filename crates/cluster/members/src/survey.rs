@@ -3,9 +3,13 @@
 //! Root's leader asks every member for its replicas, and the other nodes fetch its result. So the traffic grows only with the
 //! number of members. A node that cannot reach a leader asks all members itself. A cluster without shards has no such traffic.
 //!
+//! A survey reads all replicas. So a cluster with thousands of shards is surveyed less often while it is *calm*: all shards
+//! are healthy, and the members, their alarms, their availability and root's leader have not changed lately.
+//!
 //! The same answers say which members serve the Redis API, so that no cluster client is sent to a closed port.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, ok};
@@ -16,6 +20,7 @@ use quorate_duties::service::Member;
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{Query, Response};
 use quorate_multiraft::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
+use quorate_raft::Membership;
 use quorate_root::error::Error;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
@@ -27,10 +32,23 @@ use crate::vitals::{ReplicaSurvey, Reports};
 const PAUSE: Duration = Duration::from_secs(1);
 /// The pause while a shard is unavailable. Some requests skip such a shard, so its return must be noticed soon.
 const PAUSE_IN_OUTAGE: Duration = Duration::from_millis(250);
+/// The pause is at least this for each shard, and the second value in a calm cluster.
+const PAUSE_PER_SHARD: Duration = Duration::from_micros(50);
+const CALM_PAUSE_PER_SHARD: Duration = Duration::from_micros(500);
+/// After so many surveys without trouble or news, the cluster is calm.
+const CALM_AFTER_SURVEYS: u32 = 10;
 /// The least time that a member gets for its answer, however short the election timeout is.
 const ANSWER_TIME_MIN: Duration = Duration::from_secs(1);
 /// How many shards a log line names.
 const SHARDS_NAMED_MAX: usize = 16;
+
+/// What a node knows of the members without asking them.
+#[derive(Default, PartialEq)]
+struct MemberNews {
+    members: Arc<Membership>,
+    unavailable: BTreeSet<NodeId>,
+    leader: Option<NodeId>,
+}
 
 /// Asks for the state of a peer's replicas.
 #[derive(prost::Message)]
@@ -168,7 +186,7 @@ impl LocalMember {
     }
 
     async fn run_surveys(&self) -> Result<(), Error> {
-        let mut assessor = None;
+        let (mut assessor, mut news, mut quiet_surveys) = (None, MemberNews::default(), 0_u32);
         loop {
             let ClusterView { directory, members: root, .. } = self.node.cluster(false).await?;
             let members = match self.node.members(false).await {
@@ -192,19 +210,49 @@ impl LocalMember {
                 for check in self.removal_checks {
                     health.keyspaces.extend(check.assess_unsharded(&directory, &nodes));
                 }
-                ReplicaSurvey { is_pending: false, is_own: true, health, without_redis }
+                ReplicaSurvey {
+                    is_pending: false,
+                    is_own: true,
+                    troubled: health.troubled(),
+                    health,
+                    without_redis,
+                }
             };
             let pause =
                 if survey.health.unavailable().is_empty() { PAUSE } else { PAUSE_IN_OUTAGE };
             for check in self.removal_checks {
                 check.note_health(&self.node, &directory, &survey.health);
             }
+            quiet_surveys = if survey.troubled.keyspaces.is_empty() {
+                quiet_surveys.saturating_add(1)
+            } else {
+                0
+            };
             if survey != previous {
                 log_change(&previous.health, &survey.health);
                 self.vitals.survey.send_replace(survey);
             }
-            self.node.sleep(pause).await;
+            let shards = directory.shard_count() as u32;
+            let calm_until = self.node.uptime() + CALM_PAUSE_PER_SHARD * shards;
+            self.node.sleep(pause.max(PAUSE_PER_SHARD * shards)).await;
+            while self.node.uptime() < calm_until {
+                let newest = self.member_news().await?;
+                if newest != news {
+                    (news, quiet_surveys) = (newest, 0);
+                }
+                if quiet_surveys < CALM_AFTER_SURVEYS {
+                    break;
+                }
+                self.node.sleep(PAUSE).await;
+            }
         }
+    }
+
+    async fn member_news(&self) -> Result<MemberNews, Error> {
+        let ClusterView { directory, members, .. } = self.node.cluster(false).await?;
+        let mut unavailable = members.nodes();
+        unavailable.retain(|node| directory.is_unavailable(*node));
+        Ok(MemberNews { members, unavailable, leader: self.node.status().await?.leader })
     }
 
     /// Answers `Vitals::ask_members`. A replica that such an answer lacks counts as lost, so a partial one is none.
@@ -230,7 +278,14 @@ impl LocalMember {
         let answer = self.node.timeout(self.answer_time(), asked).await;
         let WireSurvey { health, without_redis } = answer?.ok()?.survey?;
         let without_redis = without_redis.into_iter().map(NodeId).collect();
-        Some(ReplicaSurvey { is_pending: false, is_own: false, health: health?, without_redis })
+        let health = health?;
+        Some(ReplicaSurvey {
+            is_pending: false,
+            is_own: false,
+            troubled: health.troubled(),
+            health,
+            without_redis,
+        })
     }
 
     async fn ask_each(

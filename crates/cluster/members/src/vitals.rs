@@ -44,6 +44,8 @@ pub struct ReplicaSurvey {
     pub is_own: bool,
     /// The shards that need attention.
     pub health: Health,
+    /// The keyspaces of `health` that have such shards, for frequent readers. A cluster may have thousands of others.
+    pub troubled: Health,
     /// The members that are down, or run without the Redis API.
     pub without_redis: BTreeSet<NodeId>,
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_duties::LocalNode;
 use quorate_root::levels::KEYSPACES;
-use quorate_root::topology::{MemberLoad, ZoneRisk};
+use quorate_root::topology::{MemberLoad, Topology, ZoneRisk};
 use tracing::{info, warn};
 
 const CHECK_EVERY: Duration = Duration::from_secs(10);
@@ -19,7 +19,12 @@ pub async fn log_risks(node: LocalNode, has_zone: bool) {
     }
     let (mut previous, mut logged) = (Vec::new(), Vec::new());
     let mut logged_unzoned = String::new();
-    while let Ok(topology) = node.topology().await {
+    let (mut known, mut topology) = (None, Topology::default());
+    while let Ok(cluster) = node.cluster(false).await {
+        if known.as_ref() != Some(&cluster) {
+            topology = Topology::of(&cluster.members, &cluster.directory);
+            known = Some(cluster);
+        }
         let members = unzoned(&topology.members).join(", ");
         if !members.is_empty() && members != logged_unzoned {
             warn!(members, "only some members have a zone; restart these with --zone");
@@ -29,7 +34,7 @@ pub async fn log_risks(node: LocalNode, has_zone: bool) {
             log(&previous);
             logged = previous;
         }
-        previous = topology.risks;
+        previous = topology.risks.clone();
         node.sleep(CHECK_EVERY).await;
     }
 }

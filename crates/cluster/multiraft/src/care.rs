@@ -4,6 +4,8 @@
 
 mod parcel;
 
+use std::collections::BTreeMap;
+
 use quorate_core::{GroupId, NodeId};
 use quorate_raft::Index;
 
@@ -17,6 +19,10 @@ pub use parcel::Parcel;
 pub enum Request {
     /// List the replicas. The answer is [`Answer::Replicas`].
     List,
+    /// List only the replica of one group, if it is here.
+    Find(GroupId),
+    /// Sum up the replicas. The answer is [`Answer::Usage`]. Replicas at rest add nothing to its cost.
+    Usage,
     /// Have one replica do something.
     Replica(GroupId, Task),
 }
@@ -48,6 +54,8 @@ pub enum Task {
 pub enum Answer {
     /// The replicas of the event loop.
     Replicas(Vec<ReplicaInfo>),
+    /// The sum of those replicas.
+    Usage(DiskUsage),
     /// The replica is not here, has no usable state, or must keep its files as they are.
     Unusable,
     /// There is nothing more to do.
@@ -103,6 +111,44 @@ pub struct ReplicaInfo {
     pub damage: Option<Damage>,
 }
 
+/// The sum of some replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DiskUsage {
+    pub(crate) bytes: BTreeMap<Option<Kind>, u64>,
+    /// The bytes that are yet to be written.
+    pub unflushed_bytes: u64,
+    /// Whether some replica's last flush or merge has failed for lack of space.
+    pub is_disk_full: bool,
+    /// The last damage of each replica that has had any.
+    pub damage: Vec<(GroupId, Damage)>,
+}
+
+impl DiskUsage {
+    /// The space that the replicas of a kind occupy, on the disk and in memory until it is there.
+    pub fn bytes_of(&self, kind: Kind) -> u64 {
+        self.bytes.get(&Some(kind)).copied().unwrap_or(0)
+    }
+
+    /// Adds a replica.
+    pub fn add(&mut self, info: ReplicaInfo) {
+        *self.bytes.entry(info.kind).or_default() +=
+            info.size.disk_bytes + info.size.unflushed_bytes;
+        self.unflushed_bytes += info.size.unflushed_bytes;
+        self.is_disk_full |= info.is_disk_full;
+        self.damage.extend(info.damage.map(|damage| (info.group, damage)));
+    }
+
+    /// Adds the sum of other replicas.
+    pub fn merge(&mut self, other: DiskUsage) {
+        for (kind, bytes) in other.bytes {
+            *self.bytes.entry(kind).or_default() += bytes;
+        }
+        self.unflushed_bytes += other.unflushed_bytes;
+        self.is_disk_full |= other.is_disk_full;
+        self.damage.extend(other.damage);
+    }
+}
+
 impl<S: StateMachine> Replica<S> {
     /// Describes the replica.
     pub fn info(&self, kind: Option<Kind>) -> ReplicaInfo {
@@ -150,9 +196,10 @@ impl<S: StateMachine> Replica<S> {
 }
 
 impl<M: Model> Shards<M> {
-    /// Describes the replicas.
-    pub fn infos(&self) -> impl Iterator<Item = ReplicaInfo> {
-        self.replicas.values().map(|replica| replica.info(Some(M::KIND)))
+    /// Describes the replicas, or only the replica of one group.
+    pub fn infos(&self, only: Option<GroupId>) -> impl Iterator<Item = ReplicaInfo> {
+        let groups = only.unwrap_or(GroupId(0))..=only.unwrap_or(GroupId(u32::MAX));
+        self.replicas.range(groups).map(|(_, replica)| replica.info(Some(M::KIND)))
     }
 
     /// Has a replica do a task. None if it is not one of these.

@@ -192,6 +192,13 @@ impl Context<'_> {
 }
 
 impl Health {
+    /// The keyspaces that have unavailable or under-replicated shards.
+    pub fn troubled(&self) -> Health {
+        let is_troubled =
+            |it: &&KeyspaceHealth| !it.unavailable.is_empty() || !it.under_replicated.is_empty();
+        Health { keyspaces: self.keyspaces.iter().filter(is_troubled).cloned().collect() }
+    }
+
     /// The unavailable shards of all keyspaces.
     pub fn unavailable(&self) -> BTreeSet<GroupId> {
         self.keyspaces.iter().flat_map(|it| &it.unavailable).map(|it| GroupId(it.group)).collect()

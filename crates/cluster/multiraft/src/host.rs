@@ -122,8 +122,6 @@ pub struct Host {
     directory: Arc<Directory>,
     /// Counts the changes of root's members; 0 until root is known.
     members_version: u64,
-    /// The groups that have a volume here.
-    pub(crate) groups: Vec<GroupId>,
     /// The groups that wait for a heartbeat, each with how often [`Timer::Heartbeat`] fires until then.
     heartbeats: BTreeMap<GroupId, u32>,
     /// The groups that wait for the end of the batch.
@@ -147,7 +145,7 @@ pub struct Host {
     pub(crate) leaders: Leaders,
     pub(crate) kept_replies: KeptBytes,
     peers: Peers,
-    releases: Releases,
+    pub(crate) releases: Releases,
     backlogs: Backlogs,
     sleepers: Sleepers,
     time: time::Timekeeping,
@@ -156,7 +154,7 @@ pub struct Host {
     /// The shards that had no replica here when root had first caught up. Readiness does not wait for them.
     elsewhere_at_start: Option<BTreeSet<GroupId>>,
     observer: RefCell<Option<Observer>>,
-    strays: u64,
+    pub(crate) invalid_inputs: u64,
     unread: u64,
 }
 
@@ -188,7 +186,6 @@ impl Host {
             root: RootState::default(),
             directory: Arc::default(),
             members_version: 0,
-            groups,
             heartbeats: BTreeMap::new(),
             flushes: BTreeSet::new(),
             batches: BTreeSet::new(),
@@ -203,13 +200,13 @@ impl Host {
             leaders: Leaders::default(),
             kept_replies: KeptBytes::default(),
             peers: Peers::default(),
-            releases: Releases::new(logs),
+            releases: Releases::new(logs, groups),
             backlogs: Backlogs::default(),
             sleepers: Sleepers::default(),
             drain: None,
             elsewhere_at_start: None,
             observer: RefCell::default(),
-            strays: 0,
+            invalid_inputs: 0,
             unread: 0,
         }
     }
@@ -234,9 +231,9 @@ impl Host {
         &self.peers
     }
 
-    /// The number of inputs for groups that have no replica here.
-    pub fn strays(&self) -> u64 {
-        self.strays
+    /// The number of inputs that a Raft member found invalid, or that were for groups without a replica here.
+    pub fn invalid_inputs(&self) -> u64 {
+        self.invalid_inputs
     }
 
     /// The number of messages of a kind that this version does not know.

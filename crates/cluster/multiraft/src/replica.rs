@@ -359,6 +359,15 @@ impl<S: StateMachine> Replica<S> {
         self.give_up_committed(index);
     }
 
+    /// Frees the memory of empty queues. An emptied map keeps a node for eleven entries.
+    pub(crate) fn shrink(&mut self) {
+        self.committed.shrink_to_fit();
+        if self.queries.is_empty() && self.readable.is_empty() && self.controls.is_empty() {
+            (self.queries, self.readable, self.controls) = Default::default();
+        }
+        self.maintenance.shrink();
+    }
+
     /// Lets Raft act, and takes its answers.
     fn with_raft<T>(
         &mut self,
@@ -383,7 +392,11 @@ impl<S: StateMachine> Replica<S> {
                 self.answers.push((id, Err(Failure::of(response))));
             }
         };
-        cx.drive(self.group, &mut answer, |out| run(&mut self.raft, &self.config.raft, out))
+        let invalid = self.raft.nonsense();
+        let result =
+            cx.drive(self.group, &mut answer, |out| run(&mut self.raft, &self.config.raft, out));
+        cx.host.invalid_inputs += self.raft.nonsense() - invalid;
+        result
     }
 
     /// The entry and the membership that the state stands for.

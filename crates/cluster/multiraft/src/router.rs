@@ -116,9 +116,11 @@ impl<M: Model> Router<M> {
         self.led.get(&group).is_some_and(|terms| terms.contains(&term))
     }
 
-    pub(crate) fn forget_dropped(&mut self, directory: &Directory) {
+    /// Forgets the groups that were dropped. Only `changed` groups may have been led from here.
+    pub(crate) fn forget_dropped(&mut self, directory: &Directory, changed: &BTreeSet<GroupId>) {
         self.preferred.retain(|group, _| !directory.was_dropped(*group));
-        for (group, _) in self.led.extract_if(.., |group, _| directory.was_dropped(*group)) {
+        for group in changed.iter().copied().filter(|it| directory.was_dropped(*it)) {
+            self.led.remove(&group);
             self.taken.forget(group);
         }
     }

@@ -12,6 +12,8 @@ pub(crate) mod members;
 mod rebuild;
 mod sizes;
 mod space;
+mod survey;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use quorate_core::{GroupId, Input, NodeId};
 use quorate_engine::EngineError;
 use quorate_raft::{Membership, Raft};
 
-use crate::directory::Kind;
+use crate::directory::{Directory, Kind};
 use crate::health::ReplicaReport;
 use crate::host::Signal;
 use crate::host::readiness::Vote;
@@ -30,7 +32,7 @@ use leadership::Leadership;
 pub use lifecycle::{FIRST_INDEX, first_marker};
 use rebuild::Rebuild;
 
-/// Once in so many ticks there is a *survey* of all shards, the idle ones too.
+/// Once in so many ticks there is a *survey*, which also visits idle shards (`shards/survey.rs`).
 pub const SURVEY_TICKS: u64 = 10;
 
 /// Something that a model must handle.
@@ -66,7 +68,7 @@ pub struct Shards<M: Model> {
     pub(crate) config: Arc<Config>,
     options: M::Options,
     volumes: Volumes<M::Volume>,
-    pub(crate) replicas: BTreeMap<GroupId, Replica<M>>,
+    pub(crate) replicas: BTreeMap<GroupId, Box<Replica<M>>>,
     pub(crate) router: Router<M>,
     pub(crate) events: VecDeque<Event<M>>,
     busy: BTreeSet<GroupId>,
@@ -79,6 +81,12 @@ pub struct Shards<M: Model> {
     pub(crate) replaced: BTreeSet<GroupId>,
     /// The volumes of planned ranges that may be on the disk, and have no replica.
     unstarted: BTreeSet<GroupId>,
+    /// The last directory by which replicas were created and removed.
+    followed: Arc<Directory>,
+    /// The groups whose replicas may not be as that directory wants them. All others need no visit until their entries change.
+    unsettled: BTreeSet<GroupId>,
+    survey: survey::ShardSurvey,
+    measured: usage::Measurements,
     /// Whether a replica is yet to be recovered, created or removed.
     has_pending: bool,
     unread: Option<EngineError>,
@@ -105,6 +113,10 @@ impl<M: Model> Shards<M> {
             resized: BTreeMap::new(),
             rebuilds: BTreeMap::new(),
             replaced: BTreeSet::new(),
+            followed: Arc::default(),
+            unsettled: BTreeSet::new(),
+            survey: survey::ShardSurvey::default(),
+            measured: usage::Measurements::default(),
             has_pending: false,
             unread: None,
             halted: None,
@@ -120,17 +132,17 @@ impl<M: Model> Shards<M> {
 
     /// The replica of a shard.
     pub fn get(&self, group: GroupId) -> Option<&Replica<M>> {
-        self.replicas.get(&group)
+        self.replicas.get(&group).map(|it| &**it)
     }
 
     /// The replica of a shard, for changes of its state. Its methods that take a [`Context`] go through [`Shards::with`].
     pub fn get_mut(&mut self, group: GroupId) -> Option<&mut Replica<M>> {
-        self.replicas.get_mut(&group)
+        self.replicas.get_mut(&group).map(|it| &mut **it)
     }
 
     /// All replicas.
     pub fn iter(&self) -> impl Iterator<Item = (GroupId, &Replica<M>)> {
-        self.replicas.iter().map(|(group, replica)| (*group, replica))
+        self.replicas.iter().map(|(group, replica)| (*group, &**replica))
     }
 
     /// The replicas that the next tick will visit.
@@ -198,6 +210,9 @@ impl<M: Model> Shards<M> {
         if replica.applied() != before || is_stalled || replica.is_throttled {
             self.busy.insert(group);
         }
+        if replica.failure().is_some() {
+            self.measured.stale.insert(group);
+        }
         if self.halted.is_none() {
             self.halted = replica.why_halted();
         }
@@ -217,8 +232,6 @@ impl<M: Model> Shards<M> {
         }
         if self.ticks.is_multiple_of(SURVEY_TICKS) {
             self.survey(cx.host);
-            self.survey_sizes(cx.host);
-            self.survey_space();
         }
         for group in std::mem::take(&mut self.busy) {
             let Some(is_at_rest) = self.with(group, cx, Self::maintain) else { continue };
@@ -226,6 +239,9 @@ impl<M: Model> Shards<M> {
             let is_electing = self.campaign_if_new(group, cx);
             if self.change_members(group, cx) || is_electing || !is_at_rest {
                 self.wake(group);
+            } else if let Some(replica) = self.get_mut(group) {
+                replica.shrink();
+                self.measured.stale.insert(group);
             }
             self.events.push_back(Event::Tick(group));
         }
@@ -299,7 +315,7 @@ impl<M: Model> Groups for Shards<M> {
     }
 
     fn report_replicas(&self) -> Vec<ReplicaReport> {
-        self.replicas.values().map(Replica::report_with_remains).collect()
+        self.replicas.values().map(|it| it.report_with_remains()).collect()
     }
 
     fn has_write_in_flight_to(&self, peer: NodeId) -> bool {

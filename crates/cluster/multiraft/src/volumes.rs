@@ -80,15 +80,10 @@ impl<V> Volumes<V> {
         self.inventory().factory.create(group, Box::new(Ok))
     }
 
-    /// The unclaimed volumes that are noted to be of a kind.
-    pub(crate) fn noted(&self, kind: Kind) -> Vec<GroupId> {
+    /// The unclaimed volumes, each with the kind that is noted for it.
+    pub(crate) fn unclaimed(&self) -> Vec<(GroupId, Option<Kind>)> {
         let inventory = self.0.borrow();
-        inventory
-            .unclaimed
-            .keys()
-            .copied()
-            .filter(|it| inventory.factory.kind(*it) == Some(kind))
-            .collect()
+        inventory.unclaimed.keys().map(|it| (*it, inventory.factory.kind(*it))).collect()
     }
 
     /// Whether an unclaimed volume has records in the log.

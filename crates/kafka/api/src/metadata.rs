@@ -127,7 +127,7 @@ fn find<'a>(
 /// The replicas that the last survey found not to work, such as those that are getting a snapshot.
 fn broken_replicas(cx: &Context) -> BTreeSet<(GroupId, NodeId)> {
     let survey = cx.config().vitals.survey.borrow();
-    let keyspaces = survey.health.keyspaces.iter();
+    let keyspaces = survey.troubled.keyspaces.iter();
     let shards = keyspaces.flat_map(|it| it.under_replicated.iter().chain(&it.unavailable));
     shards.flat_map(|it| it.missing.iter().map(|node| (GroupId(it.group), NodeId(*node)))).collect()
 }

@@ -1,6 +1,6 @@
 //! The partitions of one event loop: requests, long polls, and the entries that leaders propose by themselves.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +42,8 @@ pub struct Partitions {
     clients: BTreeMap<RequestId, RequestId>,
     answers: VecDeque<(RequestId, Answer)>,
     waits: Waits,
+    /// The partitions that had an open transaction lately.
+    transacting: BTreeSet<GroupId>,
     /// The trims and compactions in flight.
     maintenance: BTreeMap<GroupId, RequestId>,
     /// The settings of all partitions, and the directory that they are from.
@@ -62,6 +64,7 @@ impl Partitions {
             clients: BTreeMap::new(),
             answers: VecDeque::new(),
             waits: Waits::default(),
+            transacting: BTreeSet::new(),
             maintenance: BTreeMap::new(),
             settings: Default::default(),
             next_producer: 0,
@@ -107,7 +110,10 @@ impl Partitions {
     /// The transactions whose marker is in doubt, with the partitions that are led from here.
     pub fn doubts(&self) -> Vec<(GroupId, Ticket)> {
         let mut doubts = Vec::new();
-        for (group, replica) in self.shards.iter().filter(|(_, it)| it.raft.is_leader()) {
+        for &group in &self.transacting {
+            let Some(replica) = self.shards.get(group).filter(|it| it.raft.is_leader()) else {
+                continue;
+            };
             let log = replica.state.volume.log();
             doubts.extend(
                 self.now.into_iter().flat_map(|now| log.doubts(now.0)).map(|it| (group, it)),
@@ -133,6 +139,9 @@ impl Partitions {
                 Event::Tick(group) => {
                     if let Some(replica) = self.shards.get(group) {
                         replica.state.volume.folder.set_cached(replica.raft.is_leader());
+                        if replica.state.volume.log().has_open_transactions() {
+                            self.transacting.insert(group);
+                        }
                     }
                 }
             }
@@ -149,10 +158,16 @@ impl Partitions {
         let lost = self.clients.extract_if(.., |id, _| self.shards.origin(*id).is_none());
         self.answers.extend(lost.map(|(_, client)| (client, Err(Failure::Unknown))));
         if self.shards.ticks().is_multiple_of(SURVEY_TICKS) {
+            self.transacting.retain(|group| {
+                self.shards
+                    .get(*group)
+                    .is_some_and(|it| it.state.volume.log().has_open_transactions())
+            });
             self.waits.groups().into_iter().for_each(|group| self.end_waits(group));
             self.overdraft.survey(&self.shards);
             self.maintenance.retain(|_, id| self.shards.origin(*id).is_some());
-            let groups: Vec<GroupId> = self.shards.iter().map(|(group, _)| group).collect();
+            let mut groups = self.shards.surveyed().to_vec();
+            groups.retain(|group| self.shards.get(*group).is_some());
             groups.into_iter().for_each(|group| self.survey(group, now, cx));
         }
     }

@@ -72,6 +72,10 @@ impl Log {
             .map(|it| it.ticket)
     }
 
+    pub(crate) fn has_open_transactions(&self) -> bool {
+        !self.transactions.by_producer.is_empty()
+    }
+
     /// The transactions whose marker may never come by itself. A leader's time may lie behind that of the one before.
     pub(crate) fn doubts(&self, now_ms: u64) -> impl Iterator<Item = Ticket> {
         let is_in_doubt = move |it: &&Open| {

@@ -1,7 +1,7 @@
 //! Gives the [requests about disk space and integrity](quorate_multiraft::care) to the replicas of all data models.
 
 use quorate_core::RequestId;
-use quorate_multiraft::care::{Answer, Request, Task};
+use quorate_multiraft::care::{Answer, DiskUsage, Request, Task};
 use quorate_multiraft::{Context, GUEST, ROOT};
 use quorate_redis::Command;
 use quorate_root::Root;
@@ -18,11 +18,25 @@ impl Models {
     ) -> Option<Answer> {
         let Models { roots, slots, ranges, partitions, coordinators, guest, .. } = self;
         let answer = match request {
-            Request::List => {
+            Request::Usage => {
+                let mut usage = DiskUsage::default();
+                roots.0.values().map(Root::info).chain(guest.info()).for_each(|it| usage.add(it));
+                slots.shards.add_usage(&mut usage);
+                ranges.shards.add_usage(&mut usage);
+                partitions.shards.add_usage(&mut usage);
+                coordinators.shards.add_usage(&mut usage);
+                Answer::Usage(usage)
+            }
+            Request::List | Request::Find(_) => {
+                let only = if let Request::Find(group) = request { Some(group) } else { None };
                 let roots = roots.0.values().map(Root::info);
-                let all = roots.chain(slots.shards.infos()).chain(ranges.shards.infos());
-                let all = all.chain(partitions.shards.infos()).chain(coordinators.shards.infos());
-                Answer::Replicas(all.chain(guest.info()).collect())
+                let all = roots.chain(slots.shards.infos(only)).chain(ranges.shards.infos(only));
+                let all =
+                    all.chain(partitions.shards.infos(only)).chain(coordinators.shards.infos(only));
+                let all = all.chain(guest.info());
+                Answer::Replicas(
+                    all.filter(|it| only.is_none_or(|only| it.group == only)).collect(),
+                )
             }
             Request::Replica(GUEST, task) => guest.care(task, cx.host),
             Request::Replica(group, Task::Collect)

@@ -218,7 +218,7 @@ impl Node {
 
     /// The number of messages that were invalid, or came for groups that are not here.
     pub fn nonsense(&self) -> u64 {
-        self.models.invalid_messages(&self.host)
+        self.host.invalid_inputs()
     }
 
     /// The number of messages that were of a kind which this version doesn't know.
@@ -237,10 +237,6 @@ impl Models {
             &mut partitions.shards,
             &mut coordinators.shards,
         ]
-    }
-
-    pub(crate) fn invalid_messages(&self, host: &Host) -> u64 {
-        host.strays() + self.rafts().map(Raft::nonsense).sum::<u64>()
     }
 
     fn rafts(&self) -> impl Iterator<Item = &Raft> {

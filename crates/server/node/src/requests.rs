@@ -241,7 +241,7 @@ impl Models {
     }
 
     fn status(&self, group: GroupId, host: &Host) -> Option<Status> {
-        let (messages_unread, messages_nonsense) = (host.unread(), self.invalid_messages(host));
+        let (messages_unread, messages_nonsense) = (host.unread(), host.invalid_inputs());
         let status =
             Status { messages_unread, messages_nonsense, ..self.roots.0.get(&group)?.status() };
         Some(self.ranges.add_to(status, host.directory()))

@@ -23,14 +23,13 @@ pub(crate) async fn keep(
 ) -> Result<(), Error> {
     let mut was_full = false;
     loop {
-        let replicas = local.node.replicas().await?;
-        let unflushed_bytes = replicas.iter().map(|it| it.info.size.unflushed_bytes).sum();
+        let usage = local.node.disk_usage().await?;
         let dir = data_dir.clone();
         // A disk that hangs must not stop the event loop.
         let disk = tokio::task::spawn_blocking(move || DiskSpace::at(&dir)).await;
         let disk = disk.ok().flatten();
-        let is_full = replicas.iter().any(|replica| replica.info.is_disk_full)
-            || disk.is_some_and(|it| is_short(it, unflushed_bytes, was_full));
+        let is_full = usage.is_disk_full
+            || disk.is_some_and(|it| is_short(it, usage.unflushed_bytes, was_full));
         if std::mem::replace(&mut was_full, is_full) != is_full {
             metrics.note_disk_full(is_full);
         }

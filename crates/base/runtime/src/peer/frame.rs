@@ -13,8 +13,8 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The largest body that is accepted before the other side has identified itself, so that a stranger cannot make a node hold
 /// much data.
 pub(crate) const HELLO_BYTES_MAX: usize = 64 << 10;
-/// The largest body of an answer to an enquiry that is taken.
-pub(crate) const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The largest body of an answer to an enquiry that is taken. An answer may list all shards of a cluster.
+pub(crate) const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// The version of the frames that this program writes, and the only one it reads.
 pub(crate) const VERSION: u8 = 1;
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::NodeId;
+use quorate_core::{GroupId, NodeId};
 use quorate_duties::service::{Alarm, Member};
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::health::Health;
@@ -99,7 +99,7 @@ impl Look {
             .peers()
             .into_iter()
             .map(|(peer, bytes)| (peer, bytes.received.load(std::sync::atomic::Ordering::Relaxed)));
-        let health = vitals.survey.borrow().health.clone();
+        let health = vitals.survey.borrow().troubled.clone();
         Ok(Look {
             leader: status.leader.map(|leader| (leader, status.term)),
             commit_index: status.commit_index,
@@ -314,8 +314,8 @@ impl Log {
         self.add_shards(Severity::Bad, "unavailable", unavailable);
         self.add_shards(Severity::Warning, "under-replicated", short);
         // A shard may also have left the lists because it was removed.
-        let (mut remaining, existing) = (old, placement(&now.directory));
-        remaining.retain(|shard, _| existing.contains_key(shard));
+        let mut remaining = old;
+        remaining.retain(|shard, _| now.directory.shard(GroupId(*shard)).is_some());
         self.add_shards(Severity::Good, "healthy again", only_in(&remaining, &new));
     }
 }

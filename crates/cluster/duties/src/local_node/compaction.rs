@@ -40,11 +40,10 @@ impl LocalNode {
 
     /// Waits for the garbage collection of a physical compaction. Root does not wait if a feed had deferred the compaction.
     pub async fn finish_physical_compaction(&self) -> Result<(), Error> {
-        if self.cluster(false).await?.directory.catalog().may_defer_compactions() {
-            let replicas = self.replicas().await?;
-            if let Some(root) = replicas.iter().find(|it| it.info.group == ROOT) {
-                root.await_collection().await;
-            }
+        if self.cluster(false).await?.directory.catalog().may_defer_compactions()
+            && let Some(root) = self.replica(ROOT).await?
+        {
+            root.await_collection().await;
         }
         Ok(())
     }

@@ -273,8 +273,7 @@ async fn compute_root(node: &LocalNode, upto: Revision) -> DigestOutcome {
 }
 
 async fn compute_shard(node: &LocalNode, group: GroupId, index: Index) -> DigestOutcome {
-    let replicas = node.replicas().await?;
-    let replica = replicas.into_iter().find(|it| it.info.group == group && it.info.kind.is_some());
+    let replica = node.replica(group).await?.filter(|it| it.info.kind.is_some());
     let (replica, deadline) = (replica.ok_or(UNUSABLE)?, node.uptime() + REACHED_WITHIN);
     let answer = loop {
         match replica.ask(Task::DigestAt(index)).await {

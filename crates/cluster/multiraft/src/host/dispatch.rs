@@ -196,7 +196,7 @@ impl Context<'_> {
     pub fn on_lost(&mut self, owners: &mut Owners<'_>, peer: NodeId) {
         self.host.peers.on_lost(peer);
         self.host.leaders.forget_led_by(peer);
-        for group in self.host.groups.clone() {
+        for group in self.host.releases.groups() {
             if let Some(owner) = owner_of(owners, group) {
                 owner.step(group, Input::Lost { peer }, self);
             }
@@ -206,7 +206,7 @@ impl Context<'_> {
     pub(super) fn step(&mut self, owners: &mut Owners<'_>, group: GroupId, input: Input<Raft>) {
         match owner_of(owners, group) {
             Some(owner) => owner.step(group, input, self),
-            None => self.host.strays += 1,
+            None => self.host.invalid_inputs += 1,
         }
     }
 

@@ -89,7 +89,7 @@ impl Context<'_> {
         for peer in &peers {
             self.host.outbox.push_notice(*peer, Notice::Stopping { run: Some(self.host.root.run) });
         }
-        let mut led = self.host.groups.clone();
+        let mut led = self.host.releases.groups();
         led.retain(|group| self.transfer_leadership(config, &mut drain, *group, owners));
         if !led.is_empty() {
             drain.led_at = now;

@@ -14,6 +14,9 @@ const COLLECT_INTERVAL: Duration = Duration::from_millis(2);
 /// How often a snapshot asks whether its storage has read or written the next chunks.
 const TRANSFER_INTERVAL: Duration = Duration::from_millis(5);
 
+/// For so many shards in the cluster, the naps of sleeping groups grow by their configured length. That bounds their rate.
+const SHARDS_PER_NAP: usize = 8_192;
+
 /// The [`Out`] of a node, without the types of its requests. The methods are described there.
 #[expect(missing_docs, reason = "each method is that of `Out`")]
 pub trait Effects {
@@ -122,14 +125,13 @@ impl<'a> Context<'a> {
         }
         self.note_sleep(group, None);
         let host = &mut *self.host;
-        host.groups.retain(|other| *other != group);
         host.heartbeats.remove(&group);
         host.flushes.remove(&group);
         host.batches.remove(&group);
         host.unsynced.remove(&group);
         host.leaders.forget(group);
         host.backlogs.set(group, 0);
-        if let Some(before) = host.releases.end(group, &host.groups) {
+        if let Some(before) = host.releases.end(group) {
             self.out.release(before);
         }
     }
@@ -187,6 +189,10 @@ impl Sink<Raft> for GroupSink<'_> {
                 }
                 host.batches.insert(group);
             }
+            Effect::Arm { timer, after } if after.start >= host.config.raft.nap => {
+                let factor = 1 + (host.directory.shard_count() / SHARDS_PER_NAP) as u32;
+                out.arm(Timer::Group(group, timer), after.start * factor..after.end * factor);
+            }
             Effect::Arm { timer, after } => out.arm(Timer::Group(group, timer), after),
             Effect::Disarm(raft::Timer::Heartbeat) => {
                 host.heartbeats.remove(&group);
@@ -196,7 +202,7 @@ impl Sink<Raft> for GroupSink<'_> {
             }
             Effect::Disarm(timer) => out.disarm(Timer::Group(group, timer)),
             Effect::Release { before } => {
-                if let Some(before) = host.releases.needs_from(group, before, &host.groups) {
+                if let Some(before) = host.releases.needs_from(group, before) {
                     out.release(before);
                 }
             }

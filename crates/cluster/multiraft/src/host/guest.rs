@@ -9,9 +9,7 @@ use crate::GUEST;
 impl Context<'_> {
     /// Keeps the log for the machine, until it [releases](Context::release_guest) some.
     pub fn start_guest(&mut self) {
-        if !self.host.groups.contains(&GUEST) {
-            self.host.groups.push(GUEST);
-        }
+        self.host.releases.begin(GUEST);
     }
 
     /// Writes a record.
@@ -31,14 +29,14 @@ impl Context<'_> {
 
     /// The machine needs the log only from this record on.
     pub fn release_guest(&mut self, before: u64) {
-        if let Some(before) = self.host.releases.needs_from(GUEST, before, &self.host.groups) {
+        if let Some(before) = self.host.releases.needs_from(GUEST, before) {
             self.out.release(before);
         }
     }
 
     /// Whether the log is too long because of the machine's oldest records.
     pub fn is_log_held_by_guest(&self) -> bool {
-        self.host.releases.hindering(&self.host.config, &self.host.groups).contains(&GUEST)
+        self.host.releases.hindering(&self.host.config).contains(&GUEST)
     }
 
     /// The number of the last record of the log.

@@ -10,18 +10,20 @@
 //!
 //! [`Raft::write_again`]: quorate_raft::Raft::write_again
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_core::{GroupId, Protocol};
 use quorate_raft::{self as raft, Raft};
 
 use super::dispatch::owner_of;
-use super::{Context, Host, Owners, Record, RecordBody};
+use super::{Context, Owners, Record, RecordBody};
 use crate::Config;
 
 /// How many replicas write again at one tick.
 const ASKED_AT_ONCE: usize = 16;
+/// More are asked if it would otherwise take more ticks than this to ask all, because the log grows meanwhile.
+const ROUND_TICKS_MAX: usize = 128;
 /// All replicas together write no more again than this part of [`Config::log_bytes_max`].
 const PART_WRITTEN_AGAIN: u64 = 4;
 /// The length of the log is known to this part of it.
@@ -89,15 +91,36 @@ impl LogLength {
 /// From which record on each replica needs the log.
 #[derive(Debug, Default)]
 pub(crate) struct Releases {
-    /// None for those that need all of it.
+    /// All groups that have a volume here; 0 for those that need the whole log.
     needed: BTreeMap<GroupId, u64>,
+    /// The same pairs, in the order of the records.
+    oldest: BTreeSet<(u64, GroupId)>,
     released: u64,
     length: LogLength,
 }
 
 impl Releases {
-    pub(crate) fn new(logs: &Logs) -> Self {
-        Releases { length: logs.length.clone(), ..Releases::default() }
+    pub(crate) fn new(logs: &Logs, groups: Vec<GroupId>) -> Self {
+        let mut releases = Releases { length: logs.length.clone(), ..Releases::default() };
+        groups.into_iter().for_each(|group| releases.begin(group));
+        releases
+    }
+
+    /// The groups that have a volume here.
+    pub(crate) fn groups(&self) -> Vec<GroupId> {
+        self.needed.keys().copied().collect()
+    }
+
+    /// Keeps the log for a group, until the group says from which record on it needs the log.
+    pub(crate) fn begin(&mut self, group: GroupId) {
+        self.oldest.insert((*self.needed.entry(group).or_default(), group));
+    }
+
+    /// Keeps the log for a group no longer.
+    pub(crate) fn remove(&mut self, group: GroupId) {
+        if let Some(needed) = self.needed.remove(&group) {
+            self.oldest.remove(&(needed, group));
+        }
     }
 
     /// The record of this number was written, of so many bytes.
@@ -105,27 +128,23 @@ impl Releases {
         self.length.add(number, bytes);
     }
 
-    /// Takes note that a group needs the log only from the record `before` on. Returns the first record that any of `groups`
+    /// Takes note that a group needs the log only from the record `before` on. Returns the first record that any group
     /// needs, if that has moved.
-    pub(crate) fn needs_from(
-        &mut self,
-        group: GroupId,
-        before: u64,
-        groups: &[GroupId],
-    ) -> Option<u64> {
-        self.needed.insert(group, before);
-        self.advance(groups)
+    pub(crate) fn needs_from(&mut self, group: GroupId, before: u64) -> Option<u64> {
+        let earlier = std::mem::replace(self.needed.get_mut(&group)?, before);
+        self.oldest.remove(&(earlier, group));
+        self.oldest.insert((before, group));
+        self.advance()
     }
 
-    /// A group has no replica here any more. `groups` are those that are left. Returns what [`Releases::needs_from`] does.
-    pub(crate) fn end(&mut self, group: GroupId, groups: &[GroupId]) -> Option<u64> {
-        self.needed.remove(&group);
-        self.advance(groups)
+    /// A group has no replica here any more. Returns what [`Releases::needs_from`] does.
+    pub(crate) fn end(&mut self, group: GroupId) -> Option<u64> {
+        self.remove(group);
+        self.advance()
     }
 
-    fn advance(&mut self, groups: &[GroupId]) -> Option<u64> {
-        let needed = |group: &GroupId| self.needed.get(group).copied().unwrap_or(0);
-        let before = groups.iter().map(needed).min()?;
+    fn advance(&mut self) -> Option<u64> {
+        let (before, _) = *self.oldest.first()?;
         (before > self.released).then(|| {
             self.released = before;
             self.length.release(before);
@@ -135,16 +154,15 @@ impl Releases {
 
     /// Some of the replicas without which the log would not be too long, those first that need the oldest records. One that
     /// is alone keeps what it needs.
-    pub(super) fn hindering(&self, config: &Config, groups: &[GroupId]) -> Vec<GroupId> {
-        if groups.len() < 2 || self.length.whole() <= config.log_bytes_max {
+    pub(super) fn hindering(&self, config: &Config) -> Vec<GroupId> {
+        if self.needed.len() < 2 || self.length.whole() <= config.log_bytes_max {
             return Vec::new();
         }
-        let needed = |group: &GroupId| self.needed.get(group).copied().unwrap_or(0);
-        let needed = groups.iter().map(|group| (needed(group), *group));
-        let mut groups: Vec<(u64, GroupId)> =
-            needed.filter(|(before, _)| self.length.from(*before) > config.log_bytes_max).collect();
-        groups.sort_unstable();
-        groups.into_iter().take(ASKED_AT_ONCE).map(|(_, group)| group).collect()
+        let asked = self.oldest.iter().take(ASKED_AT_ONCE.max(self.needed.len() / ROUND_TICKS_MAX));
+        asked
+            .take_while(|(before, _)| self.length.from(*before) > config.log_bytes_max)
+            .map(|(_, group)| *group)
+            .collect()
     }
 }
 
@@ -169,9 +187,9 @@ impl Context<'_> {
         if config.mutants().has("quiet_groups_keep_the_log") {
             return;
         }
-        let Host { releases, groups, .. } = &self.host;
-        let hindering = releases.hindering(config, groups);
-        let fair = config.log_bytes_max / PART_WRITTEN_AGAIN / groups.len().max(1) as u64;
+        let releases = &self.host.releases;
+        let hindering = releases.hindering(config);
+        let fair = config.log_bytes_max / PART_WRITTEN_AGAIN / releases.needed.len().max(1) as u64;
         let bytes_max = config.raft.append_bytes_max.min(fair as usize);
         let written = releases.length.written;
         for group in hindering {

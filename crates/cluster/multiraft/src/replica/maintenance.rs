@@ -57,6 +57,10 @@ impl Maintenance {
         self.unwritten.as_ref()
     }
 
+    pub(super) fn shrink(&mut self) {
+        self.notes.shrink_to_fit();
+    }
+
     /// Up to `durable`, batches are durable: the newest entry whose effect is.
     fn settle(&mut self, durable: BatchNumber) -> Option<Index> {
         let mut settled = None;

@@ -33,7 +33,7 @@ const INQUIRIES_IGNORED: u32 = 2;
 /// The transfers that a replica takes part in.
 pub(crate) struct Transfers<S: StateMachine> {
     outgoing: BTreeMap<NodeId, Sending<S>>,
-    incoming: Option<Receiving<S>>,
+    incoming: Option<Box<Receiving<S>>>,
     /// The followers that were asked what they hold, until the transfer to them begins.
     inquiries: BTreeMap<NodeId, Inquiry>,
     /// The leader that waits to hear what this replica holds.
@@ -243,13 +243,16 @@ impl<S: StateMachine> Replica<S> {
             // The log has overtaken the import, which would keep the files that it shares with the state.
             self.transfers.incoming = None;
         }
-        let Some(Receiving { writer, has_last_chunk, .. }) = &mut self.transfers.incoming else {
+        let Some(Receiving { writer, has_last_chunk, .. }) = self.transfers.incoming.as_deref_mut()
+        else {
             return true;
         };
         let is_ready = if *has_last_chunk { writer.is_settled() } else { writer.is_ready() };
         if !is_ready {
             cx.arm_transfers(self.group);
-        } else if let Some(whole) = self.transfers.incoming.take_if(|it| it.has_last_chunk) {
+        } else if let Some(whole) =
+            self.transfers.incoming.take_if(|it| it.has_last_chunk).map(|it| *it)
+        {
             self.install(whole, cx);
         }
         is_ready
@@ -268,7 +271,8 @@ impl<S: StateMachine> Replica<S> {
     fn take_in(&mut self, snapshot: Snapshot, chunk: &Chunk) -> Option<()> {
         if chunk.number == 0 {
             let (snapshot, writer) = (snapshot.clone(), self.state.import_beyond()?);
-            self.transfers.incoming = Some(Receiving { snapshot, writer, has_last_chunk: false });
+            self.transfers.incoming =
+                Some(Box::new(Receiving { snapshot, writer, has_last_chunk: false }));
         }
         let receiving = self.transfers.incoming.as_mut().filter(|r| r.snapshot == snapshot)?;
         receiving.has_last_chunk = chunk.is_last;

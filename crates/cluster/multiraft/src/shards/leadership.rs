@@ -6,7 +6,7 @@
 use quorate_core::{GroupId, Input, NodeId};
 use quorate_raft::{self as raft, Term};
 
-use super::{Event, FIRST_INDEX, SURVEY_TICKS, Shards, members};
+use super::{Event, FIRST_INDEX, Shards, members};
 use crate::directory::ShardEntry;
 use crate::host::Leader;
 use crate::replica::{Replica, WAKING_READ};
@@ -80,13 +80,16 @@ impl<M: Model> Shards<M> {
         own.into_iter().chain(host.leaders.get(group)).max_by_key(|leader| leader.term)
     }
 
-    pub(super) fn survey(&mut self, host: &mut Host) {
+    pub(super) fn survey_leaders(&mut self, groups: &[GroupId], host: &mut Host) {
         let (directory, members) = (host.directory().clone(), host.root().members.clone());
         let placement = directory.placement().filter(|_| !self.is_behind(host));
-        let turn = (self.ticks / SURVEY_TICKS).wrapping_add(self.config.raft.me.0) as usize;
+        let turn = self.survey.rounds.wrapping_add(self.config.raft.me.0) as usize;
         let peer = members.members.keys().nth(turn % members.members.len().max(1));
-        for shard in directory.shards_in(M::KIND, self.config.event_loop) {
-            let group = shard.group();
+        for &group in groups {
+            let Some(shard) = self.shard_here(&directory, group) else { continue };
+            if self.leader_of(group, host).is_none() {
+                self.survey.due.insert(group);
+            }
             let Some(replica) = self.get(group) else {
                 self.find_leader(group, host);
                 continue;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use quorate_core::{CollectMap, GroupId, NodeId};
+use quorate_core::{GroupId, NodeId};
 use quorate_engine::EngineError;
 use quorate_raft::{self as raft, Index, Log, Membership, Snapshot, Term};
 
@@ -104,7 +104,8 @@ impl<M: Model> Shards<M> {
         if self.unstarted.is_empty() || self.is_behind(host) {
             return;
         }
-        let here = host.directory().all().filter(|shard| shard.is_at(self.config.raft.me));
+        let here =
+            host.directory().shards_of(M::KIND).filter(|shard| shard.is_at(self.config.raft.me));
         let wanted: BTreeSet<GroupId> = here.flat_map(ShardEntry::all_groups).collect();
         for group in &self.unstarted - &wanted {
             let volume = self.volumes.inventory().factory.create(group, Box::new(Ok));
@@ -160,13 +161,17 @@ impl<M: Model> Shards<M> {
                 || self.volumes.has_log(group)
                 || self.config.mutants().has("starts_an_unfinished_recovery")
         };
-        let named = directory
-            .shards_of(M::KIND)
-            .flat_map(|shard| shard.all_groups().filter(move |it| is_whole(shard, *it)));
-        let origins =
-            self.needed_origins(&directory).into_iter().filter(|_| M::KIND == Kind::RANGES);
-        // A shard must not lose this node's vote because the node's replica of root is damaged or behind.
-        for group in named.chain(origins).chain(self.volumes.noted(M::KIND)).collect::<Vec<_>>() {
+        let origins = self.needed_origins(&directory);
+        let mut own = self.volumes.unclaimed();
+        own.retain(|(group, noted)| {
+            // A shard must not lose this node's vote because the node's replica of root is damaged or behind.
+            *noted == Some(M::KIND)
+                || (M::KIND == Kind::RANGES && origins.contains(group))
+                || directory
+                    .shards_with(*group)
+                    .any(|(kind, it)| kind == M::KIND && is_whole(it, *group))
+        });
+        for (group, _) in own {
             self.unread = self.recover(group, cx).err().or(self.unread.take());
         }
         self.has_pending = self.unread.is_some();
@@ -177,11 +182,22 @@ impl<M: Model> Shards<M> {
             self.has_pending = true;
             return;
         }
+        let earlier = std::mem::replace(&mut self.followed, directory.clone());
+        if !Arc::ptr_eq(&earlier, &directory) {
+            for (_, group) in
+                directory.changed_groups(&earlier).into_iter().filter(|it| it.0 == M::KIND)
+            {
+                self.unsettled.insert(group);
+                self.survey.due.insert(group);
+            }
+        }
         let (me, mut may_work) = (self.config.raft.me, true);
-        // Also replicas that are to leave: their shards may need their votes for that.
-        for shard in directory.shards_in(M::KIND, self.config.event_loop).filter(|it| it.is_at(me))
-        {
-            let group = shard.group();
+        let mut groups = std::mem::take(&mut self.unsettled);
+        for &group in &groups {
+            // Also replicas that are to leave: their shards may need their votes for that.
+            let Some(shard) = self.shard_here(&directory, group).filter(|it| it.is_at(me)) else {
+                continue;
+            };
             if let Some(recovery) = shard.recovery().filter(|_| self.get(group).is_none()) {
                 self.rebuild((shard, recovery), &mut may_work, cx);
                 self.has_pending = true;
@@ -195,7 +211,23 @@ impl<M: Model> Shards<M> {
                 self.wake(group);
             }
         }
-        self.remove_former(&directory, cx);
+        self.remove_former(&directory, &groups, cx);
+        groups.retain(|group| {
+            match self.shard_here(&directory, *group).filter(|it| it.is_at(me)) {
+                Some(wanted) => !wanted.is_idle() || !self.replicas.contains_key(group),
+                None => self.replicas.contains_key(group),
+            }
+        });
+        self.unsettled.extend(groups);
+    }
+
+    /// The shard that is a group, if it belongs to this event loop.
+    pub(super) fn shard_here<'a>(
+        &self,
+        directory: &'a Directory,
+        group: GroupId,
+    ) -> Option<&'a ShardEntry> {
+        directory.shard(group).filter(|it| directory.event_loop_of(it) == self.config.event_loop)
     }
 
     /// Starts a replica from before the node's start, if there is one.
@@ -213,7 +245,7 @@ impl<M: Model> Shards<M> {
         if has_state(&opened) || (log.is_some() && !self.has_tombstone(group)) {
             self.start(group, opened, log.unwrap_or_default(), cx);
         } else {
-            cx.host.groups.retain(|other| *other != group);
+            cx.host.releases.remove(group);
             self.unstarted.extend((M::KIND == Kind::RANGES).then_some(group));
         }
         Ok(())
@@ -233,9 +265,7 @@ impl<M: Model> Shards<M> {
             cx.host.root().run,
             &mut durable,
         );
-        if !cx.host.groups.contains(&group) {
-            cx.host.groups.push(group);
-        }
+        cx.host.releases.begin(group);
         let mut replica = Replica::recover(
             group,
             self.config.clone(),
@@ -245,7 +275,8 @@ impl<M: Model> Shards<M> {
             cx,
         );
         replica.has_space_alarm = self.space.is_used_up(&replica.raft);
-        self.replicas.insert(group, replica);
+        self.replicas.insert(group, Box::new(replica));
+        self.unsettled.insert(group);
         self.unstarted.remove(&group);
         self.volumes.inventory().factory.note_kind(group, M::KIND);
         self.leadership.insert(group, Leadership::new(self.ticks));
@@ -253,11 +284,16 @@ impl<M: Model> Shards<M> {
         self.wake(group);
     }
 
-    fn remove_former(&mut self, directory: &Directory, cx: &mut Context<'_>) {
-        let shards = directory.all().map(|shard| (shard.group(), shard)).collect_map();
+    fn remove_former(
+        &mut self,
+        directory: &Directory,
+        groups: &BTreeSet<GroupId>,
+        cx: &mut Context<'_>,
+    ) {
         let origins = self.needed_origins(directory);
-        let is_former = |group: &GroupId, replica: &mut Replica<M>| {
-            let is_unwanted = match shards.get(group) {
+        let is_former = |group: &GroupId| {
+            let Some(replica) = self.replicas.get(group) else { return false };
+            let is_unwanted = match directory.shard(*group) {
                 Some(shard) => !shard.is_at(self.config.raft.me),
                 None => directory.was_dropped(*group),
             };
@@ -271,8 +307,9 @@ impl<M: Model> Shards<M> {
         };
         let most =
             if M::KIND.is_dropped_by_clients() { PARTITIONS_REMOVED_MAX } else { usize::MAX };
-        let former = self.replicas.extract_if(.., is_former).take(most);
-        let mut former: Vec<_> = former.map(|(group, it)| (group, it.state.close())).collect();
+        let former: Vec<GroupId> = groups.iter().copied().filter(is_former).take(most).collect();
+        let close = |group| Some((group, self.replicas.remove(&group)?.state.close()));
+        let mut former: Vec<_> = former.into_iter().filter_map(close).collect();
         self.has_pending |= former.len() == most;
         let mut inventory = self.volumes.inventory();
         let is_useless =
@@ -284,12 +321,12 @@ impl<M: Model> Shards<M> {
             // The tombstone comes first: without it, the log must still have all that this replica has promised.
             self.volumes.inventory().factory.remove(group, volume);
             cx.forget(group);
+            self.measured.stale.insert(group);
             self.leadership.remove(&group);
             self.give_up_accepted(group, cx);
         }
-        let is_dropped = |group| !shards.contains_key(&group) && directory.was_dropped(group);
-        self.volumes.inventory().factory.forget(&is_dropped);
-        self.router.forget_dropped(directory);
+        self.volumes.inventory().factory.forget(&|group| directory.was_dropped(group));
+        self.router.forget_dropped(directory, groups);
     }
 }
 

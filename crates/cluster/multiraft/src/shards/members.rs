@@ -39,7 +39,11 @@ impl<M: Model> Shards<M> {
             self.get(shard.group())
                 .is_some_and(|it| has_moved(&self.config, &it.raft, (shard, directory.version)))
         };
-        let done = directory.placed().filter(|shard| shard.is_moving()).filter(is_done);
+        let done = directory
+            .changing()
+            .map(|(_, shard)| shard)
+            .filter(|shard| shard.is_moving())
+            .filter(is_done);
         let done: BTreeSet<GroupId> = done.map(ShardEntry::group).collect();
         if done.is_empty() {
             self.due_recoveries(directory).or_else(|| self.due_sizes(directory))

@@ -64,7 +64,11 @@ struct Tail {
 impl<M: Model> Shards<M> {
     /// Notes the groups that recoveries have replaced, and gives up the rebuilds that the directory no longer wants.
     pub(super) fn follow_recoveries(&mut self, directory: &Directory, cx: &mut Context<'_>) {
-        let recoveries = directory.shards_of(M::KIND).filter_map(ShardEntry::recovery);
+        let recoveries = directory
+            .changing()
+            .filter(|it| it.0 == M::KIND)
+            .map(|it| it.1)
+            .filter_map(ShardEntry::recovery);
         let kept = recoveries.flat_map(Recovery::kept);
         self.replaced = kept.filter(|group| directory.shard(*group).is_none()).collect();
         let origins = self.needed_origins(directory).into_iter();
@@ -90,7 +94,11 @@ impl<M: Model> Shards<M> {
         let leads = |group: &GroupId| {
             self.get(*group).is_some_and(|it| it.raft.is_leader() && it.has_caught_up())
         };
-        let recovering = directory.shards_of(M::KIND).filter(|it| it.recovery().is_some());
+        let recovering = directory
+            .changing()
+            .filter(|it| it.0 == M::KIND)
+            .map(|it| it.1)
+            .filter(|it| it.recovery().is_some());
         let done: BTreeSet<GroupId> = recovering.map(ShardEntry::group).filter(leads).collect();
         (!done.is_empty()).then(|| directory.complete_recoveries(&done))
     }

@@ -5,7 +5,7 @@
 
 use crate::directory::{Directory, ShardEntry};
 use crate::{Host, Model, Shards};
-use quorate_core::CollectMap;
+use quorate_core::{CollectMap, GroupId};
 
 /// A change is large if it is at least this, and a quarter of the reported size.
 const STEP_BYTES_MIN: u64 = 32 << 20;
@@ -13,8 +13,8 @@ const STEP_BYTES_MIN: u64 = 32 << 20;
 const SURVEYS_MIN: u32 = 30;
 
 impl<M: Model> Shards<M> {
-    pub(super) fn survey_sizes(&mut self, host: &Host) {
-        let placed = host.directory().placed();
+    pub(super) fn survey_sizes(&mut self, groups: &[GroupId], host: &Host) {
+        let placed = groups.iter().filter_map(|group| host.directory().placed_shard(*group));
         let resized = placed.filter(|shard| host.has_level() && self.new_size(shard).is_some());
         let seen = |group| self.resized.get(&group).map_or(1, |surveys| surveys.saturating_add(1));
         self.resized = resized.map(|shard| (shard.group(), seen(shard.group()))).collect();

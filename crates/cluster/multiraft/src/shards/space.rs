@@ -50,14 +50,9 @@ impl<M: Model> Shards<M> {
                 is_over_quota: !member::with_alarm(members, Alarm::OverQuota(M::KIND)).is_empty(),
                 full_disks: member::with_alarm(members, Alarm::DiskFull),
             };
-            self.survey_space();
-        }
-    }
-
-    /// Also at each survey, because the voters of a shard change.
-    pub(super) fn survey_space(&mut self) {
-        for replica in self.replicas.values_mut() {
-            replica.has_space_alarm = self.space.is_used_up(&replica.raft);
+            for replica in self.replicas.values_mut() {
+                replica.has_space_alarm = self.space.is_used_up(&replica.raft);
+            }
         }
     }
 }

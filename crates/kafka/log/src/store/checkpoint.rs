@@ -88,12 +88,15 @@ pub(super) struct Checkpoints(Mutex<OnDisk>);
 struct OnDisk {
     batch: BatchNumber,
     /// The files that it may name: after a failed write, those of both checkpoints.
-    named: BTreeMap<u64, Segment>,
+    named: NamedSegments,
     /// Where the last segment of the last durable checkpoint begins.
     last_base: i64,
     /// The offset in the name that ends with [`TRIMMED`].
     trim: Option<i64>,
 }
+
+/// Segments by the numbers of their files. Most partitions have one, and a map allocates for eleven values.
+type NamedSegments = BTreeMap<u64, Box<Segment>>;
 
 /// What a flush has written, by the numbers of the files: the new extent, and how many batches of the tail it holds.
 pub(super) type Flushed = BTreeMap<u64, (Extent, usize)>;
@@ -225,7 +228,7 @@ impl OnDisk {
     fn publish(
         &mut self,
         folder: &Folder,
-        (named, last_base): (BTreeMap<u64, Segment>, i64),
+        (named, last_base): (NamedSegments, i64),
         batch: BatchNumber,
     ) -> Result<(), EngineError> {
         named.values().for_each(|it| it.files.set_named(true));
@@ -281,8 +284,8 @@ fn stage(folder: &Folder, mut state: Marked, mutants: Mutants) -> Result<Flushed
     Ok(flushed)
 }
 
-fn segments_of(log: &Log) -> BTreeMap<u64, Segment> {
-    log.segments.iter().map(|it| (it.files.number, it.with_tail(&[]))).collect_map()
+fn segments_of(log: &Log) -> NamedSegments {
+    log.segments.iter().map(|it| (it.files.number, Box::new(it.with_tail(&[])))).collect_map()
 }
 
 fn trim_name(offset: i64) -> String {

@@ -76,7 +76,7 @@ impl Pool {
         &self,
         work: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
     ) -> Job<T> {
-        let (sender, receiver) = mpsc::channel();
+        let (sender, receiver) = mpsc::sync_channel(1);
         self.submit(move || drop(sender.send(work())));
         Job(receiver)
     }

@@ -136,18 +136,21 @@ impl NodeKeyspace {
         }
         let members = self.client.members(false).await?;
         log.tell(&shards, &members.members);
-        let survey = self.vitals.survey.borrow().clone();
+        let (troubled, without_redis) = {
+            let survey = self.vitals.survey.borrow();
+            (survey.troubled.clone(), survey.without_redis.clone())
+        };
         let id = |node: NodeId| MemberId(node.0);
         let member = |member: quorate_duties::service::Member| {
             let (host, [port, cluster_port]) =
                 self.ports.address_of(member.node == me, &member.info.client_urls)?;
             Some(Member { id: id(member.node), host, port, cluster_port })
         };
-        let is_open = |node: NodeId| node == me || !survey.without_redis.contains(&node);
+        let is_open = |node: NodeId| node == me || !without_redis.contains(&node);
         let members: Vec<Member> =
             members.members.into_iter().filter(|it| is_open(it.node)).filter_map(member).collect();
         // Cluster clients must be sent to a node that they can reach, for the eventual keys in the shard's slots.
-        let unavailable = survey.health.unavailable();
+        let unavailable = troubled.unavailable();
         let is_served_here = |status: &ShardStatus| {
             self.eventual.active_count() > 0
                 && (status.leader.is_none() || unavailable.contains(&status.group))
@@ -162,8 +165,8 @@ impl NodeKeyspace {
         let shown = shards.iter().map(shard).collect();
         let numbers = |groups: BTreeSet<GroupId>| groups.iter().map(|it| u64::from(it.0)).collect();
         let health = ShardHealth {
-            unavailable: numbers(survey.health.unavailable()),
-            under_replicated: numbers(survey.health.under_replicated()),
+            unavailable: numbers(troubled.unavailable()),
+            under_replicated: numbers(troubled.under_replicated()),
         };
         let topology = Topology::new(id(me), members, shown).with_health(health);
         let lately_led =

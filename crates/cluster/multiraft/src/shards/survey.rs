@@ -1,0 +1,87 @@
+//! Chooses the shards that a survey visits, so that its cost does not grow with the number of idle partitions.
+//!
+//! A survey visits the shards that are busy, have changed or lack a leader, and the next [`IDLE_VISITS_MAX`] partitions in turn.
+//! It visits all shards after an event that may concern them all.
+
+use std::collections::BTreeSet;
+
+use quorate_core::{GroupId, NodeId};
+
+use crate::directory::{Directory, Kind, ShardEntry};
+use crate::{Host, Model, Shards};
+
+const IDLE_VISITS_MAX: usize = 1_024;
+
+#[derive(Default)]
+pub(super) struct ShardSurvey {
+    /// The groups that the next survey visits out of turn.
+    pub(super) due: BTreeSet<GroupId>,
+    /// How often all shards have had their turn.
+    pub(super) rounds: u64,
+    /// The group whose turn is next.
+    next_group: u32,
+    visited: Vec<GroupId>,
+    /// The version of the members, the count of lost leaders, and the nodes that may lead, at the last survey.
+    seen: (u64, u64, Vec<NodeId>),
+}
+
+impl ShardSurvey {
+    /// The groups of one survey.
+    fn take_turn(&mut self, directory: &Directory, kind: Kind, visits_all: bool) -> Vec<GroupId> {
+        if visits_all || directory.partition_count(kind) <= IDLE_VISITS_MAX {
+            self.due.extend(directory.shards_of(kind).map(ShardEntry::group));
+            self.next_group = 0;
+        } else {
+            let rest = directory.partitions_from(GroupId(self.next_group));
+            let mut rest = rest.filter(|it| it.0 == kind).map(|(_, shard)| shard.group());
+            self.due.extend(rest.by_ref().take(IDLE_VISITS_MAX));
+            self.next_group = rest.next().map_or(0, |group| group.0);
+        }
+        self.rounds += u64::from(self.next_group == 0);
+        std::mem::take(&mut self.due).into_iter().collect()
+    }
+}
+
+impl<M: Model> Shards<M> {
+    /// The groups that the last survey has visited. Some may have no replica here.
+    pub fn surveyed(&self) -> &[GroupId] {
+        &self.survey.visited
+    }
+
+    pub(super) fn survey(&mut self, host: &mut Host) {
+        let servers = host.directory().catalog().servers_of(M::KIND);
+        let seen = (host.members_version(), host.leaders.losses, servers);
+        self.survey.due.extend(self.busy.iter().chain(&self.unsettled).chain(self.resized.keys()));
+        let groups = self.survey.take_turn(host.directory(), M::KIND, self.survey.seen != seen);
+        self.survey_leaders(&groups, host);
+        self.survey_sizes(&groups, host);
+        for group in &groups {
+            if let Some(replica) = self.replicas.get_mut(group) {
+                // The voters of a shard change.
+                replica.has_space_alarm = self.space.is_used_up(&replica.raft);
+                self.measured.stale.insert(*group);
+            }
+        }
+        (self.survey.visited, self.survey.seen) = (groups, seen);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_raft::Membership;
+
+    use super::*;
+
+    #[test]
+    fn idle_partitions_take_turns_and_a_due_one_does_not_wait() {
+        let (root, mut directory) = (Membership::of_voters([NodeId(1)]), Directory::default());
+        for name in ["a", "b", "c"] {
+            directory = directory.create_keyspace((name, Kind(1)), 1_000, 1, &root).unwrap();
+        }
+        let mut survey = ShardSurvey { due: [GroupId(4_000)].into(), ..ShardSurvey::default() };
+        let turns =
+            [false, false, false, true].map(|all| survey.take_turn(&directory, Kind(1), all));
+        assert_eq!(turns.each_ref().map(Vec::len), [1_025, 1_024, 952, 3_000]);
+        assert_eq!(BTreeSet::from_iter(turns[..3].concat()).len(), 3_000);
+    }
+}
