@@ -4,7 +4,6 @@ use quorate_admin_proto::shards as wire;
 use quorate_core::GroupId;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::error::Error as StoreError;
-use quorate_multiraft::directory::Directory;
 use quorate_multiraft::recovery::{self, Finding, Plan, Refusal, Request, Successor};
 use quorate_root::error::Error;
 

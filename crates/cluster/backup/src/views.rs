@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{CollectMap, NodeId};
 use quorate_duties::peers::{PeerCall, PeerServices};
 use quorate_duties::{LocalNode, calls};
 use quorate_kv::error::Error as StoreError;
@@ -45,7 +45,7 @@ pub(crate) struct KeptViews {
 #[derive(Debug)]
 struct ViewLease {
     kept_revision: Revision,
-    views: Vec<Exported>,
+    views: BTreeMap<u32, Exported>,
     /// The uptime at which the lease ends.
     until: Duration,
 }
@@ -167,6 +167,7 @@ impl KeptViews {
     /// Keeps the views of a backup, and describes them.
     async fn keep(&self, backup: u64, views: Vec<Exported>) -> Result<Vec<StateInfo>, Error> {
         let states = views.iter().map(|view| view.info).collect();
+        let views = views.into_iter().rev().map(|view| (view.info.group, view)).collect_map();
         self.backups.lock().await.get_mut(&backup).ok_or(UNKNOWN)?.views = views;
         Ok(states)
     }
@@ -180,8 +181,11 @@ impl KeptViews {
         if !self.is_confirmed(NodeId(request.from), number).await? {
             return Err(UNKNOWN);
         }
-        let held =
-            ViewLease { kept_revision: Revision(request.kept_revision), views: Vec::new(), until };
+        let held = ViewLease {
+            kept_revision: Revision(request.kept_revision),
+            views: BTreeMap::new(),
+            until,
+        };
         self.change(|backups| {
             backups.entry(number).or_insert(held);
         })
@@ -227,9 +231,12 @@ impl KeptViews {
     }
 
     async fn read(&self, backup: u64, chunk: ChunkId) -> Result<Option<Bytes>, String> {
-        let view = self.backups.lock().await.get(&backup).and_then(|held| {
-            held.views.iter().find(|view| view.info.group == chunk.group).cloned()
-        });
+        let view = self
+            .backups
+            .lock()
+            .await
+            .get(&backup)
+            .and_then(|held| held.views.get(&chunk.group).cloned());
         let view = view.ok_or("the member has restarted, or was cut off for too long")?;
         let read = self.node.run_blocking(move || view.chunk(chunk.number)).await;
         read.map_err(text)?.map_err(text)

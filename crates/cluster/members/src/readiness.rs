@@ -11,6 +11,8 @@ use tracing::info;
 use crate::LocalMember;
 
 const CHECK_EVERY: Duration = Duration::from_millis(25);
+/// A check visits all replicas, so the pause is at least this for each shard of the cluster.
+const PAUSE_PER_SHARD: Duration = Duration::from_micros(20);
 /// How long a node waits for the first shards of an API that it serves. They never come while another member runs without that
 /// API, as when it is switched on node by node.
 const KEYSPACE_WITHIN: Duration = Duration::from_secs(5);
@@ -39,7 +41,8 @@ pub fn start(local: &LocalMember, is_api_pending: impl Fn() -> bool + Send + 'st
             if is_ready {
                 return info!("this node has caught up, and has the votes that it should have");
             }
-            node.sleep(CHECK_EVERY).await;
+            let shards = node.cluster(false).await.map_or(0, |it| it.directory.shard_count());
+            node.sleep(CHECK_EVERY.max(PAUSE_PER_SHARD * shards as u32)).await;
         }
     });
 }

@@ -179,7 +179,7 @@ impl<M: Model> Shards<M> {
         let backlog = |it: &Replica<M>| {
             it.raft.commit().0.saturating_sub(it.applied().0) + u64::from(it.state.is_retained())
         };
-        usable.map(backlog).sum()
+        usable.map(|it| backlog(it)).sum()
     }
 }
 

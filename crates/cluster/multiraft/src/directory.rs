@@ -279,7 +279,12 @@ impl Directory {
     /// The shard that is a group, unless it is retired.
     pub(crate) fn placed_shard(&self, group: GroupId) -> Option<&ShardEntry> {
         let partition = self.partition(group).map(|(_, shard)| shard);
-        partition.or_else(|| self.shards.iter().chain(&self.ranges).find(|it| it.group == group.0))
+        // The shards of slots are in the order of their groups until one is split or recovered.
+        let in_order =
+            || self.shards.get(self.shards.binary_search_by_key(&group.0, |it| it.group).ok()?);
+        partition
+            .or_else(in_order)
+            .or_else(|| self.shards.iter().chain(&self.ranges).find(|it| it.group == group.0))
     }
 
     /// The nodes that may have a replica of a group, also of one that a planned split will make.

@@ -114,7 +114,7 @@ impl Source {
 impl Ranges {
     /// Views of the usable replicas on this node.
     pub fn sources(&mut self) -> Vec<Source> {
-        let groups: Vec<GroupId> = self.shards.infos().map(|info| info.group).collect();
+        let groups: Vec<GroupId> = self.shards.infos(None).map(|info| info.group).collect();
         let source = |group| {
             let replica = self.shards.get_mut(group)?;
             let is_usable = replica.applied() >= FIRST_INDEX && replica.why_unusable().is_none();

@@ -27,6 +27,8 @@ pub(super) struct KeyspaceTable {
     by_group: SharedMap<u32, Place>,
     /// The partitions that are not idle, by group.
     changing: SharedMap<u32, Place>,
+    /// The partitions that are being recovered, by each former group that they keep.
+    by_kept_group: SharedMap<u32, Place>,
     /// The first partitions of the keyspaces that have a source.
     with_source: SharedMap<u32, Place>,
     counts: BTreeMap<Kind, usize>,
@@ -121,12 +123,13 @@ impl Directory {
         self.table().by_group.values_from(&group.0).filter_map(|it| self.table().at(*it))
     }
 
-    /// The shards that have a group among [all their groups](ShardEntry::all_groups). A shard may come twice.
+    /// The shards that have a group among [all their groups](ShardEntry::all_groups).
     pub(crate) fn shards_with(&self, group: GroupId) -> impl Iterator<Item = (Kind, &ShardEntry)> {
         let retired = self.retired.iter().map(|it| (Kind::RANGES, it));
-        let others = self.unpartitioned().chain(retired).chain(self.changing());
+        let others = self.unpartitioned().chain(retired);
         let others = others.filter(move |(_, shard)| shard.all_groups().any(|it| it == group));
-        self.partition(group).into_iter().chain(others)
+        let keeping = self.table().by_kept_group.get(&group.0).and_then(|it| self.table().at(*it));
+        self.partition(group).or(keeping).into_iter().chain(others)
     }
 
     pub(super) fn partition(&self, group: GroupId) -> Option<(Kind, &ShardEntry)> {
@@ -232,12 +235,18 @@ impl KeyspaceTable {
         if !shard.is_idle() {
             self.changing.insert(shard.group, place);
         }
+        for kept in shard.all_groups().skip(1) {
+            self.by_kept_group.insert(kept.0, place);
+        }
         self.loads.count(&shard.for_balancer(), 1);
     }
 
     fn unindex(&mut self, shard: &ShardEntry) {
         self.by_group.remove(&shard.group);
         self.changing.remove(&shard.group);
+        for kept in shard.all_groups().skip(1) {
+            self.by_kept_group.remove(&kept.0);
+        }
         self.loads.count(&shard.for_balancer(), -1);
     }
 

@@ -36,6 +36,8 @@ struct Sleeper {
 struct Peer {
     /// In how many sleeping groups it leads or follows this node.
     groups: usize,
+    /// How many of them it leads.
+    led: usize,
     /// The heartbeats that this node has sent since it heard of the peer.
     unanswered: u32,
     /// The groups that are led from here, and that fell asleep while the peer did not answer.
@@ -65,6 +67,7 @@ impl Sleepers {
             for node in sleeper.peers(config.me) {
                 if let Some(peer) = self.peers.get_mut(&node) {
                     peer.groups -= 1;
+                    peer.led -= usize::from(sleeper.leader != config.me);
                     peer.absent_from.remove(&group);
                 }
             }
@@ -74,6 +77,7 @@ impl Sleepers {
             for node in sleeper.peers(config.me) {
                 let peer = self.peers.entry(node).or_default();
                 peer.groups += 1;
+                peer.led += usize::from(leader != config.me);
                 if leader != config.me || raft.is_active(config, node) {
                     peer.woken.remove(&group);
                 } else if !peer.woken.contains(&group) {
@@ -108,6 +112,9 @@ impl Sleepers {
             }
             let is_new = peer.unanswered == heartbeats_max;
             peer.woken.clear();
+            if !is_new && peer.led == 0 {
+                continue;
+            }
             missed.extend(self.groups.iter().filter_map(|(group, sleeper)| {
                 if sleeper.leader == *node {
                     return Some((*group, raft::Timer::Election));
