@@ -4,9 +4,11 @@ mod compaction;
 mod directory;
 mod keys;
 mod long_write;
+mod loops;
 
 use std::any::Any;
 use std::ops::Deref;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -36,6 +38,7 @@ struct Shared {
     key_shards: OnceLock<&'static dyn KeyShards>,
     /// Held during a change of the directory, so that this node's changes do not overtake each other.
     changing: Mutex<()>,
+    loops: loops::LoopState,
     states: RwLock<Vec<Arc<dyn Any + Send + Sync>>>,
 }
 
@@ -139,9 +142,13 @@ impl LocalNode {
         result.await.map_err(|_| Error::Stopped)
     }
 
-    /// The state of the node's replica of root.
+    /// The state of the node's replica of root. Its counts of messages are those of all loops.
     pub async fn status(&self) -> Result<Status, Error> {
-        self.ask(RequestBody::Status).await
+        let mut status: Status = self.ask(RequestBody::Status).await?;
+        let [unread, invalid] = &self.shared.loops.unusable;
+        status.messages_unread += unread.load(Relaxed);
+        status.messages_nonsense += invalid.load(Relaxed);
+        Ok(status)
     }
 
     /// The members: as all have agreed, or as far as this node knows.

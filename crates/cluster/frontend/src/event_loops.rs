@@ -1,24 +1,24 @@
 //! The event loops of a node beside the first: which of them takes a request, and on which thread a connection is served.
 //!
-//! [`quorate_duties::event_loops`] says how the hash keyspace is divided among them.
+//! [`quorate_duties::event_loops`] says how the shards are divided among them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quorate_duties::event_loops::EventLoop;
+use quorate_duties::event_loops::{EventLoop, LoopLayout};
 use quorate_duties::service::{NodeRequest, NodeResponse};
 use quorate_runtime::Handle;
 use tokio::runtime;
 use tokio::sync::SetOnce;
 
-/// The loops beside the first. There are none until the node has learnt of a hash keyspace that has some. Cheap to clone.
+/// The loops beside the first. There are none until the node has shards that need them. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct EventLoops(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
     /// The second loop is the first of these.
-    running: SetOnce<Vec<RunningLoop>>,
+    running: SetOnce<(LoopLayout, Vec<RunningLoop>)>,
     /// How many connections were given a thread.
     connections: AtomicUsize,
 }
@@ -34,21 +34,22 @@ pub struct RunningLoop {
 
 impl EventLoops {
     /// Makes the loops known, in their order, beginning with the second. Only the first call counts.
-    pub fn set(&self, running: Vec<RunningLoop>) {
-        // The number of loops never changes, so a second call has nothing new.
-        let _ = self.0.running.set(running);
+    pub fn set(&self, layout: LoopLayout, running: Vec<RunningLoop>) {
+        // The number of loops never changes in a run, so a second call has nothing new.
+        let _ = self.0.running.set((layout, running));
     }
 
-    /// The thread for a new connection; none for that of the first loop. The loops take turns.
+    /// The thread for a new connection; none for that of the first loop. The loops with shards take turns.
     pub fn next_thread(&self) -> Option<&runtime::Handle> {
-        let running = self.running();
-        let turn = self.0.connections.fetch_add(1, Ordering::Relaxed) % (running.len() + 1);
+        let (layout, running) = self.0.running.get()?;
+        let threads = running.len() + usize::from(*layout == LoopLayout::Uniform);
+        let turn = self.0.connections.fetch_add(1, Ordering::Relaxed) % threads.max(1);
         running.get(turn).map(|running| &running.thread)
     }
 
     /// The loops that run, beginning with the second.
     pub fn running(&self) -> &[RunningLoop] {
-        self.0.running.get().map_or(&[], Vec::as_slice)
+        self.0.running.get().map_or(&[], |(_, running)| running.as_slice())
     }
 
     /// A loop beside the first, if it runs.

@@ -58,9 +58,12 @@ pub struct Directory {
     /// In the order of their slots, which they share out without a gap.
     #[prost(message, repeated, tag = "3")]
     shards: Vec<ShardEntry>,
-    /// Among how many event loops each node divides the slots; 0 for one. It never changes.
+    /// Among how many event loops a node with the uniform layout divides the slots; 0 for one. It never changes.
     #[prost(uint32, tag = "15")]
     event_loops: u32,
+    /// How many shards the slot keyspace began with; 0 if it began below level 17, or from a backup.
+    #[prost(uint32, tag = "47")]
+    first_shards: u32,
     /// How they are placed.
     #[prost(message, optional, tag = "4")]
     placement: Option<Placement>,
@@ -141,6 +144,9 @@ pub struct ShardEntry {
     /// The two ranges that are being copied from it, and will take its place. Since level 12.
     #[prost(message, optional, boxed, tag = "28")]
     halves: Option<Box<Halves>>,
+    /// The group of a partition before its first recovery; else 0. Versions before level 17 may drop it, and never need it.
+    #[prost(uint32, tag = "47")]
+    first_group: u32,
 }
 
 /// A split that is to be made.
@@ -237,14 +243,21 @@ impl Directory {
         self.shards.get(place).filter(|shard| shard.first_slot <= slot)
     }
 
-    /// Among how many event loops each node divides the slots.
+    /// Among how many event loops a node with the uniform layout divides the slots.
     pub fn event_loops(&self) -> u32 {
         self.event_loops.max(1)
     }
 
-    /// The event loop that has a shard. A partition or a range has a slot for this purpose.
-    pub fn event_loop_of(&self, shard: &ShardEntry) -> EventLoop {
-        EventLoop::of(*shard.slots().start(), self.event_loops)
+    /// The slots form so many equal parts, and each shard lies within one part.
+    pub(crate) fn first_shards(&self) -> u32 {
+        self.first_shards.clamp(1, SLOTS.into())
+    }
+
+    /// This directory, which notes that its slot keyspace has just been created. It needs feature level 17.
+    #[must_use]
+    pub fn with_first_shards(mut self) -> Self {
+        self.first_shards = self.shards.len() as u32;
+        self
     }
 
     /// This directory, for a keyspace that is to have so many event loops. Once it is [fixed](Directory::has_event_loops) the
@@ -472,6 +485,11 @@ impl ShardEntry {
     /// Its group.
     pub fn group(&self) -> GroupId {
         GroupId(self.group)
+    }
+
+    /// The group that a partition was created with.
+    pub(crate) fn first_group(&self) -> GroupId {
+        GroupId(if self.first_group == 0 { self.group } else { self.first_group })
     }
 
     /// Its group, and those that its planned split will make.

@@ -35,6 +35,11 @@ impl Envelope {
         }
     }
 
+    /// Whether it is only a heartbeat between two nodes.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.is_empty() && self.relays.is_empty() && self.notices.is_empty()
+    }
+
     /// Whether it may take long on its way: see [`raft::Message::is_bulk`].
     pub fn is_bulk(&self) -> bool {
         self.messages.iter().any(|(_, message)| message.is_bulk())

@@ -11,8 +11,10 @@ mod dispatch;
 pub mod drain;
 mod effects;
 mod guest;
+pub mod handover;
 pub(crate) mod leaders;
 mod load;
+mod loops;
 mod outbox;
 mod peers;
 pub mod readiness;
@@ -31,11 +33,12 @@ use quorate_raft::{self as raft, Membership};
 use crate::activity::{Activity, Observer};
 use crate::directory::{Directory, Kind};
 use crate::router::sessions::KeptBytes;
-use crate::{Config, LEVEL, Notice};
+use crate::{Config, EventLoop, LEVEL, LoopLayout, Notice};
 use backlogs::Backlogs;
 pub use dispatch::{Groups, Owners, Signal};
 use drain::Drain;
 pub use effects::{Context, Effects};
+use handover::Siblings;
 pub use leaders::Leader;
 use leaders::Leaders;
 use outbox::Outbox;
@@ -147,6 +150,8 @@ pub struct Host {
     pub(crate) leaders: Leaders,
     pub(crate) kept_replies: KeptBytes,
     peers: Peers,
+    layout: Option<LoopLayout>,
+    siblings: Siblings,
     releases: Releases,
     backlogs: Backlogs,
     sleepers: Sleepers,
@@ -161,18 +166,20 @@ pub struct Host {
 }
 
 impl RootState {
-    /// Among how many event loops the shards are divided; none while that is not [fixed](Directory::has_event_loops).
-    pub fn event_loops(&self) -> Option<u32> {
-        let directory = Directory::read(self.directory.clone()).ok()?;
-        directory.has_event_loops().then(|| directory.event_loops())
+    /// Whether both are the same state of one replica. Unlike `==`, this is cheap enough for each step.
+    pub fn is_same(&self, other: &RootState) -> bool {
+        let numbers = |it: &RootState| {
+            (it.incarnation, it.run, it.is_run_durable, it.level, it.directory_version)
+        };
+        numbers(self) == numbers(other) && Arc::ptr_eq(&self.members, &other.members)
     }
 
     /// Whether a node is the only voter, and has data in an event loop that no data node has.
-    pub fn has_only_copy(&self, node: NodeId, event_loop: crate::EventLoop) -> bool {
+    pub fn has_only_copy(&self, node: NodeId, layout: &LoopLayout, event_loop: EventLoop) -> bool {
         self.members.voters().iter().eq([&node])
             && Directory::read(self.directory.clone())
                 .ok()
-                .is_none_or(|it| it.has_only_replica(node, event_loop))
+                .is_none_or(|it| it.has_only_replica(node, layout, event_loop))
     }
 }
 
@@ -206,6 +213,8 @@ impl Host {
             leaders: Leaders::default(),
             kept_replies: KeptBytes::default(),
             peers: Peers::default(),
+            layout: Some(LoopLayout::Uniform),
+            siblings: Siblings::default(),
             releases: Releases::new(logs),
             backlogs: Backlogs::default(),
             sleepers: Sleepers::default(),

@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_raft::Term;
 
-use crate::Model;
 use crate::directory::Directory;
+use crate::{EventLoop, Model};
 use relay::Taken;
 pub use relay::{Forward, Inquiry, Outcome, Relay};
 use sending::Open;
@@ -86,11 +86,11 @@ pub(crate) struct Router<M: Model> {
     led: BTreeMap<GroupId, BTreeSet<u64>>,
 }
 
-impl<M: Model> Default for Router<M> {
-    fn default() -> Self {
+impl<M: Model> Router<M> {
+    pub(crate) fn new(event_loop: EventLoop) -> Self {
         Router {
             open: BTreeMap::new(),
-            last_open: relay::first_id(M::KIND),
+            last_open: relay::first_id(M::KIND, event_loop),
             preferred: BTreeMap::new(),
             accepted: BTreeMap::new(),
             last_accepted: 0,
@@ -99,9 +99,7 @@ impl<M: Model> Default for Router<M> {
             led: BTreeMap::new(),
         }
     }
-}
 
-impl<M: Model> Router<M> {
     /// Notes that this process leads a shard. Returns whether the term is new.
     pub(crate) fn note_led(&mut self, group: GroupId, term: Term) -> bool {
         let terms = self.led.entry(group).or_default();

@@ -93,11 +93,11 @@ impl<M: Model> Shards<M> {
         // A replica learns its members from its first state or from its leader.
         (config.raft.bootstrap, config.raft.awaits_founders) = (Arc::default(), false);
         Shards {
+            router: Router::new(config.event_loop),
             config: Arc::new(config),
             options,
             volumes,
             replicas: BTreeMap::new(),
-            router: Router::default(),
             events: VecDeque::new(),
             busy: BTreeSet::new(),
             unstarted: BTreeSet::new(),

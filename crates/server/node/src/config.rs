@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_core::GroupId;
 use quorate_kv::request::{Level, TXN_OPERATIONS_MAX};
 use quorate_kv::store::DELETED_AT_ONCE;
-use quorate_multiraft::{self as multiraft, EventLoop};
+use quorate_multiraft::{self as multiraft, EventLoop, LoopLayout};
 use quorate_raft as raft;
 use quorate_redis::script::Evaluator;
 use quorate_root::{PlacementConfig, levels};
@@ -17,7 +17,11 @@ pub struct Config {
     pub groups: Vec<GroupId>,
     /// Which event loop of its process this is. Only the first has `groups`.
     pub event_loop: EventLoop,
-    /// How many event loops there are, if this node creates the first keyspace that needs them.
+    /// How the node divides its shards among its loops. Without a layout, the shards that may belong to another loop than the
+    /// first wait for [`SetLayout`](crate::event_loops::SetLayout).
+    pub layout: Option<LoopLayout>,
+    /// The number of loops that the operator has asked for, or 1. If this node creates the first keyspace, the directory notes
+    /// it: as the number in the uniform layout, and the least number of Redis shards. Above 1, new ranges leave root's loop.
     pub event_loops: u32,
     /// How each of them replicates.
     pub raft: raft::Config,
@@ -74,6 +78,7 @@ impl Config {
         Config {
             groups,
             event_loop: EventLoop::FIRST,
+            layout: Some(LoopLayout::Uniform),
             event_loops: 1,
             slot_shards_sleep_after: raft.sleeps_after,
             eventual: quorate_eventual::Config::new(raft.me),

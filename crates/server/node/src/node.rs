@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId, UnixMillis};
 use quorate_duties::Call;
-use quorate_duties::event_loops::{Care, GetRoot};
+use quorate_duties::event_loops::{AwaitHandovers, AwaitRoot, Care, GetRoot, RootState};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_etcd_keyspace::client::AwaitParcel;
 use quorate_etcd_keyspace::{Progress, RangeShard, Ranges};
@@ -22,9 +22,10 @@ use quorate_kafka_log::{Partition, Partitions, Volume};
 use quorate_kv::request::Level;
 use quorate_multiraft::activity::Observer;
 use quorate_multiraft::directory::{Directory, Kind};
+use quorate_multiraft::host::handover::Handover;
 use quorate_multiraft::{
-    Context, Envelope, EventLoop, GUEST, Groups, Host, Notice, ROOT, Record, Replica, Timer,
-    Volumes, care, member,
+    Context, Envelope, GUEST, Groups, Host, Notice, ROOT, Record, Replica, Timer, Volumes, care,
+    member,
 };
 use quorate_raft::Raft;
 use quorate_redis_duties::SlotCommand;
@@ -76,6 +77,8 @@ pub(crate) struct Models {
     pub(crate) guest: EventualHost,
     /// The calls of [`Care`] that wait for a step of garbage collection in a Redis shard.
     pub(crate) collections: BTreeSet<RequestId>,
+    /// The call of [`AwaitRoot`] that waits, with the state that it knows.
+    pub(crate) root_poll: Option<(RequestId, RootState)>,
     /// The answers of this step.
     pub(crate) answers: Vec<(RequestId, NodeResponse)>,
 }
@@ -264,6 +267,48 @@ impl Models {
         self.slots.on_clock_adjusted(was_agreed, cx);
     }
 
+    fn deliver(&mut self, from: NodeId, message: Envelope, cx: &mut Context<'_>) {
+        let arrived_at = UnixMillis(message.arrived_at_ms);
+        cx.host.note_time(arrived_at);
+        self.slots.advance_time(cx.host);
+        for notice in cx.on_envelope(&mut self.owners(), from, message) {
+            match notice {
+                Notice::Guest { message } => {
+                    self.guest.note_time(arrived_at, cx.host);
+                    self.guest.on_message(from, message, cx);
+                }
+                Notice::ClockProbe { sent } => cx.host.on_clock_probe(from, sent),
+                Notice::ClockReply(reply) => {
+                    cx.host.on_clock_reply(from, reply);
+                    self.adjust_clock(cx);
+                }
+                notice => self.slots.on_notice(notice),
+            }
+        }
+    }
+
+    fn on_lost(&mut self, peer: NodeId, cx: &mut Context<'_>) {
+        self.slots.drop_listeners_of(peer);
+        self.slots.expire_locks_of(peer);
+        cx.on_lost(&mut self.owners(), peer);
+        self.guest.on_lost(peer, cx);
+    }
+
+    /// Takes an input that another loop of this node has passed on, as a step of its own.
+    pub(crate) fn on_handover(&mut self, input: Handover, cx: &mut Context<'_>) {
+        match input {
+            Handover::Envelope(from, envelope) => self.deliver(from, envelope, cx),
+            Handover::Lost(peer) => self.on_lost(peer, cx),
+            Handover::News(peer, news) => {
+                if let Some(envelope) = cx.on_sibling_news(&self.owners(), peer, news) {
+                    self.deliver(peer, envelope, cx);
+                }
+            }
+            Handover::Model(message) => self.slots.adopt_child(message),
+        }
+        self.run(cx);
+    }
+
     fn on_timer(&mut self, timer: Timer, cx: &mut Context<'_>) {
         cx.on_timer(&mut self.owners(), timer);
         match timer {
@@ -305,9 +350,7 @@ impl Models {
                 Progress::Reply(id, reply) => self.answers.push((id, reply)),
             }
         }
-        while let Some((id, parcel)) =
-            self.ranges.take_parcel(self.roots.0.get(&ROOT), cx.host.directory())
-        {
+        while let Some((id, parcel)) = self.ranges.take_parcel(self.roots.0.get(&ROOT), cx.host) {
             self.answers.push((id, AwaitParcel::answer(parcel)));
         }
         loop {
@@ -348,7 +391,8 @@ impl Protocol for Node {
         let (with_volumes, synced) = (durable.groups(), out.persisted());
         let Durable { mut logs, mut engines, factory, partitions, partition_factory } = durable;
         let (of_root, hosting) = (Arc::new(config.of_root()), Arc::new(config.of_host()));
-        let mut host = Host::start(hosting.clone(), with_volumes, &logs, out);
+        let mut host = Host::start(hosting.clone(), with_volumes, &logs, out)
+            .with_layout(config.layout.clone());
         host.expect_clock_readings(config.has_clock_readings);
         let mut cx = Context::new(&mut host, out);
         let recover = |group: &GroupId| {
@@ -367,7 +411,7 @@ impl Protocol for Node {
             tick_interval: config.upkeep_interval,
             ..config.eventual.clone()
         };
-        let is_active = config.event_loop == EventLoop::FIRST && !config.is_offline;
+        let is_active = cx.host.is_home_of_guest() && !config.is_offline;
         let guest =
             EventualHost::recover(of_machine, is_active, found, volumes.clone(), synced, &mut cx);
         let slots = Slots::new(config.of_shards(), config.of_redis(), volumes.clone());
@@ -384,6 +428,7 @@ impl Protocol for Node {
             coordinators,
             guest,
             collections: BTreeSet::new(),
+            root_poll: None,
             answers: Vec::new(),
         };
         models.run(&mut cx);
@@ -395,24 +440,9 @@ impl Protocol for Node {
     fn step(&mut self, _: &Config, input: Input<Self>, out: &mut Out<'_, Self>) {
         let (models, mut cx) = (&mut self.models, Context::new(&mut self.host, out));
         match input {
-            Input::Deliver { from, message } => {
-                let arrived_at = UnixMillis(message.arrived_at_ms);
-                cx.host.note_time(arrived_at);
-                models.slots.advance_time(cx.host);
-                for notice in cx.on_envelope(&mut models.owners(), from, message) {
-                    match notice {
-                        Notice::Guest { message } => {
-                            models.guest.note_time(arrived_at, cx.host);
-                            models.guest.on_message(from, message, &mut cx);
-                        }
-                        Notice::ClockProbe { sent } => cx.host.on_clock_probe(from, sent),
-                        Notice::ClockReply(reply) => {
-                            cx.host.on_clock_reply(from, reply);
-                            models.adjust_clock(&mut cx);
-                        }
-                        notice => models.slots.on_notice(notice),
-                    }
-                }
+            Input::Deliver { from, mut message } => {
+                cx.host.hand_over(&models.owners(), from, &mut message);
+                models.deliver(from, message, &mut cx);
             }
             Input::Fire(timer) => models.on_timer(timer, &mut cx),
             Input::Ask { id, request } => models.ask(id, request, &mut cx),
@@ -421,14 +451,23 @@ impl Protocol for Node {
                 models.guest.on_synced(upto, &mut cx);
             }
             Input::Lost { peer } => {
-                models.slots.drop_listeners_of(peer);
-                models.slots.expire_locks_of(peer);
-                cx.on_lost(&mut models.owners(), peer);
-                models.guest.on_lost(peer, &mut cx);
+                cx.host.hand_over_loss(peer);
+                models.on_lost(peer, &mut cx);
             }
         }
         models.run(&mut cx);
         cx.end_step();
+        let root = self.host.root();
+        if let Some((id, known)) = models.root_poll.take_if(|(_, known)| !known.is_same(root)) {
+            // As for `GetRoot` below. A full disk must not keep its alarm from the other loops, so only a new run waits.
+            match (known.run, known.incarnation) == (root.run, root.incarnation) {
+                true => out.reply_early(id, AwaitRoot::answer(root.clone())),
+                false => out.reply(id, AwaitRoot::answer(root.clone())),
+            }
+        }
+        while let Some((id, batch)) = self.host.take_handovers() {
+            out.reply_early(id, AwaitHandovers::answer(care::Parcel::new(batch)));
+        }
         for (id, answer) in models.answers.drain(..) {
             match answer.reply::<GetRoot>() {
                 // The run and the incarnation must be durable in this log before the log of another loop depends on them.

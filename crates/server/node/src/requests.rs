@@ -17,8 +17,9 @@ use quorate_root::error::Error;
 use quorate_root::{Admitted, Answer, OWN_REQUESTS, Root, Status};
 
 use crate::event_loops::{
-    Care, ClusterView, Drain, Follow, GetCluster, GetReplicas, GetRoot, GetVotes, Propose,
-    SetClocks,
+    AwaitHandovers, AwaitRoot, Care, ClusterView, CountUnusable, Drain, Follow, FollowNewest,
+    GetCluster, GetDueDirectory, GetReplicas, GetRoot, GetVotes, HandOver, Propose, SetClocks,
+    SetLayout,
 };
 use crate::node::Models;
 use crate::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
@@ -120,7 +121,7 @@ impl Models {
         cx: &mut Context<'_>,
     ) -> Option<NodeResponse> {
         if let Some(SlotCommand { slot, .. }) = call.get()
-            && !self.slots.is_here(*slot, cx.host.directory())
+            && !self.slots.is_here(*slot, cx.host)
         {
             return Some(NodeResponse::OtherLoop(Box::new(RequestBody::Call(call))));
         }
@@ -133,6 +134,7 @@ impl Models {
         kafka::call(&mut self.partitions, &mut self.coordinators, id, &mut call, cx);
         self.guest.call(id, &mut call, &mut self.roots, cx);
         self.call_ranges(id, &mut call, cx);
+        self.call_between_loops(id, &mut call, cx);
         self.call_loop(id, &mut call, cx);
         self.call_for_backup(&mut call, cx.host);
         match call {
@@ -180,16 +182,48 @@ impl Models {
         });
     }
 
-    fn call_loop(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
+    fn call_between_loops(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
+        call.on(|AwaitHandovers(to)| {
+            cx.host.await_handovers(id, to);
+            None
+        });
+        call.on(|HandOver(batch)| {
+            batch.take().into_iter().flatten().for_each(|input| self.on_handover(input, cx));
+            Some(())
+        });
+        call.on(|SetLayout(layout)| {
+            cx.set_layout(&mut self.owners(), layout);
+            self.guest.on_layout(cx.host);
+            Some(())
+        });
         call.on(|GetRoot| Some(cx.host.root().clone()));
+        call.on(|AwaitRoot(known)| {
+            self.root_poll = Some((id, known));
+            None
+        });
         call.on(|Follow(root)| {
             cx.follow(&mut self.owners(), root);
-            Some(self.due_directory(cx.host))
+            Some(())
         });
+        call.on(|FollowNewest(root)| {
+            cx.follow(&mut self.owners(), root.get());
+            Some(())
+        });
+        call.on(|GetDueDirectory| Some(self.due_directory(cx.host)));
+        call.on(|CountUnusable| Some([cx.host.unread(), self.invalid_messages(cx.host)]));
+    }
+
+    fn call_loop(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
         call.on(|Propose(directory)| self.submit(id, cx, |root| root.plan(Ok(directory))));
         call.on(|GetCluster| {
             let (root, directory) = (cx.host.root(), cx.host.directory().clone());
-            Some(ClusterView { directory, members: root.members.clone(), level: root.level })
+            Some(ClusterView {
+                directory,
+                members: root.members.clone(),
+                level: root.level,
+                layout: cx.host.layout().cloned(),
+                needs_loops: cx.host.needs_loops(),
+            })
         });
         call.on(|SetClocks(reading)| {
             cx.host.note_data_times(self.partitions.append_times());

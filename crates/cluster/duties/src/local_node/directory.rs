@@ -35,7 +35,9 @@ impl LocalNode {
             if is_linearizable {
                 self.catch_up().await?;
             }
-            self.call(GetCluster).await
+            let cluster = self.call(GetCluster).await?;
+            self.await_told(cluster.directory.version, cluster.level).await;
+            Ok(cluster)
         })
     }
 

@@ -8,7 +8,6 @@ use quorate_raft::Membership;
 
 use super::placement::checked_replicas;
 use super::{Directory, REPLICAS, SHARDS_MAX, ShardEntry};
-use crate::EventLoop;
 
 const NAME_BYTES_MAX: usize = 255;
 /// By how much a restore or a recovery raises the leader epochs of a partition. The lost group may have had later terms than any
@@ -143,15 +142,6 @@ impl Directory {
         ];
         let named = self.keyspaces.iter().map(|it| (it.kind(), &it.shards));
         built_in.into_iter().chain(named).filter(move |it| it.0 == kind).flat_map(|it| it.1)
-    }
-
-    /// Those of them that are in an event loop.
-    pub fn shards_in(
-        &self,
-        kind: Kind,
-        event_loop: EventLoop,
-    ) -> impl Iterator<Item = &ShardEntry> {
-        self.shards_of(kind).filter(move |shard| self.event_loop_of(shard) == event_loop)
     }
 
     /// The next directory, with a new keyspace of empty partitions. The error completes the words "not supported:".

@@ -10,8 +10,8 @@ use quorate_placement::balancer::{self, Health, Step};
 use quorate_raft::Membership;
 
 use super::{Directory, Kind, ShardEntry};
-use crate::EventLoop;
 use crate::member::holders;
+use crate::{EventLoop, LoopLayout};
 
 /// How many replicas a shard has, unless the operator says otherwise.
 pub const REPLICAS: u32 = 5;
@@ -218,9 +218,16 @@ impl Directory {
     }
 
     /// Whether an event loop has a shard of which no node but this one is known to have a whole replica.
-    pub(crate) fn has_only_replica(&self, node: NodeId, event_loop: EventLoop) -> bool {
-        let mut own =
-            self.placed().filter(|it| it.is_at(node) && self.event_loop_of(it) == event_loop);
+    pub(crate) fn has_only_replica(
+        &self,
+        node: NodeId,
+        layout: &LoopLayout,
+        event_loop: EventLoop,
+    ) -> bool {
+        let all =
+            self.keyspaces().flat_map(|it| it.shards.iter().map(move |shard| (it.kind, shard)));
+        let here = all.filter(|(kind, it)| layout.of_shard(self, *kind, it) == event_loop);
+        let mut own = here.map(|(_, shard)| shard).filter(|it| it.is_at(node));
         own.any(|shard| shard.nodes().all(|it| it == node || Some(it) == shard.joining()))
     }
 
@@ -421,7 +428,9 @@ mod tests {
 
     #[test]
     fn a_replica_is_the_only_one_until_a_copy_in_its_event_loop_is_complete() {
-        let is_only = |it: &Directory| [0, 1].map(|n| it.has_only_replica(NodeId(1), EventLoop(n)));
+        let is_only = |it: &Directory| {
+            [0, 1].map(|n| it.has_only_replica(NodeId(1), &LoopLayout::Uniform, EventLoop(n)))
+        };
         let mut directory = Directory::default().with_event_loops(2).create_slots(2, 3, &root(1));
         directory.shards[0].begin(Step::Add(NodeId(2)));
         assert_eq!(is_only(&directory), [true, true]);

@@ -123,6 +123,7 @@ impl Directory {
         let (kept, copied) = (kept.into_iter().collect(), source.map(|it| it.0));
         *shard = ShardEntry {
             group,
+            first_group: if kind == unnamed { 0 } else { shard.first_group().0 },
             first_slot: shard.first_slot,
             last_slot: shard.last_slot,
             start: shard.start.clone(),

@@ -31,7 +31,7 @@ impl Backlogs {
 impl Host {
     /// Makes a leader abandon a backlog that does not fit into this event loop's share of the limit.
     pub(crate) fn limit_backlog(&mut self, group: GroupId, raft: &mut Raft) {
-        let share = self.config.raft.backlog_bytes_max / self.directory.event_loops() as usize;
+        let share = self.config.raft.backlog_bytes_max / self.loops().unwrap_or(1) as usize;
         let taken = self.backlogs.bytes_ahead_of(group, raft.backlog_bytes());
         raft.limit_backlog(share.saturating_sub(taken));
         self.backlogs.set(group, raft.backlog_bytes());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_core::{GroupId, Input, NodeId};
 use quorate_raft::{self as raft, Raft};
 
+use super::handover::StopRound;
 use super::readiness::Vote;
 use super::{Context, RootState, Timer};
 use crate::directory::{Directory, Kind};
@@ -212,7 +213,7 @@ impl Context<'_> {
         }
     }
 
-    fn signal(&mut self, owners: &mut Owners<'_>, signal: &Signal) {
+    pub(super) fn signal(&mut self, owners: &mut Owners<'_>, signal: &Signal) {
         owners.iter_mut().for_each(|owner| owner.signal(signal.clone(), self));
     }
 
@@ -222,18 +223,13 @@ impl Context<'_> {
         if matches!(
             notice,
             Notice::ClockProbe { .. } | Notice::StopReply { is_stopping: false, .. }
-        ) && host.peers.on_back(from)
-        {
-            host.leaders.forget_led_by(from);
+        ) {
+            host.on_back(from);
         }
         match notice {
             Notice::Stopping { run } => {
-                host.peers.on_stopping(&host.config, from, run);
-                let is_finished = !owners.iter().any(|owner| owner.has_write_in_flight_to(from));
-                host.notify(
-                    from,
-                    Notice::StopReply { is_finished, is_stopping: host.drain.is_some() },
-                );
+                let round = StopRound { first: host.config.event_loop, run, is_finished: true };
+                self.on_stopping(owners, from, round);
             }
             Notice::StopReply { is_finished, .. } => {
                 if let Some(drain) = &mut host.drain {

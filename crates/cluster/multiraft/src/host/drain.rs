@@ -68,6 +68,13 @@ impl Drain {
 }
 
 impl Host {
+    /// A peer runs. If it was stopping, it has restarted, and leads no group any more.
+    pub(super) fn on_back(&mut self, peer: NodeId) {
+        if self.peers.on_back(peer) {
+            self.leaders.forget_led_by(peer);
+        }
+    }
+
     /// The node that a leader transfers to, if it would choose `wanted`. A live node that was told to campaign stays the
     /// transferee: a second candidate would split the vote, and the group would have no leader for an election timeout.
     pub(crate) fn transferee(&self, raft: &Raft, wanted: NodeId) -> NodeId {

@@ -14,7 +14,6 @@ use quorate_raft::{self as raft, Standing};
 
 use super::dispatch::owner_of;
 use super::{Context, Owners};
-use crate::directory::ShardEntry;
 use crate::model::StateMachine;
 use crate::replica::CATCH_UP_READ;
 use crate::{EventLoop, ROOT, Replica};
@@ -27,8 +26,8 @@ pub struct Votes {
     pub missing: Vec<GroupId>,
     /// The version of the directory that names the shards.
     pub directory_version: u64,
-    /// Among how many event loops the shards are divided; none while no keyspace has slots or partitions.
-    pub event_loops: Option<u32>,
+    /// See [`Host::needs_loops`](crate::Host::needs_loops).
+    pub needs_loops: bool,
     /// Whether there is a keyspace of slots.
     pub has_slots: bool,
 }
@@ -64,21 +63,24 @@ impl Context<'_> {
         let has_root =
             config.event_loop != EventLoop::FIRST || self.check_vote(owners, ROOT).is_some();
         let directory_version = directory.version;
-        let event_loops = directory.has_event_loops().then(|| directory.event_loops());
+        let needs_loops = self.host.needs_loops();
         let has_slots = !directory.is_empty();
-        if !has_root || directory_version < version_min {
-            return Votes { missing: vec![ROOT], directory_version, event_loops, has_slots };
+        let lacks_layout = needs_loops && self.host.layout.is_none();
+        if !has_root || lacks_layout || directory_version < version_min {
+            return Votes { missing: vec![ROOT], directory_version, needs_loops, has_slots };
         }
-        let is_here = |shard: &ShardEntry| {
-            shard.is_at(config.raft.me) && directory.event_loop_of(shard) == config.event_loop
-        };
-        let groups = |here: bool| -> BTreeSet<GroupId> {
-            directory.placed().filter(|it| is_here(it) == here).map(ShardEntry::group).collect()
-        };
-        let exempt = self.host.elsewhere_at_start.get_or_insert_with(|| groups(false));
-        let mut missing: Vec<GroupId> = groups(true).difference(exempt).copied().collect();
+        let (mut here, mut elsewhere) = (BTreeSet::new(), BTreeSet::new());
+        for keyspace in directory.keyspaces() {
+            for shard in keyspace.shards.iter().filter(|it| self.host.is_home_of(keyspace.kind, it))
+            {
+                let groups = if shard.is_at(config.raft.me) { &mut here } else { &mut elsewhere };
+                groups.insert(shard.group());
+            }
+        }
+        let exempt = self.host.elsewhere_at_start.get_or_insert(elsewhere);
+        let mut missing: Vec<GroupId> = here.difference(exempt).copied().collect();
         missing.retain(|group| self.check_vote(owners, *group) != Some(Vote::Counts));
-        Votes { missing, directory_version, event_loops, has_slots }
+        Votes { missing, directory_version, needs_loops, has_slots }
     }
 
     fn check_vote(&mut self, owners: &mut Owners<'_>, group: GroupId) -> Option<Vote> {

@@ -12,13 +12,16 @@ use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_raft::Index;
 
+use crate::EventLoop;
 use crate::directory::Kind;
 
 /// The top byte of a request's id is the kind of its keyspace.
 const KIND_SHIFT: u32 = 56;
+/// The next byte is the sender's event loop. One loop of a peer may get the requests of several loops here.
+const LOOP_SHIFT: u32 = 48;
 
-pub(super) fn first_id(kind: Kind) -> u64 {
-    u64::from(kind.0) << KIND_SHIFT
+pub(super) fn first_id(kind: Kind, event_loop: EventLoop) -> u64 {
+    (u64::from(kind.0) << KIND_SHIFT) | (u64::from(event_loop.0) << LOOP_SHIFT)
 }
 
 /// What nodes tell each other about a request.
@@ -117,10 +120,29 @@ impl<R> Outcome<R> {
 impl Relay {
     /// The kind of the keyspace that the request is for.
     pub fn kind(&self) -> Kind {
+        Kind((self.id() >> KIND_SHIFT) as u8)
+    }
+
+    /// The event loop that has sent the request.
+    pub(crate) fn asking_loop(&self) -> EventLoop {
+        EventLoop(u32::from((self.id() >> LOOP_SHIFT) as u8))
+    }
+
+    /// The shard that is asked; none for an answer.
+    pub(crate) fn group(&self) -> Option<GroupId> {
+        match self {
+            Relay::Forward(Forward { group, .. }) | Relay::Inquiry(Inquiry { group, .. }) => {
+                Some(*group)
+            }
+            Relay::Answer { .. } => None,
+        }
+    }
+
+    fn id(&self) -> u64 {
         let (Relay::Forward(Forward { id, .. })
         | Relay::Inquiry(Inquiry { id, .. })
         | Relay::Answer { id, .. }) = self;
-        Kind((id >> KIND_SHIFT) as u8)
+        *id
     }
 
     /// The size of what it carries.
@@ -137,7 +159,7 @@ impl Relay {
 #[derive(Default)]
 pub(super) struct Taken(BTreeMap<(GroupId, NodeId), OfOne>);
 
-/// Those of one node for one shard.
+/// Those of one node for one shard. In each run, one event loop of that node sends them all.
 #[derive(Default)]
 struct OfOne {
     term: u64,

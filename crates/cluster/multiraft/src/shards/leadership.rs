@@ -85,7 +85,10 @@ impl<M: Model> Shards<M> {
         let placement = directory.placement().filter(|_| !self.is_behind(host));
         let turn = (self.ticks / SURVEY_TICKS).wrapping_add(self.config.raft.me.0) as usize;
         let peer = members.members.keys().nth(turn % members.members.len().max(1));
-        for shard in directory.shards_in(M::KIND, self.config.event_loop) {
+        for shard in directory.shards_of(M::KIND) {
+            if !host.is_home_of(M::KIND, shard) {
+                continue;
+            }
             let group = shard.group();
             let Some(replica) = self.get(group) else {
                 self.find_leader(group, host);

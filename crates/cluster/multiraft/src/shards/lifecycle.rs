@@ -179,8 +179,10 @@ impl<M: Model> Shards<M> {
         }
         let (me, mut may_work) = (self.config.raft.me, true);
         // Also replicas that are to leave: their shards may need their votes for that.
-        for shard in directory.shards_in(M::KIND, self.config.event_loop).filter(|it| it.is_at(me))
-        {
+        for shard in directory.shards_of(M::KIND).filter(|it| it.is_at(me)) {
+            if !cx.host.is_home_of(M::KIND, shard) {
+                continue;
+            }
             let group = shard.group();
             if let Some(recovery) = shard.recovery().filter(|_| self.get(group).is_none()) {
                 self.rebuild((shard, recovery), &mut may_work, cx);

@@ -1,0 +1,120 @@
+//! Finds the event loop for a request, and makes sure that the loop knows what the request's client has seen.
+
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use quorate_multiraft::directory::SLOTS;
+use quorate_multiraft::{EventLoop, layout};
+use quorate_root::error::Error;
+use tokio::sync::watch;
+
+use crate::LocalNode;
+use crate::event_loops::ClusterView;
+
+/// How long a request waits for its event loop to start.
+const LOOPS_START_WITHIN: Duration = Duration::from_secs(5);
+/// How long a reader of the directory waits until the other loops are told. That takes long only if root's disk hangs.
+const TOLD_WITHIN: Duration = Duration::from_secs(1);
+/// How long the first shards wait for the level of own layouts. It never comes while a member runs an earlier version.
+const LEVEL_WITHIN: Duration = Duration::from_secs(2);
+const LEVEL_CHECK_EVERY: Duration = Duration::from_millis(20);
+
+/// What the process knows about its loops.
+#[derive(Debug, Default)]
+pub(crate) struct LoopState {
+    /// The directory's version and the level that are in the inbox of each loop.
+    pub(crate) told: OnceLock<watch::Receiver<(u64, u32)>>,
+    /// The unread and the invalid messages of the loops beside the first.
+    pub(crate) unusable: [AtomicU64; 2],
+    /// The loop of each slot. It never changes in a run.
+    of_slots: OnceLock<Box<[u8]>>,
+    of_guest: OnceLock<EventLoop>,
+}
+
+impl LocalNode {
+    /// As [`LocalNode::cluster`], but gives the loops of the shards some seconds to start.
+    pub fn cluster_with_loops(
+        &self,
+        is_linearizable: bool,
+    ) -> BoxFuture<'_, Result<ClusterView, Error>> {
+        Box::pin(async move {
+            let have_started = self.loop_count() > 1;
+            let cluster = self.cluster(is_linearizable).await?;
+            if have_started || !cluster.needs_loops {
+                return Ok(cluster);
+            }
+            self.timeout(LOOPS_START_WITHIN, self.loops_started()).await;
+            self.cluster(false).await
+        })
+    }
+
+    /// Finds out which loops have the slots and the guest machine, unless that is known.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`] if those loops do not start in time.
+    pub fn find_loops(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let LoopState { of_slots, of_guest, .. } = self.loop_state();
+            if of_slots.get().is_some() {
+                return Ok(());
+            }
+            let ClusterView { directory, layout, .. } = self.cluster_with_loops(false).await?;
+            let layout = layout
+                .filter(|it| it.loops(&directory) <= self.loop_count())
+                .ok_or(Error::NoLeader)?;
+            of_guest.get_or_init(|| layout.of_guest());
+            if !directory.is_empty() {
+                of_slots.get_or_init(|| {
+                    (0..SLOTS).map(|it| layout.of_slot(&directory, it).0 as u8).collect()
+                });
+            }
+            Ok(())
+        })
+    }
+
+    /// The loop of a hash slot; the first loop until the loops are [found](LocalNode::find_loops).
+    #[inline]
+    pub fn loop_of_slot(&self, slot: u16) -> EventLoop {
+        let number = self.loop_state().of_slots.get().and_then(|it| it.get(usize::from(slot)));
+        number.map_or(EventLoop::FIRST, |it| EventLoop(u32::from(*it)))
+    }
+
+    /// The loop of the guest machine; the first loop until the others run.
+    pub async fn loop_of_guest(&self) -> EventLoop {
+        let found = &self.loop_state().of_guest;
+        if found.get().is_none() && self.loop_count() > 1 {
+            self.find_loops().await.ok();
+        }
+        found.get().copied().unwrap_or(EventLoop::FIRST)
+    }
+
+    /// Waits until later calls find at least this directory and this level in each running loop.
+    pub async fn await_told(&self, directory_version: u64, level: u32) {
+        let is_told = |told: &(u64, u32)| told.0 >= directory_version && told.1 >= level;
+        let told = self.loop_state().told.get();
+        if let Some(mut told) =
+            told.filter(|it| self.loop_count() > 1 && !is_told(&it.borrow())).cloned()
+        {
+            self.timeout(TOLD_WITHIN, async { told.wait_for(is_told).await.is_ok() }).await;
+        }
+    }
+
+    /// Gives a rising level a moment before the first shards are made. Otherwise they share root's loop until a restart.
+    pub async fn await_own_layouts(&self) {
+        let (deadline, too_low) = (self.uptime() + LEVEL_WITHIN, 1..layout::LEVEL);
+        while self
+            .cluster(false)
+            .await
+            .is_ok_and(|it| it.layout.is_none() && too_low.contains(&it.level))
+            && self.uptime() < deadline
+        {
+            self.sleep(LEVEL_CHECK_EVERY).await;
+        }
+    }
+
+    pub(crate) fn loop_state(&self) -> &LoopState {
+        &self.shared.loops
+    }
+}
