@@ -51,6 +51,10 @@ pub trait Roster<P: Protocol> {
     fn level(_state: &P) -> u32 {
         0
     }
+    /// How many event loops the node has, once that is decided. The first loop is asked every turn until then.
+    fn loops(_state: &P) -> Option<u32> {
+        None
+    }
     /// Whether this is the one timer for the end of a batch that may fire late, so that the batch is larger.
     fn is_paced(_timer: &P::Timer) -> bool {
         false

@@ -182,8 +182,8 @@ where
         (driver, handle)
     }
 
-    /// Boots another event loop of a process, whose first loop has this [port](Driver::peer_port). It talks to the loops of
-    /// the same number at the peers that its protocol names.
+    /// Boots another event loop of a process, whose first loop has this [port](Driver::peer_port). It has its own connections
+    /// to the peers that its protocol names.
     ///
     /// Must be called within the tokio runtime that is to run it.
     pub fn start_beside(
@@ -431,6 +431,7 @@ where
     /// Opens and closes connections as the protocol's peers change.
     fn follow_roster(&mut self) {
         self.level.store(C::level(self.host.state()), Ordering::Relaxed);
+        self.port.note_loops(|| C::loops(self.host.state()));
         let version = C::version(self.host.state());
         if version != self.roster_version {
             self.roster_version = version;

@@ -26,7 +26,7 @@ impl KnownRecoveries {
         }
         let directory = Directory::read(root.directory).unwrap_or_default();
         let last = directory.last_raised_token();
-        if last > self.last.load(Ordering::Acquire) && directory.event_loops() != 1 {
+        if last > self.last.load(Ordering::Acquire) && node.cluster(false).await?.needs_loops {
             await_directory(node, directory.version).await?;
         }
         self.last.fetch_max(last, Ordering::Release);

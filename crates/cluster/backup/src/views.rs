@@ -152,8 +152,9 @@ impl KeptViews {
                 answer.states = self.keep(request.number, self.export(selection).await?).await?;
             }
             Some(ViewOperation::ExportUnsharded(())) => {
-                answer.states =
-                    self.keep(request.number, self.node.call(ExportUnsharded).await?).await?;
+                answer.states = self
+                    .keep(request.number, self.node.call_loops(ExportUnsharded).await?.concat())
+                    .await?;
             }
             Some(ViewOperation::Read(chunk)) => match self.read(request.number, chunk).await {
                 Ok(chunk) => answer.chunk = chunk,
@@ -219,7 +220,7 @@ impl KeptViews {
         change(&mut backups);
         let kept = backups.values().map(|held| held.kept_revision).min();
         // A node that has stopped compacts nothing.
-        self.node.call(KeepHistory(kept)).await.ok();
+        self.node.call_loops(KeepHistory(kept)).await.ok();
     }
 
     async fn export(&self, selection: Selection) -> Result<Vec<Exported>, Error> {

@@ -135,6 +135,17 @@ impl NodeClient {
         &self.process.loops
     }
 
+    /// Waits for the data loops before a listener opens, so that its first connections do not stay on root's thread. A cluster
+    /// without shards gets a moment to create them.
+    pub async fn await_threads(&self) {
+        const FIRST_SHARDS_WITHIN: Duration = Duration::from_secs(1);
+        if self.timeout(FIRST_SHARDS_WITHIN, self.loops_started()).await.is_none()
+            && self.cluster(false).await.is_ok_and(|it| it.needs_loops)
+        {
+            self.loops_started().await;
+        }
+    }
+
     /// The limits for reading long answers.
     pub fn readers(&self) -> &StoreReaders {
         &self.process.readers

@@ -25,7 +25,8 @@ pub fn start(local: &LocalMember, is_api_pending: impl Fn() -> bool + Send + 'st
         loop {
             // Before the votes, so that these include that API's shards.
             let is_pending = is_api_pending();
-            let Some(Votes { mut missing, has_slots, .. }) = all_votes(&node).await else {
+            let Some(Votes { mut missing, needs_loops, has_slots, .. }) = all_votes(&node).await
+            else {
                 return;
             };
             let lacks_keyspace = missing.is_empty() && (is_pending || (serves_redis && !has_slots));
@@ -37,7 +38,13 @@ pub fn start(local: &LocalMember, is_api_pending: impl Fn() -> bool + Send + 'st
             let is_ready = missing.is_empty();
             vitals.missing_votes.send_replace(missing);
             if is_ready {
-                return info!("this node has caught up, and has the votes that it should have");
+                info!("this node has caught up, and has the votes that it should have");
+                if !needs_loops {
+                    // A guest machine learns from this call that root has caught up, so loops that start later need it too.
+                    node.loops_started().await;
+                    all_votes(&node).await;
+                }
+                return;
             }
             node.sleep(CHECK_EVERY).await;
         }
@@ -46,9 +53,9 @@ pub fn start(local: &LocalMember, is_api_pending: impl Fn() -> bool + Send + 'st
 
 /// None if the node has stopped.
 async fn all_votes(node: &LocalNode) -> Option<Votes> {
-    let Votes { mut missing, directory_version, event_loops, has_slots } =
+    let Votes { mut missing, directory_version, needs_loops, has_slots } =
         node.call(GetVotes { directory_version: 0 }).await.ok()?;
-    if event_loops > Some(1) && missing != [ROOT] {
+    if needs_loops && missing != [ROOT] {
         node.loops_started().await;
         for other in node.loops().skip(1) {
             missing
@@ -57,5 +64,5 @@ async fn all_votes(node: &LocalNode) -> Option<Votes> {
     }
     missing.sort();
     missing.dedup();
-    Some(Votes { missing, directory_version, event_loops, has_slots })
+    Some(Votes { missing, directory_version, needs_loops, has_slots })
 }

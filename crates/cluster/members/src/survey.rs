@@ -125,8 +125,8 @@ impl LocalMember {
 
     /// The replicas in all event loops of this node.
     async fn own_replicas(&self) -> Result<WireReplicas, Error> {
-        let LoopReport { mut replicas, directory, .. } = self.node.call(GetReplicas).await?;
-        let is_partial = self.node.loop_count() < directory.event_loops();
+        let LoopReport { mut replicas, needs_loops, .. } = self.node.call(GetReplicas).await?;
+        let is_partial = needs_loops && self.node.loop_count() == 1;
         for other in self.node.loops().skip(1) {
             replicas.extend(self.node.call_loop(other, GetReplicas).await?.replicas);
         }

@@ -64,6 +64,8 @@ pub struct LoopReport {
     pub directory: Arc<Directory>,
     /// The members of root.
     pub members: Arc<Membership>,
+    /// See [`Host::needs_loops`](crate::Host::needs_loops).
+    pub needs_loops: bool,
 }
 
 /// The outcome of asking a node for its replicas.
@@ -187,6 +189,7 @@ impl Context<'_> {
             replicas: owners.iter().flat_map(|owner| owner.report_replicas()).collect(),
             directory: self.host.directory().clone(),
             members: self.host.root().members.clone(),
+            needs_loops: self.host.needs_loops(),
         }
     }
 }

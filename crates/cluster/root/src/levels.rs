@@ -67,15 +67,15 @@ pub const RANGES: Level = Level(5);
 /// The level from which on a commit may say which permissions it needs.
 pub const NEEDS: Level = Level(6);
 
-/// The level that a cluster with shards rises to at least.
+/// The level from which on there may be named keyspaces, zones and data nodes.
 pub const KEYSPACES: Level = Level(quorate_multiraft::LEVEL);
 
 /// The level from which on a request to etcd's shards may reserve spans. A cluster with such shards rises to it at once: their
 /// [recovery](quorate_multiraft::recovery::LEVEL) needs a level too, and none can be raised once members are lost.
 pub const RESERVATIONS: Level = Level(12);
 
-/// The level that a cluster with a Redis keyspace rises to.
-pub const REDIS: Level = Level(13);
+/// The level from which on each node chooses its event loops. A cluster with shards of any kind rises to it.
+pub const OWN_LOOPS: Level = Level(quorate_multiraft::layout::LEVEL);
 
 /// The level from which on Redis shards take locks, for transactions and for the cut of a backup.
 pub const REDIS_LOCKS: Level = Level(9);
@@ -89,7 +89,7 @@ pub const KAFKA_TRANSACTIONS: Level = Level(12);
 /// The level from which on the participants of Kafka transactions store their verdicts.
 pub const KAFKA_VERDICTS: Level = Level(14);
 
-/// The level from which on the cluster chooses some replica counts. A cluster with topics rises to it.
+/// The level from which on the cluster chooses some replica counts.
 pub const REPLICA_COUNTS: Level = Level(15);
 
 /// The level from which on the registry's history is compacted. A cluster rises to it if any member serves the registry.
@@ -107,33 +107,24 @@ pub const REDIS_USERS: Level = quorate_kv::auth::redis::LEVEL;
 impl Root {
     /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.
     fn level_wanted(&self) -> Level {
-        let of_shards = match self.store().directory_version() {
-            0 => Level(0),
-            // This runs at each tick, and a directory of thousands of partitions takes long to read.
-            _ if self.store().level() >= self.config.level.min(REPLICA_COUNTS) => {
-                self.store().level()
-            }
-            _ => {
-                let directory = self.directory();
-                let needs = [
-                    (!directory.is_empty(), REDIS),
-                    (!directory.ranges().is_empty(), RESERVATIONS),
-                    (directory.has_internal_keyspace(), REPLICA_COUNTS),
-                ];
-                let needed = needs.into_iter().filter_map(|(has, level)| has.then_some(level));
-                needed.fold(KEYSPACES, Level::max)
-            }
-        };
+        let of_shards = if self.store().directory_version() == 0 { Level(0) } else { OWN_LOOPS };
         let needed = self.config.level_needed.max(of_shards);
-        let follows_others =
-            needed.max(self.store().level()) < REGISTRY && self.is_announced(REGISTRY);
-        self.config.level.min(if follows_others { REGISTRY } else { needed })
+        let has = needed.max(self.store().level());
+        // A member that runs without any flag for shards keeps the others from creating them, which cannot be undone.
+        let wanted = if (RESERVATIONS..OWN_LOOPS).contains(&has) && self.is_announced(OWN_LOOPS) {
+            OWN_LOOPS
+        } else if has < REGISTRY && self.is_announced(REGISTRY) {
+            REGISTRY
+        } else {
+            needed
+        };
+        self.config.level.min(wanted)
     }
 
-    /// Whether some member has announced a level, or a higher one.
+    /// Whether some member has announced exactly this level.
     fn is_announced(&self, level: Level) -> bool {
         let mut members = self.raft().committed_membership().members.values();
-        members.any(|member| MemberInfo::decode_or_default(&member.context).level >= level.0)
+        members.any(|member| MemberInfo::decode_or_default(&member.context).level == level.0)
     }
 
     /// What the leader is yet to note about this node, so that the cluster's level can be raised.

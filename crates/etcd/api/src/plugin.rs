@@ -88,7 +88,7 @@ impl EtcdPlugin {
 
 impl KeyspacePlugin for EtcdPlugin {
     fn needs(&self) -> PluginNeeds {
-        let level = (self.config.shards > 0).then_some(levels::RESERVATIONS);
+        let level = (self.config.shards > 0).then_some(levels::OWN_LOOPS);
         PluginNeeds { level, has_connections: true, ..PluginNeeds::default() }
     }
 

@@ -7,8 +7,8 @@ use quorate_core::GroupId;
 use quorate_kv::ledger::Due;
 use quorate_kv::request::{LeaseId, Revision};
 use quorate_kv::store::{LeaseGrants, Ledger, Store};
-use quorate_multiraft::EventLoop;
-use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
+use quorate_multiraft::directory::ShardEntry;
+use quorate_multiraft::{EventLoop, Host};
 use quorate_root::Root;
 
 /// The numbers of root that concern all shards.
@@ -132,9 +132,9 @@ impl LedgerCopy {
     pub(crate) fn update_for(
         (event_loop, known): (EventLoop, Head),
         (root, head): (&Store, Head),
-        directory: &Directory,
+        host: &Host,
     ) -> Self {
-        let shards = || directory.shards_in(Kind::RANGES, event_loop);
+        let shards = || host.ranges_in(event_loop);
         let commits = |group: GroupId| {
             let ledger = root.ledger()?;
             let commits = ShardCommits {

@@ -207,7 +207,7 @@ impl Ranges {
     /// Does the regular work.
     pub fn tick(&mut self, root: Option<&Root>, cx: &mut Context<'_>) {
         self.surroundings.now.update(|now| now + self.config.tick_interval);
-        self.tick_loops(cx.host.directory());
+        self.tick_loops(cx.host);
         if self.commits(root).is_some() {
             self.advance_all(root, cx);
             self.catch_up_recoveries(root, cx.host.directory());

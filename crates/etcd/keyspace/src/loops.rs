@@ -1,6 +1,6 @@
 //! Shards in other event loops than root's.
 //!
-//! Requests are coordinated beside root, in the first loop. A loop talks only to the same loop of other nodes. So the first loop
+//! Requests are coordinated beside root, in the first loop. Only a shard's own loop knows its leader. So the first loop
 //! gives each question to the loop of its shard on the same node, which routes it and returns the reply. It also sends each loop
 //! the commits of its shards (`commits.rs`).
 //!
@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_kv::store::PreparedPart;
-use quorate_multiraft::directory::{Directory, Kind};
-use quorate_multiraft::{Context, EventLoop, Failure};
+use quorate_multiraft::directory::Kind;
+use quorate_multiraft::{Context, EventLoop, Failure, Host};
 use quorate_root::Root;
 
 use crate::calls::ShardCall;
@@ -80,6 +80,8 @@ pub(crate) struct Loops {
     /// In the first loop: the calls that other loops route, each with the time at which it is given up.
     mailed: BTreeMap<Ticket, (ShardCall, Duration)>,
     last_ticket: u64,
+    /// In the first loop: the questions that wait for the node's layout.
+    unaddressed: Vec<Mailed>,
     /// In the first loop: what the replicas of the others hold.
     pub(crate) usages: BTreeMap<EventLoop, Usage>,
     /// In another loop: the questions that wait for their directory, each with the time at which it is dropped.
@@ -121,10 +123,14 @@ impl Loops {
 
 impl Outbox {
     /// Adds an update of the ledger: now if a shard of the loop has something to do, and else once in a tick.
-    fn add_commits(&mut self, to: EventLoop, (root, head): (&Root, Head), directory: &Directory) {
+    fn add_commits(&mut self, to: EventLoop, (root, head): (&Root, Head), host: &Host) {
+        if host.directory().event_loops() == 1 {
+            // All ranges are beside root.
+            return;
+        }
         let (store, told) = (root.store(), self.told);
         let has_commit = || {
-            let mut shards = directory.shards_in(Kind::RANGES, to);
+            let mut shards = host.ranges_in(to);
             shards.any(|it| {
                 store.ledger().and_then(|ledger| ledger.last(it.group().0)) > Some(told.revision)
             })
@@ -134,7 +140,7 @@ impl Outbox {
                 != (told.directory_version, told.compacted)
                 || has_commit());
         if is_urgent || self.is_due {
-            let update = LedgerCopy::update_for((to, told), (store, head), directory);
+            let update = LedgerCopy::update_for((to, told), (store, head), host);
             self.mail.push(Mail::Commits(told, update));
             (self.told, self.is_due) = (head, false);
         }
@@ -148,17 +154,13 @@ impl Ranges {
     }
 
     /// A parcel that the process waits for. The node repeats this at the end of each step until there is none.
-    pub fn take_parcel(
-        &mut self,
-        root: Option<&Root>,
-        directory: &Directory,
-    ) -> Option<(RequestId, Parcel)> {
+    pub fn take_parcel(&mut self, root: Option<&Root>, host: &Host) -> Option<(RequestId, Parcel)> {
         for (to, outbox) in self.loops.outboxes.iter_mut().filter(|(_, it)| it.poll.is_some()) {
             if let Some(root) = root.filter(|root| root.why_unusable().is_none())
                 && let Some(head) = Head::of(root.store(), self.kept_for_backups)
-                && head.directory_version == directory.version
+                && head.directory_version == host.directory().version
             {
-                outbox.add_commits(*to, (root, head), directory);
+                outbox.add_commits(*to, (root, head), host);
             }
             if !outbox.mail.is_empty() {
                 let (from, mail) =
@@ -220,15 +222,11 @@ impl Ranges {
         cx: &mut Context<'_>,
     ) {
         let (directory, group, is_paged) = (cx.host.directory(), call.group, call.is_paged);
-        let shard = || directory.ranges().iter().find(|shard| shard.group() == group);
-        let to = (directory.event_loops() > 1)
-            .then(shard)
-            .flatten()
-            .map(|it| directory.event_loop_of(it));
-        let Some(to) = to.filter(|to| *to != EventLoop::FIRST) else {
+        let to = loop_of(group, cx.host);
+        if to == Some(EventLoop::FIRST) {
             let caller = Caller { group, is_paged, asker: Asker::Task(call) };
             return self.shards.send(caller, question, timeout, cx);
-        };
+        }
         self.loops.last_ticket += 1;
         let (ticket, directory_version) =
             ((cx.host.root().run, self.loops.last_ticket), directory.version);
@@ -236,7 +234,10 @@ impl Ranges {
         let given_up_at = self.now() + timeout + self.config.raft.election_timeout;
         self.loops.mailed.insert(ticket, (call, given_up_at));
         let mailed = Mailed { ticket, group, is_paged, question, timeout, directory_version };
-        self.loops.outbox(to).mail.push(Mail::Question(mailed));
+        match to {
+            Some(to) => self.loops.outbox(to).mail.push(Mail::Question(mailed)),
+            None => self.loops.unaddressed.push(mailed),
+        }
     }
 
     /// Routes the questions of the first loop whose directory this loop has.
@@ -266,11 +267,19 @@ impl Ranges {
     }
 
     /// Gives up what has waited too long, and has the regular mail sent.
-    pub(crate) fn tick_loops(&mut self, directory: &Directory) {
+    pub(crate) fn tick_loops(&mut self, host: &Host) {
+        let directory = host.directory();
         let (now, here) = (self.now(), self.shards.config().event_loop);
         let overdue: Vec<_> = self.loops.mailed.extract_if(.., |_, (_, at)| *at <= now).collect();
         for (_, (call, _)) in overdue {
             self.on_reply(call, Err(Failure::Unavailable));
+        }
+        for mailed in std::mem::take(&mut self.loops.unaddressed) {
+            match loop_of(mailed.group, host).filter(|to| *to != here) {
+                _ if !self.loops.mailed.contains_key(&mailed.ticket) => {}
+                Some(to) => self.loops.outbox(to).mail.push(Mail::Question(mailed)),
+                None => self.loops.unaddressed.push(mailed),
+            }
         }
         let Loops { outboxes, mailed, early, parts, .. } = &mut self.loops;
         early.retain(|(_, dropped_at)| *dropped_at > now);
@@ -280,18 +289,26 @@ impl Ranges {
                 && directory.shard(*group).is_some_and(|it| it.parent().is_some())
         });
         for (to, outbox) in outboxes {
-            outbox.is_due = directory.shards_in(Kind::RANGES, *to).next().is_some();
+            outbox.is_due = host.ranges_in(*to).next().is_some();
             outbox.mail.retain(
                 |mail| !matches!(mail, Mail::Question(it) if !mailed.contains_key(&it.ticket)),
             );
             if *to == EventLoop::FIRST
                 && outbox.poll.is_some()
-                && directory.shards_in(Kind::RANGES, here).next().is_some()
+                && host.ranges_in(here).next().is_some()
             {
                 outbox.mail.push(Mail::Usage(Usage::of(&self.shards, directory)));
             }
         }
     }
+}
+
+/// The loop that routes the questions for a range; none while that depends on a layout that the node lacks.
+fn loop_of(group: GroupId, host: &Host) -> Option<EventLoop> {
+    let directory = host.directory();
+    let shard = || directory.ranges().iter().find(|shard| shard.group() == group);
+    let spread = (directory.event_loops() > 1).then(shard).flatten();
+    spread.map_or(Some(EventLoop::FIRST), |it| host.loop_of(Kind::RANGES, it))
 }
 
 impl fmt::Debug for Parcel {

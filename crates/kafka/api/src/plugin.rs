@@ -68,6 +68,7 @@ impl KafkaPlugin {
                     while client.cached_catalog().broker_of(me).is_none() {
                         tokio::time::sleep(CHECK_EVERY).await;
                     }
+                    client.loops_started().await;
                 };
                 tokio::select! {
                     () = is_ready => {}
@@ -96,7 +97,7 @@ impl KeyspacePlugin for KafkaPlugin {
     fn needs(&self) -> PluginNeeds {
         let is_served = self.config.api.is_some();
         PluginNeeds {
-            level: is_served.then_some(levels::REPLICA_COUNTS),
+            level: is_served.then_some(levels::OWN_LOOPS),
             quota: Some(quorate_kafka_keyspace::quota(self.config.quota_bytes)),
             has_connections: is_served,
             keeps_users_lease: is_served,

@@ -62,12 +62,13 @@ impl<'a> LiveFeed<'a> {
     /// A relay calls this between each read and its delivery. The change that recovers a shard also stops its feeds, so nothing
     /// of the recovered shard is delivered.
     pub(crate) async fn of(node: &'a KafkaClient, id: u64) -> Result<Self, Interruption> {
-        let directory = node.cluster(false).await?.directory;
+        let cluster = node.cluster(false).await?;
+        let directory = &cluster.directory;
         let found = directory.feeds().find(|(_, it)| it.id == id && it.is_live());
         let (name, feed) = found.ok_or(Interruption::Ended)?;
         let topic = directory.topic(name).ok_or(Interruption::Ended)?;
         let partitions =
-            topic.shards.iter().map(|it| (directory.event_loop_of(it), it.group())).collect();
+            topic.shards.iter().map(|it| (cluster.loop_of_partition(it), it.group())).collect();
         Ok(LiveFeed { node, feed: feed.clone(), partitions })
     }
 

@@ -82,6 +82,7 @@ async fn attempt(
         if settings.has_zone {
             client.await_zones().await;
         }
+        client.await_own_layouts().await;
         client.create_coordinators(settings.event_loops).await?;
     }
     client.register_broker(client.me(), (&settings.host, settings.port)).await

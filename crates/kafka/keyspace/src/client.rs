@@ -63,7 +63,7 @@ impl KafkaClient {
     /// # Errors
     /// See [`LocalNode`].
     pub async fn catalog(&self, is_linearizable: bool) -> Result<Arc<TopicCatalog>, Error> {
-        let cluster = self.cluster(is_linearizable).await?;
+        let cluster = self.cluster_with_loops(is_linearizable).await?;
         let cached = self.cached_catalog();
         if cached.is_of(&cluster) {
             return Ok(cached);

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
 use quorate_core::GroupId;
+use quorate_duties::event_loops::ClusterView;
 use quorate_duties::{BoxFuture, LocalNode};
 use quorate_kafka_catalog::TopicDirectory;
 use quorate_multiraft::EventLoop;
-use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
 use tokio::sync::mpsc;
 
@@ -163,7 +163,7 @@ impl KafkaClient {
         let (ticket, mut asked, mut answers) = (ending.verdict.ticket, Vec::new(), Vec::new());
         for participant in &ending.participants {
             if !self.mutants().has("confirms_without_asking_participants") {
-                asked.extend(self.recall(ticket, &locate(participant, catalog.directory())));
+                asked.extend(self.recall(ticket, &locate(participant, &catalog.cluster)));
             }
         }
         for answer in asked {
@@ -181,12 +181,12 @@ impl KafkaClient {
     /// Asks all participants together. One that fails does not keep the others waiting.
     async fn deliver(&self, verdict: Verdict, participants: &[Participant]) -> Result<(), Failure> {
         let mut catalog = self.cached_catalog();
-        if participants.iter().any(|it| locate(it, catalog.directory()) == Location::Unknown) {
+        if participants.iter().any(|it| locate(it, &catalog.cluster) == Location::Unknown) {
             catalog = self.catalog(true).await.map_err(|_| Failure::Unavailable)?;
         }
         let (mut answers, mut is_done) = (Vec::new(), true);
         for participant in participants {
-            answers.extend(self.settle(verdict, &locate(participant, catalog.directory())));
+            answers.extend(self.settle(verdict, &locate(participant, &catalog.cluster)));
         }
         for answer in answers {
             is_done &= answer.await;
@@ -238,7 +238,8 @@ impl KafkaClient {
     }
 }
 
-fn locate(participant: &Participant, directory: &Directory) -> Location {
+fn locate(participant: &Participant, cluster: &ClusterView) -> Location {
+    let directory = &cluster.directory;
     let shards = match participant.is_partition() {
         false => directory.coordinators(),
         true => match directory.topics().find(|it| it.serial == participant.serial) {
@@ -249,7 +250,7 @@ fn locate(participant: &Participant, directory: &Directory) -> Location {
     };
     let Some(shard) = shards.get(participant.index as usize) else { return Location::Unknown };
     match participant.is_partition() {
-        true => Location::Partition(directory.event_loop_of(shard), shard.group()),
-        false => Location::Coordinator(directory.event_loop_of(shard), participant.index),
+        true => Location::Partition(cluster.loop_of_partition(shard), shard.group()),
+        false => Location::Coordinator(cluster.loop_of_partition(shard), participant.index),
     }
 }

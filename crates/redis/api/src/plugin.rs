@@ -120,10 +120,15 @@ impl RedisPlugin {
             };
             let (mut stopping, mut opened, service) =
                 (node.stopping(), opened.clone(), service.clone());
+            let client = node.client.clone();
             parts.listeners.spawn(async move {
                 // Clients wait in the backlog until it is known whether they must log in: they take NOAUTH for final.
+                let is_open = async {
+                    opened.changed().await.ok();
+                    client.await_threads().await;
+                };
                 tokio::select! {
-                    _ = opened.changed() => {}
+                    () = is_open => {}
                     () = &mut stopping => return Ok(()),
                 }
                 crate::serve(listener, port, service, stopping).await
@@ -155,7 +160,7 @@ impl KeyspacePlugin for RedisPlugin {
 
     fn needs(&self) -> PluginNeeds {
         PluginNeeds {
-            level: self.is_served().then_some(levels::REDIS),
+            level: self.is_served().then_some(levels::OWN_LOOPS),
             quota: Some(quorate_redis_duties::quota(self.config.quota_bytes)),
             has_connections: self.is_served(),
             keeps_users_lease: self.is_served(),

@@ -1,7 +1,5 @@
 //! Calls to the shards of the Redis keyspace, in the event loop of their slots.
 
-use std::time::Duration;
-
 use quorate_core::{GroupId, UnixMillis};
 use quorate_duties::event_loops::EventLoop;
 use quorate_duties::service::NodeResponse;
@@ -10,9 +8,6 @@ use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_keyspace::ShardStatus;
 use quorate_redis_transaction::Transport;
 use quorate_root::error::Error;
-
-/// How long a command waits for its event loop to start.
-const LOOP_STARTS_WITHIN: Duration = Duration::from_secs(5);
 
 calls! {
     /// Executes a command in the shard that owns a slot. The reply is [`Reply::Moved`] if a key belongs to another shard.
@@ -63,13 +58,19 @@ impl SlotsClient<'_> {
                 response => return response.into_reply::<SlotCommand>()?,
             }
             // The first loop knows of the others before they run.
-            node.timeout(LOOP_STARTS_WITHIN, node.loops_started()).await.ok_or(Error::NoLeader)?;
+            node.find_loops().await?;
         }
     }
 
     /// The shards in the order of their slots, as the node knows them.
     pub async fn shards(self) -> Result<Vec<ShardStatus>, Error> {
         let mut all = self.0.call(ListSlotShards).await?;
+        if all.is_empty() || self.0.loop_count() == 1 {
+            return Ok(all);
+        }
+        self.0.find_loops().await?;
+        // The other loops must know each change that the first has acknowledged.
+        self.0.cluster(false).await?;
         for other in self.0.loops().skip(1) {
             let shards = self.0.call_loop(other, ListSlotShards).await?;
             let is_own = |shard: &ShardStatus| self.loop_of(shard.slots.first) == other;
@@ -91,7 +92,7 @@ impl SlotsClient<'_> {
     }
 
     fn loop_of(self, slot: Slot) -> EventLoop {
-        EventLoop::of(slot.number(), self.0.loop_count())
+        self.0.loop_of_slot(slot.number())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use quorate_multiraft::directory::{Directory, REPLICAS, SHARDS_MAX, SLOT_KEYSPACE};
 use quorate_root::error::Error;
-use quorate_root::levels::{HASH_KEYSPACE, KEYSPACES, PLACEMENT};
+use quorate_root::levels::{HASH_KEYSPACE, KEYSPACES, OWN_LOOPS, PLACEMENT};
 use quorate_root::{Admitted, Root};
 
 use crate::CreateSlots;
@@ -42,5 +42,5 @@ fn with_slots(root: &Root, shards: u32, asked: u32) -> Result<Directory, &'stati
         next = next.set_replicas(SLOT_KEYSPACE, replicas)?;
         next.version = directory.version + 1;
     }
-    Ok(next)
+    Ok(if level >= OWN_LOOPS { next.with_first_shards() } else { next })
 }

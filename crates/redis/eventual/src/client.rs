@@ -93,7 +93,9 @@ impl EventualClient {
     /// # Errors
     /// If the node has stopped.
     pub async fn next_directory(&self, known: Option<u64>) -> Result<Arc<Directory>, Error> {
-        self.node.call(AwaitDirectory(known)).await
+        let directory = self.node.call(AwaitDirectory(known)).await?;
+        self.node.await_told(directory.version, 0).await;
+        Ok(directory)
     }
 
     /// A directory with all acknowledged changes.
@@ -167,7 +169,7 @@ impl EventualClient {
     /// # Errors
     /// If the node has stopped.
     pub async fn stats(&self, space: machine::Space) -> Result<Option<machine::Stats>, Error> {
-        self.node.call(GetMachineStats(space)).await
+        self.node.call_loop(self.node.loop_of_guest().await, GetMachineStats(space)).await
     }
 
     /// Whether this node's disk is full.
@@ -181,7 +183,9 @@ impl EventualClient {
     ) -> Result<machine::Response, Error> {
         let mut deadline = None;
         loop {
-            let response = self.node.call(AskMachine(request(self.node.steady_time()))).await?;
+            let home = self.node.loop_of_guest().await;
+            let response =
+                self.node.call_loop(home, AskMachine(request(self.node.steady_time()))).await?;
             let is_early = matches!(response, Err(machine::Error::NoPrefix));
             if !is_early
                 || self.node.uptime()

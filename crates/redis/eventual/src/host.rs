@@ -1,4 +1,4 @@
-//! Runs the machine of eventual keys in the first event loop: behind the node's log, and outside Raft.
+//! Runs the machine of eventual keys in one event loop: behind the node's log, and outside Raft.
 //!
 //! The machine and its engine begin with the first declaration. Until then the node writes, sends and draws nothing for them.
 
@@ -99,6 +99,11 @@ impl EventualHost {
             host.start(engine, cx);
         }
         host
+    }
+
+    /// Activates the machine if the node's first layout puts it into this loop.
+    pub fn on_layout(&mut self, host: &Host) {
+        self.is_active = host.is_home_of_guest() && self.unread_record.is_none();
     }
 
     /// Why the node must stop: its log has a record of a later version.

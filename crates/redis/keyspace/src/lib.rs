@@ -39,7 +39,7 @@ use quorate_engine::AnyEngine;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::model::Storage;
 use quorate_multiraft::{
-    Config, Context, Event, EventLoop, Failure, Host, Notice, SURVEY_TICKS, Shards, Volumes,
+    Config, Context, Event, Failure, Host, Notice, SURVEY_TICKS, Shards, Volumes,
 };
 use quorate_redis::script::Evaluator;
 use quorate_redis::{Reply, Slot};
@@ -159,6 +159,8 @@ pub struct Slots {
     working: BTreeSet<GroupId>,
     /// The replicas that were split, while their upper slots are being copied.
     parents: BTreeSet<GroupId>,
+    /// The shards that were split off in another loop, and begin in this one.
+    adopted: Vec<split::Child>,
     census: Censuses,
     /// How many of the requests in flight are polls of blocked clients or of change feeds.
     polls: usize,
@@ -180,6 +182,7 @@ impl Slots {
             pace: Pace::default(),
             working: BTreeSet::new(),
             parents: BTreeSet::new(),
+            adopted: Vec::new(),
             census: Censuses::default(),
             polls: 0,
             is_sweeping: false,
@@ -187,9 +190,9 @@ impl Slots {
     }
 
     /// Whether a slot is in this event loop.
-    pub fn is_here(&self, slot: Slot, directory: &Directory) -> bool {
-        directory.is_empty()
-            || EventLoop::of(slot.number(), directory.event_loops()) == self.config.event_loop
+    pub fn is_here(&self, slot: Slot, host: &Host) -> bool {
+        host.directory().is_empty()
+            || host.loop_of_slot(slot.number()) == Some(self.config.event_loop)
     }
 
     /// The next directory, if a shard that is led from here was split or moved, or should be split.

@@ -13,9 +13,13 @@
 //!
 //! *Durability.* The copy is durable before the old shard's store is durable without these slots: until then, a restart applies
 //! the entry again. If there is no room for the copy, the old store is not made durable until there is.
+//!
+//! *Two loops.* A restart may put the halves of a completed split into different event loops, although the node's replica has yet
+//! to apply the entry. The new shard's loop then makes the copy, and the old shard waits for it as usual.
 
+use std::any::Any;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut, Bytes};
 use prost::Message as _;
@@ -24,7 +28,7 @@ use quorate_engine::{AnyEngine, EngineError};
 use quorate_multiraft::directory::{Directory, InitialMember, membership_of};
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::wire::{decode_snapshot, encode_snapshot};
-use quorate_multiraft::{Context, FIRST_INDEX, Fill, first_marker};
+use quorate_multiraft::{Context, EventLoop, FIRST_INDEX, Fill, Host, first_marker};
 use quorate_raft::{Index, Membership, Raft, Standing};
 use quorate_redis::store::applied_in;
 use quorate_redis::store::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
@@ -59,12 +63,32 @@ pub(crate) struct Child {
     pub(crate) group: GroupId,
     state: SnapshotReader,
     copy: Option<PartialCopy>,
+    /// The first slots of the old shard and of the new one.
+    first_slots: [Slot; 2],
+    /// Shared by two loops if one has handed the child to the other. It is set once the copy is no longer needed.
+    handed_over: Option<Arc<OnceLock<()>>>,
 }
 
 /// The part of a new shard's first state that is copied already, beside the store of its empty replica.
 struct PartialCopy {
     writer: SnapshotWriter,
     state: SnapshotReader,
+}
+
+impl Child {
+    /// Has another loop copy the first state. Returns whether the copy is no longer needed.
+    fn is_copied_in(&mut self, home: EventLoop, host: &mut Host) -> bool {
+        if let Some(done) = &self.handed_over {
+            return done.get().is_some();
+        }
+        let done = Some(Arc::default());
+        let twin =
+            Child { state: self.state.clone(), copy: None, handed_over: done.clone(), ..*self };
+        if host.hand_to(home, Box::new(twin)) {
+            self.handed_over = done;
+        }
+        false
+    }
 }
 
 impl Split {
@@ -98,7 +122,14 @@ impl Split {
         if !shard.mutants.has("keeps_slots_after_split") {
             shard.store.own(&[lower])?;
         }
-        shard.children.push(Child { group: GroupId(self.group), state, copy: None });
+        let first_slots = [lower.first, upper.first];
+        shard.children.push(Child {
+            group: GroupId(self.group),
+            state,
+            copy: None,
+            first_slots,
+            handed_over: None,
+        });
         Ok(())
     }
 
@@ -194,7 +225,11 @@ impl Slots {
         cx: &mut Context<'_>,
     ) {
         let parents = self.parents.iter().filter_map(|parent| self.shards.get(*parent));
-        if parents.flat_map(|it| &it.state.children).any(|child| child.group == group) {
+        if parents
+            .flat_map(|it| &it.state.children)
+            .chain(&self.adopted)
+            .any(|child| child.group == group)
+        {
             return;
         }
         let slots = cx
@@ -209,18 +244,33 @@ impl Slots {
         self.shards.create(group, fill, cx).ok();
     }
 
+    /// Takes a shard that another loop has split off. The next tick begins to copy it.
+    pub fn adopt_child(&mut self, message: Box<dyn Any + Send>) {
+        self.adopted.extend(message.downcast::<Child>().ok().map(|child| *child));
+    }
+
     /// Goes on creating the replicas of shards that were split off here.
     pub(crate) fn create_children(&mut self, cx: &mut Context<'_>) {
         // Filling a replica holds up the event loop, so there is one at a time.
         let mut may_fill = true;
+        // A replica needs the node's incarnation in root.
+        if cx.host.members_version() > 0 {
+            for mut child in std::mem::take(&mut self.adopted) {
+                if !self.is_copied(&mut child, &mut may_fill, cx) {
+                    self.adopted.push(child);
+                } else if let Some(done) = child.handed_over {
+                    done.get_or_init(|| ());
+                }
+            }
+        }
         for parent in std::mem::take(&mut self.parents) {
             let Some(replica) = self.shards.get_mut(parent) else { continue };
             let mut children = std::mem::take(&mut replica.state.children);
-            children.retain_mut(|child| match self.create_child(child, &mut may_fill, cx) {
-                Ok(is_done) => !is_done,
-                // If the old shard's files are damaged, the new one gets its state from its leader. Otherwise the view is read
-                // again.
-                Err(error) => !error.is_damage(),
+            children.retain_mut(|child| {
+                match child.first_slots.map(|it| cx.host.loop_of_slot(it.number())) {
+                    [old, Some(new)] if old != Some(new) => !child.is_copied_in(new, cx.host),
+                    _ => !self.is_copied(child, &mut may_fill, cx),
+                }
             });
             if let Some(replica) = self.shards.get_mut(parent).filter(|_| !children.is_empty()) {
                 replica.state.children = children;
@@ -228,6 +278,11 @@ impl Slots {
                 self.parents.insert(parent);
             }
         }
+    }
+
+    /// If the old shard's files are damaged, the new one gets its state from its leader. Other errors are retried.
+    fn is_copied(&mut self, child: &mut Child, may_fill: &mut bool, cx: &mut Context<'_>) -> bool {
+        self.create_child(child, may_fill, cx).unwrap_or_else(|error| error.is_damage())
     }
 
     /// Has the first state of a new shard copied. Returns whether the copy is no longer needed.

@@ -17,7 +17,7 @@ mod requests;
 pub use quorate_duties::{event_loops, service};
 pub use quorate_engine::{Effort, EngineError, Reclaim};
 pub use quorate_etcd_keyspace as ranges;
-pub use quorate_multiraft::host::{drain, readiness};
+pub use quorate_multiraft::host::{drain, handover, readiness};
 pub use quorate_multiraft::router::{Forward, Outcome, Relay};
 pub use quorate_multiraft::{
     Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody, Timer,

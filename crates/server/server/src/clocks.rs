@@ -31,12 +31,15 @@ pub(crate) async fn run(node: LocalNode, vitals: Vitals) {
     let mut log =
         ClockLog { wrong: BTreeSet::new(), agreed_at: Some(Instant::now()), is_shard_ahead: false };
     while let Ok(mut status) = node.call(SetClocks(clock::read())).await {
-        clock::correct(status.correction_ms);
         for other in node.loops().skip(1) {
-            let reply = node.call_loop(other, SetClocks(clock::read())).await;
-            let ahead_ms = reply.map_or(0, |it| it.shard_ahead_ms);
-            status.shard_ahead_ms = status.shard_ahead_ms.max(ahead_ms);
+            let Ok(reply) = node.call_loop(other, SetClocks(clock::read())).await else { continue };
+            status.shard_ahead_ms = status.shard_ahead_ms.max(reply.shard_ahead_ms);
+            if !status.is_agreed {
+                // Only a loop with shards can rule out a clock that is behind the data.
+                status.correction_ms = status.correction_ms.max(reply.correction_ms);
+            }
         }
+        clock::correct(status.correction_ms);
         log.update(&status);
         vitals.clocks.send_replace(status);
         tokio::time::sleep(READ_EVERY).await;

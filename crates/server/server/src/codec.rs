@@ -85,6 +85,10 @@ impl Roster<Node> for NodeCodec {
         state.level().0
     }
 
+    fn loops(state: &Node) -> Option<u32> {
+        state.host().loops()
+    }
+
     fn version(state: &Node) -> u64 {
         state.peers_version()
     }

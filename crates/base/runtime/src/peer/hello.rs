@@ -21,7 +21,7 @@ pub(crate) struct Hello {
     pub(crate) address: String,
     /// The highest feature level that it knows; versions that know of none say nothing.
     pub(crate) level: u32,
-    /// The number of the event loop that dials, and of the one that it wants. Versions with one loop say nothing.
+    /// The number of the event loop that dials. Versions with one loop say nothing.
     pub(crate) event_loop: u32,
 }
 

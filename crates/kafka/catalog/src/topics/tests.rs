@@ -79,7 +79,11 @@ fn small_topics_spread_their_leaders_and_avoid_the_event_loop_of_root() -> Resul
     }
     let partitions = || directory.topics().flat_map(|topic| &topic.shards);
     assert!(partitions().filter_map(ShardEntry::preferred_leader).eq([2, 3, 1].map(NodeId)));
-    assert!(partitions().map(|it| directory.event_loop_of(it)).eq([1, 2, 1].map(EventLoop)));
+    assert!(
+        partitions()
+            .map(|it| quorate_multiraft::LoopLayout::Uniform.of_partition(&directory, it))
+            .eq([1, 2, 1].map(EventLoop))
+    );
     Ok(())
 }
 

@@ -27,7 +27,7 @@ pub struct TopicCatalog {
     /// The coordinator shards; none until they are created.
     pub coordinators: Vec<KafkaShard>,
     by_id: BTreeMap<TopicId, Arc<CatalogTopic>>,
-    pub(super) cluster: ClusterView,
+    pub(crate) cluster: ClusterView,
 }
 
 /// A member that serves Kafka clients.
@@ -100,7 +100,7 @@ impl TopicCatalog {
             })
         };
         let topics: Vec<_> =
-            directory.topics().filter_map(|it| CatalogTopic::of(it, directory)).collect();
+            directory.topics().filter_map(|it| CatalogTopic::of(it, directory, &cluster)).collect();
         let brokers: Vec<_> = directory.brokers().filter_map(broker).collect();
         // The directory may still name a member that was removed.
         let lister = directory
@@ -116,7 +116,7 @@ impl TopicCatalog {
             coordinators: directory
                 .coordinators()
                 .iter()
-                .map(|it| KafkaShard::of(it, directory))
+                .map(|it| KafkaShard::of(it, &cluster))
                 .collect(),
             by_id: topics.iter().map(|topic| (topic.id, topic.clone())).collect(),
             topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
@@ -168,11 +168,16 @@ impl TopicCatalog {
         Arc::ptr_eq(&self.cluster.directory, &cluster.directory)
             && Arc::ptr_eq(&self.cluster.members, &cluster.members)
             && self.cluster.level == cluster.level
+            && self.cluster.layout == cluster.layout
     }
 }
 
 impl CatalogTopic {
-    pub(super) fn of(keyspace: &Keyspace, directory: &Directory) -> Option<Arc<Self>> {
+    pub(super) fn of(
+        keyspace: &Keyspace,
+        directory: &Directory,
+        cluster: &ClusterView,
+    ) -> Option<Arc<Self>> {
         Some(Arc::new(CatalogTopic {
             name: keyspace.topic_name()?.to_owned(),
             id: keyspace.topic_id(),
@@ -181,7 +186,7 @@ impl CatalogTopic {
             replicas: keyspace.replicas,
             has_spare_replicas: directory.wanted_replicas(keyspace) > keyspace.replicas,
             settings: keyspace.settings.clone(),
-            partitions: keyspace.shards.iter().map(|it| KafkaShard::of(it, directory)).collect(),
+            partitions: keyspace.shards.iter().map(|it| KafkaShard::of(it, cluster)).collect(),
         }))
     }
 
@@ -192,10 +197,10 @@ impl CatalogTopic {
 }
 
 impl KafkaShard {
-    fn of(entry: &ShardEntry, directory: &Directory) -> Self {
+    fn of(entry: &ShardEntry, cluster: &ClusterView) -> Self {
         KafkaShard {
             group: entry.group(),
-            event_loop: directory.event_loop_of(entry),
+            event_loop: cluster.loop_of_partition(entry),
             replicas: entry.nodes().chain(entry.leaving()).collect(),
             preferred_leader: entry.preferred_leader(),
             joining: entry.joining(),

@@ -56,9 +56,10 @@ impl KafkaClient {
         validate_only: bool,
     ) -> Result<Arc<CatalogTopic>, TopicError> {
         let id = draw_topic_id(self);
-        self.change_topics(validate_only, |ClusterView { directory, members, .. }| {
-            let next = directory.create_topic(topic, id, members)?;
-            let created = next.topic(&topic.name).and_then(|it| CatalogTopic::of(it, &next));
+        self.change_topics(validate_only, |cluster| {
+            let next = cluster.directory.create_topic(topic, id, &cluster.members)?;
+            let created =
+                next.topic(&topic.name).and_then(|it| CatalogTopic::of(it, &next, cluster));
             Ok((next, created.ok_or(TopicRefusal::NotFound)?))
         })
         .await
@@ -146,7 +147,7 @@ impl KafkaClient {
     /// # Errors
     /// See [`TopicError`].
     pub(crate) async fn create_coordinators(&self, event_loops: u32) -> Result<(), TopicError> {
-        self.change(|ClusterView { directory, members, level }| {
+        self.change(|ClusterView { directory, members, level, .. }| {
             if *level < KAFKA.0 {
                 return Err(TopicError::NotReady);
             }

@@ -128,6 +128,7 @@ impl NodeKeyspace {
             if self.has_zone {
                 self.client.await_zones().await;
             }
+            self.client.await_own_layouts().await;
             // Another node may be faster, or the cluster may have no leader yet. It is tried again.
             if let Err(error) = SlotsClient(&self.client).create(self.first_shards, 0).await {
                 tracing::debug!(%error, "the hash keyspace was not created");

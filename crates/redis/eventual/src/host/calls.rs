@@ -1,4 +1,4 @@
-//! The calls about eventual keys, and their handlers in the first event loop.
+//! The calls about eventual keys, and their handlers. The machine's loop takes the calls for the machine, and root's the others.
 
 use std::sync::Arc;
 
