@@ -313,7 +313,10 @@ where
 
     fn tell(&mut self, place: usize, peer: NodeId) {
         let machines = self.shared.machines;
-        if machines.loop_of(peer) != machines.loop_of(self.processes[place].id()) {
+        let node = self.processes[place].id();
+        let machine = machines.machine_of(node);
+        let is_sibling = peer != node && machines.machine_of(peer) == machine;
+        if is_sibling || machines.reader(machine, peer) != node {
             // They have no connection.
             return;
         }

@@ -328,7 +328,7 @@ where
         let from = self.process.place;
         let to = match shared.machines {
             Machines { loops: 1, .. } => to,
-            machines => machines.node(to, machines.loop_of(self.process.id())),
+            machines => machines.reader(to, self.process.id()),
         };
         let place = to.0.wrapping_sub(1);
         assert!(

@@ -100,7 +100,7 @@ where
             rng: plan.luck(),
             workload_rng: Rng::for_purpose(seed, purpose::WORKLOAD),
             network: Network::new(nodes, plan.mix.network.clone()),
-            machines: Machines { count: nodes, loops: 1 },
+            machines: Machines::alike(nodes, 1),
             mix: plan.mix.clone(),
             counters: Default::default(),
             digest: Digest::default(),
@@ -233,7 +233,8 @@ where
                 self.boot_released()?;
             }
         }
-        let cluster = Cluster { now: self.shared.now, hosts: &self.hosts };
+        let cluster =
+            Cluster { now: self.shared.now, machines: self.shared.machines, hosts: &self.hosts };
         let verdict = self.workload.verdict(&cluster);
         verdict.map_err(|what| Broken { rule: Rule::Verdict, what })
     }
@@ -402,7 +403,11 @@ where
                 self.workload.delivers(&message);
                 let ruined = &self.shared.ruined;
                 if ruined.is_lost && ruined.now == Some(self.processes[place].id()) {
-                    let cluster = Cluster { now: self.shared.now, hosts: &self.hosts };
+                    let cluster = Cluster {
+                        now: self.shared.now,
+                        machines: self.shared.machines,
+                        hosts: &self.hosts,
+                    };
                     self.workload.reaches_damaged(from, &message, &cluster);
                 }
                 return self.step(place, Input::Deliver { from, message }, id);
@@ -467,7 +472,11 @@ where
         self.clients(|workload, clients| workload.stepped(id, clients));
         self.steps += 1;
         if self.steps.is_multiple_of(u64::from(self.plan.bounds.invariant_every.max(1))) {
-            let cluster = Cluster { now: self.shared.now, hosts: &self.hosts };
+            let cluster = Cluster {
+                now: self.shared.now,
+                machines: self.shared.machines,
+                hosts: &self.hosts,
+            };
             let held = self.workload.invariant(id, &cluster);
             held.map_err(|what| Broken { rule: Rule::Invariant, what })?;
         }

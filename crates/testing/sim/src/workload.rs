@@ -155,6 +155,7 @@ impl<P: Protocol> Workload<P> for &mut (dyn Workload<P> + '_) {
 /// The nodes, to look at.
 pub struct Cluster<'a, P: Protocol> {
     pub(crate) now: Time,
+    pub(crate) machines: crate::Machines,
     pub(crate) hosts: &'a [Option<Host<P>>],
 }
 
@@ -162,6 +163,11 @@ impl<'a, P: Protocol> Cluster<'a, P> {
     /// The virtual time.
     pub fn now(&self) -> Time {
         self.now
+    }
+
+    /// How the nodes form machines.
+    pub fn layout(&self) -> crate::Machines {
+        self.machines
     }
 
     /// The names of all nodes, live or not.
@@ -209,7 +215,7 @@ impl<P: Protocol> Clients<'_, P> {
 
     /// The nodes, to look at.
     pub fn cluster(&self) -> Cluster<'_, P> {
-        Cluster { now: self.shared.now, hosts: self.hosts }
+        Cluster { now: self.shared.now, machines: self.shared.machines, hosts: self.hosts }
     }
 
     /// Any node, live or not.

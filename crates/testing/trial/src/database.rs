@@ -18,6 +18,7 @@ use crate::eventual::{self, EventualClients};
 use crate::feeds::Feeds;
 use crate::kafka::{self, files::Harm};
 use crate::levels::{RollingUpgrade, after_upgrade};
+use crate::loops::{UNEQUAL, UNEQUAL_LOOPS};
 use crate::losses::LostDisks;
 use crate::member_checks::MemberChecks;
 use crate::ranges::{self, RangeTrial};
@@ -84,7 +85,7 @@ impl Setting {
         let [has_lost_disks, has_member_changes, has_outages, has_wrong_clocks, has_upgrade] =
             [40, 40, 20, 25, 35].map(|chance| percent(chance) && !is_calm);
         let has_zones = has_member_changes && percent(50);
-        Setting {
+        let mut setting = Setting {
             machines: if has_member_changes {
                 5 + usize::from(has_zones)
             } else {
@@ -104,7 +105,11 @@ impl Setting {
             has_timed: percent(30) && !has_wrong_clocks && !is_calm,
             upgrade_from: has_upgrade.then_some(if percent(70) { UPGRADE_FROM } else { LEVEL }),
             has_transactions: percent(40),
+        };
+        if setting.loops > 1 && !has_upgrade && percent(50) {
+            setting.loops = UNEQUAL_LOOPS;
         }
+        setting
     }
 
     /// This version rightly refuses the backups of the invented next one, so each upgrade ends at this version.
@@ -169,7 +174,8 @@ fn describe_setting(seed: u64, setting: Setting) -> String {
     let mut text =
         format!("{} nodes, all keyspaces, elections after {timeout} ms", setting.machines);
     let options = [
-        (setting.loops > 1, ", two event loops"),
+        (setting.loops == 2, ", two event loops"),
+        (setting.loops == UNEQUAL_LOOPS, ", unequal event loops"),
         (setting.is_calm, ", no faults"),
         (setting.has_stops, ", planned stops"),
         (setting.has_lost_disks, ", lost disks"),
@@ -237,6 +243,9 @@ pub(crate) fn run(
     let plan = &if setting.is_calm { PlannedStops::calm_plan(plan) } else { plan.clone() };
     let level = setting.upgrade_from.unwrap_or(LEVEL);
     let mut testbed = Testbed::new(plan, setting.loops, level);
+    if setting.loops == UNEQUAL_LOOPS {
+        testbed.machines.readers = UNEQUAL;
+    }
     let machines = testbed.machines;
     let (checks, has_checks) = (
         MemberChecks::new(mutants),

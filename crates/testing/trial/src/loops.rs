@@ -1,14 +1,17 @@
 //! Machines with several event loops, around a workload that knows nothing of them.
 //!
 //! The server's duties connect the loops. A workload's Redis command that reaches the wrong loop goes on to the right one.
+//!
+//! With [`UNEQUAL`] layouts, each machine still has [`UNEQUAL_LOOPS`] simulated nodes. Those beyond its layout host nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_duties::Call;
+use quorate_node::directory::Directory;
 use quorate_node::error::Error;
-use quorate_node::event_loops::{self, EventLoop};
+use quorate_node::event_loops::{self, EventLoop, LoopLayout};
 use quorate_node::ranges::client::{DeliverParcel, connect_loops};
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_node::{DEFAULT_GROUP, Envelope, Node};
@@ -21,8 +24,26 @@ use crate::duties::Duties;
 const PARCELS_PER_LOSS: u64 = 200;
 /// The tokens of the duties' wake-ups are counted from here. No workload has such a token.
 const DUTY_TOKENS: u64 = 1 << 62;
-/// Sometimes far longer than in production, so that loops act on old states.
+/// Sometimes far longer than in production, so that root learns late what the loops have changed.
 const TELL_AFTER: std::ops::Range<Duration> = Duration::from_millis(5)..Duration::from_millis(900);
+
+/// The loops of machines with 1, 2 and 4 data loops, and of a machine with the uniform layout. The list repeats.
+pub(crate) const UNEQUAL: &[usize] = &[2, 3, UNEQUAL_LOOPS, UNEQUAL_LOOPS];
+pub(crate) const UNEQUAL_LOOPS: usize = 5;
+
+/// The layout of a machine.
+pub(crate) fn layout_of(machines: Machines, machine: NodeId) -> LoopLayout {
+    let place = (machine.0 as usize - 1) % UNEQUAL.len();
+    match machines.readers.get(place).filter(|_| place + 1 < UNEQUAL.len()) {
+        Some(loops) => LoopLayout::balanced(&Directory::default(), *loops as u32 - 1),
+        None => LoopLayout::Uniform,
+    }
+}
+
+/// The loop of a machine that has its eventual keys.
+pub(crate) fn guest_of(machines: Machines, machine: NodeId) -> NodeId {
+    machines.node(machine, layout_of(machines, machine).of_guest().0 as usize)
+}
 
 /// A workload on machines with several event loops.
 pub(crate) struct InLoops<W> {
@@ -68,9 +89,16 @@ impl<W: Workload<Node>> InLoops<W> {
     ) {
         if let NodeResponse::OtherLoop(body) = response {
             let slot = body.call::<SlotCommand>().expect("only Redis commands are given back").slot;
-            let EventLoop(number) = EventLoop::of(slot.number(), self.machines.loops as u32);
-            let right = self.machines.node(self.machines.machine_of(node), number as usize);
-            if let Some(next) = clients.ask(right, NodeRequest::new(DEFAULT_GROUP, *body)) {
+            let machine = self.machines.machine_of(node);
+            let mut loops = (0..self.machines.loops).map(|it| self.machines.node(machine, it));
+            let home = loops.find_map(|it| {
+                let state = clients.cluster().state(it).filter(|it| !it.directory().is_empty());
+                state?.host().loop_of_slot(slot.number())
+            });
+            let right = home.map(|it| self.machines.node(machine, it.0 as usize));
+            if let Some(next) =
+                right.and_then(|it| clients.ask(it, NodeRequest::new(DEFAULT_GROUP, *body)))
+            {
                 self.passed_on.insert(next, (node, id));
                 return;
             }
@@ -161,7 +189,8 @@ impl<W: Workload<Node>> Workload<Node> for InLoops<W> {
             for (group, shard) in node.slot_shards() {
                 let mut ends =
                     shard.state.store.slots().iter().flat_map(|own| [own.first, own.last]);
-                if ends.any(|slot| EventLoop::of(slot.number(), self.machines.loops as u32) != here)
+                if ends.any(|slot| node.host().loop_of_slot(slot.number()) != Some(here))
+                    && !node.directory().is_empty()
                 {
                     return Err(format!("{id} has {group}, whose slots are in another event loop"));
                 }

@@ -176,7 +176,7 @@ impl RangeTrial {
             watched: [Revision(1); 2],
             final_reads: BTreeSet::new(),
             properties: BTreeMap::new(),
-            machines: Machines { count: plan.bounds.nodes, loops: 1 },
+            machines: Machines::alike(plan.bounds.nodes, 1),
             is_contended: false,
             has_reserved: false,
             is_over: false,
@@ -311,7 +311,7 @@ impl Part for RangeTrial {
 impl Workload<Node> for RangeTrial {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
         let count = clients.machines().len();
-        self.machines = Machines { count, loops: clients.cluster().nodes().count() / count };
+        self.machines = Machines::alike(count, clients.cluster().nodes().count() / count);
         (0..=OPERATOR).for_each(|token| RangeTrial::think(token, clients));
         self.let_users_act(clients);
     }

@@ -84,7 +84,7 @@ fn event_loops(seed: u64) -> usize {
 
 fn machines(plan: &Plan) -> Machines {
     let loops = event_loops(plan.replay.seed);
-    Machines { count: plan.bounds.nodes / loops, loops }
+    Machines::alike(plan.bounds.nodes / loops, loops)
 }
 
 /// The frame of a seed's plan.

@@ -15,7 +15,7 @@ use crate::disk::{NodeDisk, Word};
 use crate::engine_disks::Disks;
 use crate::ensemble::{Ensemble, Tallies};
 use crate::kafka::files;
-use crate::loops::InLoops;
+use crate::loops::{InLoops, layout_of};
 use crate::outages::Outages;
 use crate::versions::Versions;
 use crate::words;
@@ -40,7 +40,7 @@ pub(crate) struct Testbed {
 impl Testbed {
     /// The plan's nodes as machines with so many event loops, in a cluster that begins at a feature level.
     pub(crate) fn new(plan: &Plan, loops: usize, level: Level) -> Self {
-        let machines = Machines { count: plan.bounds.nodes / loops, loops };
+        let machines = Machines::alike(plan.bounds.nodes / loops, loops);
         let disks = |node| match machines.loop_of(node) {
             0 => (node, Disks::at_level(level)),
             _ => (node, Disks::default()),
@@ -147,6 +147,7 @@ impl Testbed {
         let mut config = Config::new(vec![DEFAULT_GROUP], raft);
         config.ends_leases_on_time = config.raft.is_thrifty;
         (config.event_loop, config.event_loops) = (event_loop, self.machines.loops as u32);
+        config.layout = Some(layout_of(self.machines, me));
         config.groups.retain(|_| event_loop == EventLoop::FIRST);
         config
     }

@@ -19,6 +19,7 @@ use quorate_sim::{Clients, Cluster, Loss, Plan, Rng, Workload};
 
 use super::history::{DIGITS, Effect, Found, History, Outcome};
 use crate::ensemble::{Part, Tallies};
+use crate::loops::guest_of;
 use crate::members;
 
 /// The prefixes, with N, R and W.
@@ -259,6 +260,7 @@ impl EventualClients {
         let (command, effect) = write.unzip();
         let command = command.unwrap_or_else(|| read_of(&key));
         let ahead_ms = if self.has_wrong_clock && node == NodeId(2) { DAY_MS } else { 0 };
+        let node = guest_of(clients.layout(), node);
         self.asked += 1;
         if let Some(id) = ask(node, key.clone(), command, ahead_ms, clients) {
             let place = effect.map(|it| self.history.begin(key.clone(), it, self.losses.of(&key)));
@@ -280,7 +282,8 @@ impl EventualClients {
         let is_ring_due = root.is_none_or(|root| directory.due_ring(root, false).is_some());
         // In production, the members tell such a node that it was removed, and it stops.
         let is_removed = |(id, node): (NodeId, &Node)| {
-            node.eventual().is_some() && root.is_some_and(|root| root.get(id).is_none())
+            node.eventual().is_some()
+                && root.is_some_and(|root| root.get(cluster.layout().machine_of(id)).is_none())
         };
         self.unsettled = match is_ring_due {
             false if cluster.live().any(is_removed) => Some("a removed member still runs".into()),
@@ -297,7 +300,7 @@ impl EventualClients {
         if self.unsettled.is_none() {
             let keys = self.history.keys.keys().filter(|key| !self.checked.contains(*key));
             for key in Vec::from_iter(keys.cloned()) {
-                let node = *clients.rng().pick(&self.machines);
+                let node = guest_of(clients.layout(), *clients.rng().pick(&self.machines));
                 let id = ask(node, key.clone(), read_of(&key), 0, clients);
                 self.open.extend(id.map(|id| ((node, id), (key, Purpose::FinalRead))));
                 self.unsettled = Some("a key cannot be read".into());
@@ -307,7 +310,8 @@ impl EventualClients {
 
     /// How the replicas differ from their final state.
     fn diverged(&self, version: u64, cluster: &Cluster<'_, Node>) -> Option<String> {
-        let machine = |node: NodeId| cluster.state(node).and_then(Node::eventual);
+        let machine =
+            |node: NodeId| cluster.state(guest_of(cluster.layout(), node)).and_then(Node::eventual);
         let is_current = |machine: &&Eventual| machine.topology().version == version;
         let Some(any) = self.machines.iter().filter_map(|node| machine(*node)).find(is_current)
         else {
@@ -326,7 +330,7 @@ impl EventualClients {
             stored.insert(node, Vec::new());
         }
         for (node, all) in &mut stored {
-            let Some(read) = elements(*node, cluster) else {
+            let Some(read) = elements(guest_of(cluster.layout(), *node), cluster) else {
                 return Some(format!("{node} cannot read its engine"));
             };
             *all = read;

@@ -69,7 +69,10 @@ pub(super) fn loop_for(
     machines: Machines,
     machine: NodeId,
 ) -> NodeId {
-    machines.node(machine, directory.event_loop_of(shard).0 as usize)
+    machines.node(
+        machine,
+        crate::loops::layout_of(machines, machine).of_partition(directory, shard).0 as usize,
+    )
 }
 
 impl Operator {

@@ -140,7 +140,7 @@ impl Topics {
         let replicas = cluster.live().filter_map(|(id, node)| Some((id, node.partition(group)?)));
         let (nodes, replicas): (Vec<_>, Vec<_>) = replicas.unzip();
         let is_in_place = !shard.is_moving()
-            && nodes.into_iter().map(|it| self.machines.machine_of(it)).eq(shard.nodes())
+            && self.machines.machines_of(nodes).eq(shard.nodes())
             && replicas.iter().all(|it| it.why_unusable().is_none());
         let all_reach = |index| is_in_place && replicas.iter().all(|it| it.applied() >= index);
         let watched = self.partitions.get_mut(&group).expect("it is in the directory");

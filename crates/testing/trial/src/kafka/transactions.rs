@@ -219,16 +219,20 @@ impl Transactions {
     }
 
     fn node_for(&self, target: Target, clients: &mut Clients<'_, Node>) -> NodeId {
-        let (event_loop, group) = match target {
+        let (group, rafts) = match target {
             Target::Node(node) => return node,
-            Target::Any(event_loop) => (event_loop, None),
-            Target::Leader(event_loop, group) => (event_loop, Some(group)),
+            Target::Any(group) => (group, Vec::new()),
+            Target::Leader(group) => (group, members::rafts(group, &clients.cluster())),
         };
-        let rafts = group.map(|it| members::rafts(it, &clients.cluster())).unwrap_or_default();
         let leaders: Vec<_> =
             rafts.into_iter().filter(|it| it.1.is_leader()).map(|it| it.0).collect();
         match leaders.is_empty() {
-            true => self.machines.node(clients.any_machine(), event_loop.0 as usize),
+            true => {
+                let machine = clients.any_machine();
+                let layout = crate::loops::layout_of(self.machines, machine);
+                let home = layout.of_group(&self.world.state().directory, group);
+                self.machines.node(machine, home.unwrap_or_default().0 as usize)
+            }
             false => *clients.rng().pick(&leaders),
         }
     }

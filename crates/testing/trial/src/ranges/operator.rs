@@ -43,10 +43,8 @@ pub(super) fn unsettled(cluster: &Cluster<'_, Node>) -> Option<String> {
     }
     for shard in directory.ranges() {
         let has = |node: &Node| node.range_shards().any(|(group, _)| group == shard.group());
-        let machines = cluster.nodes().count() as u64 / u64::from(directory.event_loops());
-        let first = machines * u64::from(directory.event_loop_of(shard).0);
         let holders = cluster.live().filter(|(_, node)| has(node)).map(|(id, _)| id);
-        if !shard.is_idle() || !holders.eq(shard.nodes().map(|node| NodeId(first + node.0))) {
+        if !shard.is_idle() || !cluster.layout().machines_of(holders).eq(shard.nodes()) {
             return Some(format!("a shard is not in its place: {shard:?}"));
         }
         let mut replicas = cluster.live().flat_map(|(_, node)| node.range_shards());

@@ -370,7 +370,7 @@ pub(crate) fn unbalanced(
             < zones.len().min(replicas)
         {
             "has two replicas in one zone"
-        } else if !holders.map(|(id, _)| machines.machine_of(id)).eq(shard.nodes()) {
+        } else if !machines.machines_of(holders.map(|(id, _)| id)).eq(shard.nodes()) {
             "is not where the directory says"
         } else if !raft.is_some_and(|it| it.is_leader() && it.membership().voters() == nodes) {
             "is not led by its preferred leader, with all its replicas"

@@ -151,15 +151,13 @@ impl Client {
     async fn produce(&mut self, name: usize, place: usize) -> Option<()> {
         let world = self.world.clone();
         let (batch, id) = world.state().ledger.batch(name, self.producer, self.sequences[place]);
-        let (participant, group, event_loop) = world.partition(place);
+        let (participant, group) = world.partition(place);
         if self.style == Style::Old {
             self.enlist(&participant).await?;
         }
         for _ in 0..ATTEMPTS_MAX {
-            let (leader, request) = (
-                Target::Leader(event_loop, group),
-                log::Request::Tickets(vec![(group, self.producer)]),
-            );
+            let (leader, request) =
+                (Target::Leader(group), log::Request::Tickets(vec![(group, self.producer)]));
             let known = match world.ask(leader, AskPartitions { request, at: world.now() }).await {
                 Some(Ok(log::Reply::Tickets(tickets))) => tickets[0],
                 _ => None,
@@ -199,7 +197,7 @@ impl Client {
     /// A batch and an offset have their tickets, and arrive some time later.
     async fn straggle(&mut self, name: usize) -> Option<()> {
         let (world, place) = (self.world.clone(), self.world.below(2) as usize);
-        let ((participant, group, event_loop), of_group) =
+        let ((participant, group), of_group) =
             (world.partition(place), Participant::of_group(&self::group()));
         self.enlist(&of_group).await?;
         let ticket = self.enlist(&participant).await?;
@@ -213,7 +211,7 @@ impl Client {
                 log::Command::AppendInTransaction { batch, ticket, begins_at_zero: false };
             let request =
                 AskPartitions { request: log::Request::Partition(group, command), at: world.now() };
-            let appended = world.ask(Target::Leader(event_loop, group), request).await;
+            let appended = world.ask(Target::Leader(group), request).await;
             let is_appended = matches!(appended, Some(Ok(log::Reply::Appended { .. })));
             let is_staged = ask(&world, stage).await == Some(Reply::Done(()));
             let ledger = &mut world.state().ledger;
@@ -379,8 +377,8 @@ async fn ask(world: &World, request: Request) -> Option<Reply> {
 
 fn to_coordinator(world: &World, request: Request) -> (Target, AskCoordinator) {
     let directory = &world.state().directory;
-    let event_loop = directory.event_loop_of(&directory.coordinators()[request.shard as usize]);
-    (Target::Any(event_loop), AskCoordinator(request))
+    let group = directory.coordinators()[request.shard as usize].group();
+    (Target::Any(group), AskCoordinator(request))
 }
 
 fn group() -> String {

@@ -15,7 +15,6 @@ use quorate_kafka_catalog::TopicDirectory;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::groups::transactions::Participant;
 use quorate_node::directory::Directory;
-use quorate_node::event_loops::EventLoop;
 use quorate_sim::{Fault, Rng, Time};
 use tokio::sync::oneshot;
 
@@ -56,10 +55,10 @@ pub(super) enum Effect {
 
 #[derive(Clone, Copy)]
 pub(super) enum Target {
-    /// This event loop of any machine.
-    Any(EventLoop),
+    /// The event loop of a shard on any machine.
+    Any(GroupId),
     /// A node that takes itself for the leader of a shard.
-    Leader(EventLoop, GroupId),
+    Leader(GroupId),
     Node(NodeId),
 }
 
@@ -107,11 +106,11 @@ impl World {
     }
 
     /// The partition of a topic, by its place in [`Policy::TRANSACTED`].
-    pub(super) fn partition(&self, place: usize) -> (Participant, GroupId, EventLoop) {
+    pub(super) fn partition(&self, place: usize) -> (Participant, GroupId) {
         let (state, name) = (self.state(), Policy::TRANSACTED[place].name());
         let topic = state.directory.topic(name).expect("it is never deleted");
         let participant = Participant { serial: topic.serial, index: 0, topic: name.into() };
-        (participant, topic.shards[0].group(), state.directory.event_loop_of(&topic.shards[0]))
+        (participant, topic.shards[0].group())
     }
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + 'static) {

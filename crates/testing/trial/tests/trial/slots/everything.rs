@@ -44,3 +44,28 @@ fn a_run_with_duties_is_a_function_of_its_seed() {
         assert!(first[name] > 0, "{name}: {first:?}");
     }
 }
+
+fn seeds_with_unequal_loops() -> impl Iterator<Item = u64> {
+    (0..).filter(|seed| database::describe(*seed).contains("unequal event loops"))
+}
+
+#[test]
+fn nodes_with_one_two_and_four_data_loops_form_one_cluster() {
+    // The fourth machine has the uniform layout.
+    let larger = seeds_with_unequal_loops().filter(|it| !database::describe(*it).starts_with('3'));
+    for seed in larger.take(3) {
+        let result = EVERYTHING.run(Mutants::NONE, seed).result;
+        assert_eq!(result.err().map(|it| it.what), None, "seed {seed}");
+    }
+}
+
+#[test]
+fn unequal_nodes_need_their_loops_to_hand_messages_over() {
+    for name in quorate_node::handover::MUTANTS {
+        let mut seeds = seeds_with_unequal_loops().take(2);
+        assert!(
+            seeds.any(|seed| EVERYTHING.run(Mutants::only(name), seed).result.is_err()),
+            "{name}"
+        );
+    }
+}
