@@ -28,8 +28,8 @@ use quorate_core::{CollectMap, GroupId, NodeId};
 use quorate_placement::balancer::Step;
 use quorate_raft::{Member, Membership, Standing};
 
+use crate::EVENT_LOOPS_MAX;
 use crate::wire::WireError;
-use crate::{EVENT_LOOPS_MAX, EventLoop};
 pub use keyspaces::{Keyspace, KeyspaceRef};
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{Halves, RANGE_GROUPS, RANGES_MAX};
@@ -567,6 +567,7 @@ fn range(first: u32, last: u32) -> RangeInclusive<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::EventLoop;
 
     fn root(nodes: &[u64]) -> Membership {
         let founders = nodes.iter().map(|node| InitialMember { node: *node, incarnation: 0 });
