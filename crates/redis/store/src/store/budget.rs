@@ -180,6 +180,11 @@ impl Budget {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn charges(&self) -> (u64, u64) {
+        (self.written.get(), self.work.get())
+    }
+
     /// Whether the entry has done more than [`STEP_BYTES`] of work, or more than a slice of logged reads.
     pub(super) fn is_step_spent(&self) -> bool {
         self.earlier_work.get() + self.work.get() > STEP_BYTES

@@ -1,13 +1,17 @@
 //! Intersections, unions and differences of sets and sorted sets.
 
 use std::collections::BTreeMap;
+use std::iter::Peekable;
 
 use bytes::Bytes;
 
-use super::Store;
-use super::elements::{COPIED_BYTES_MAX, Elements, Outcome};
-use super::named::score_in;
+use super::budget::cost;
+use super::elements::{COPIED_BYTES_MAX, Elements, NAMES, Outcome};
+use super::fill::HEAD;
+use super::forms::Walk;
+use super::named::{Element, score_in};
 use super::sorted_sets::{Scored, tell};
+use super::{Store, map};
 use crate::collection::{Aggregate, Combine, ELEMENTS_MAX, How, Then};
 use crate::command::{Kind, UnixMillis};
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
@@ -15,6 +19,18 @@ use crate::score::Score;
 
 /// How often one command looks for a member in a set.
 const LOOKS_MAX: u64 = 4 * ELEMENTS_MAX;
+
+/// A set is scanned beside the one whose members are looked for, if it is at most so many times as large.
+const SCANNED_PER_LOOK: u64 = 4;
+/// The most scans of one command, and the largest record that a scan passes without ending.
+const SCANS_MAX: usize = 16;
+const PASSED_BYTES_MAX: u64 = 512;
+
+/// A set in which members are looked for. They come in the order of their records, if it has a scan.
+struct Probe<'a> {
+    source: &'a Source,
+    scan: Option<Peekable<Walk<'a, Element>>>,
+}
 
 /// One of the sets, and by what its scores are multiplied.
 struct Source {
@@ -54,6 +70,15 @@ fn check_work(members: u64, sets: usize) -> Result<(), Refusal> {
     }
 }
 
+/// Puts so many members with the lowest names first, in order.
+fn sort_first_by_name(members: &mut [Scored], count: usize) {
+    let count = count.min(members.len());
+    if count < members.len() {
+        members.select_nth_unstable(count);
+    }
+    members[..count].sort_unstable();
+}
+
 impl Store {
     pub(super) fn combine(&self, now: UnixMillis, combine: &Combine) -> Outcome {
         let limit = match combine.then {
@@ -68,8 +93,11 @@ impl Store {
             return Err(Refusal::AnswerTooLong.into());
         }
         if combine.kind == Kind::SortedSet {
-            members.sort_by(|one, other| (one.1, &one.0).cmp(&(other.1, &other.0)));
+            members.sort_unstable_by(|one, other| (one.1, &one.0).cmp(&(other.1, &other.0)));
             return Ok(Reply::List(tell(members)));
+        }
+        if combine.how == How::Union {
+            sort_first_by_name(&mut members, usize::MAX);
         }
         Ok(Reply::List(members.into_iter().map(|(member, _)| Reply::Value(member)).collect()))
     }
@@ -77,20 +105,25 @@ impl Store {
     /// Writes a combination over a key, and answers its length.
     pub(super) fn keep_combination(&mut self, combine: &Combine) -> Outcome {
         let Then::Keep { to } = &combine.then else { return Err(Refusal::Unsupported.into()) };
-        let members = self.combination(self.meta.now, combine, u64::MAX)?;
+        let mut members = self.combination(self.meta.now, combine, u64::MAX)?;
+        if combine.how == How::Union {
+            // The order decides the bytes of a pack and the shape of a tree.
+            sort_first_by_name(
+                &mut members,
+                if combine.kind == Kind::SortedSet { usize::MAX } else { HEAD },
+            );
+        }
         if combine.kind == Kind::SortedSet {
             return self.keep_scored(to, members);
         }
         let stored = self.load_value(to)?;
         let mut set = self.new_elements(Kind::Set, crate::Slot::of(to));
-        for (member, _) in &members {
-            self.add_member(&mut set, member)?;
-        }
+        self.fill_set(&mut set, &members)?;
         self.keep(to, stored.as_ref(), None, set)?;
         Ok(Reply::Integer(members.len() as i64))
     }
 
-    /// The members of a combination, at most `limit`, by their names.
+    /// The members of a combination, at most `limit`.
     fn combination(&self, now: UnixMillis, combine: &Combine, limit: u64) -> Outcome<Vec<Scored>> {
         let mut sources = Vec::with_capacity(combine.keys.len());
         for (place, key) in combine.keys.iter().enumerate() {
@@ -103,11 +136,11 @@ impl Store {
         match combine.how {
             How::Union => self.union(&sources, combine.aggregate),
             How::Difference => {
-                let others = &sources[1..];
+                let mut others = self.probes(&first.set, &sources[1..]);
                 check_work(first.set.length, others.len())?;
                 let mut members = Vec::new();
                 for (name, record) in self.all_named(&first.set)? {
-                    if self.scores(others, &name)?.iter().all(Option::is_none) {
+                    if self.scores(&mut others, &name)?.iter().all(Option::is_none) {
                         members.push((name, first.score(&record)?));
                     }
                 }
@@ -117,13 +150,14 @@ impl Store {
                 // The smallest is read, and the others are asked for its members.
                 sources.sort_by_key(|source| source.set.length);
                 check_work(sources[0].set.length, sources.len())?;
+                let mut probes = self.probes(&sources[0].set, &sources[1..]);
                 let mut members = Vec::new();
                 for (name, record) in self.all_named(&sources[0].set)? {
                     if members.len() as u64 == limit {
                         break;
                     }
                     let others: Option<Vec<Score>> =
-                        self.scores(&sources[1..], &name)?.into_iter().collect();
+                        self.scores(&mut probes, &name)?.into_iter().collect();
                     let Some(others) = others else { continue };
                     let own = sources[0].score(&record)?;
                     let all = others.into_iter().fold(own, |a, b| combine.aggregate.of(a, b));
@@ -143,34 +177,76 @@ impl Store {
         elements.filter(|elements| fits(elements.kind)).ok_or(Refusal::WrongType.into())
     }
 
-    /// The scores of a member in some sets.
-    fn scores(&self, sources: &[Source], name: &[u8]) -> Outcome<Vec<Option<Score>>> {
-        let score = |source: &Source| -> Outcome<Option<Score>> {
-            let record = match source.set.length {
-                0 => None,
-                _ => self.named_value(&source.set, name)?,
-            };
-            record.map(|record| source.score(&record)).transpose()
+    /// Prepares to look for all members of `first` in other sets.
+    fn probes<'a>(&'a self, first: &Elements, others: &'a [Source]) -> Vec<Probe<'a>> {
+        let lengths = HEAD as u64..=first.length.saturating_mul(SCANNED_PER_LOOK);
+        let probe = |(place, source): (usize, &'a Source)| {
+            let is_scanned = place < SCANS_MAX
+                && first.pack.is_none()
+                && source.set.pack.is_none()
+                && lengths.contains(&source.set.length);
+            let scan = is_scanned.then(|| -> Walk<'a, Element> {
+                Box::new(map::scan(&self.engine, &self.pending, source.set.family(NAMES)))
+            });
+            Probe { source, scan: scan.map(Iterator::peekable) }
         };
-        sources.iter().map(score).collect()
+        others.iter().enumerate().map(probe).collect()
+    }
+
+    /// The scores of a member in some sets.
+    fn scores(&self, probes: &mut [Probe<'_>], name: &[u8]) -> Outcome<Vec<Option<Score>>> {
+        let score = |probe: &mut Probe<'_>| -> Outcome<Option<Score>> {
+            self.look_for(probe, name)?.map(|record| probe.source.score(&record)).transpose()
+        };
+        probes.iter_mut().map(score).collect()
+    }
+
+    /// The record of a member. A scan is charged as the lookups that it replaces.
+    fn look_for(&self, probe: &mut Probe<'_>, name: &[u8]) -> Outcome<Option<Bytes>> {
+        let set = &probe.source.set;
+        if let Some(scan) = &mut probe.scan {
+            let key = set.name_key(name);
+            let is_passed =
+                |(other, value): &Element| *other < key && cost(other, value) <= PASSED_BYTES_MAX;
+            while scan.next_if(|next| next.as_ref().is_ok_and(is_passed)).is_some() {}
+            match scan.next_if(|next| !matches!(next, Ok((other, _)) if *other > key)) {
+                Some(Ok((other, value))) if other == key => {
+                    self.charge_lookup(&key, &value)?;
+                    return Ok(Some(value));
+                }
+                None => {
+                    self.charge_lookup(&key, &[])?;
+                    return Ok(None);
+                }
+                // The lookup reports an error again, if that concerns it.
+                Some(_) => probe.scan = None,
+            }
+        }
+        Ok(if set.length == 0 { None } else { self.named_value(set, name)? })
     }
 
     fn union(&self, sources: &[Source], aggregate: Aggregate) -> Outcome<Vec<Scored>> {
         if sources.iter().map(|source| source.set.length).sum::<u64>() > ELEMENTS_MAX {
             return Err(Refusal::TooManyElements.into());
         }
-        let (mut members, mut bytes) = (BTreeMap::<Bytes, Score>::new(), 0);
+        // Large sets are read in the order of this map, and few comparisons get as far as the names.
+        let (mut members, mut bytes) = (BTreeMap::<(u32, Bytes), Score>::new(), 0);
         for source in sources {
             for (name, record) in self.all_named(&source.set)? {
                 let score = source.score(&record)?;
-                let known = members.get(&name).map(|known| aggregate.of(*known, score));
-                bytes += if known.is_none() { name.len() } else { 0 };
+                let length = name.len();
+                members
+                    .entry((crc32c::crc32c(&name), name))
+                    .and_modify(|known| *known = aggregate.of(*known, score))
+                    .or_insert_with(|| {
+                        bytes += length;
+                        score
+                    });
                 if bytes > COPIED_BYTES_MAX && self.is_bounded() {
                     return Err(Refusal::TooLongToCopy.into());
                 }
-                members.insert(name, known.unwrap_or(score));
             }
         }
-        Ok(members.into_iter().collect())
+        Ok(members.into_iter().map(|((_, name), score)| (name, score)).collect())
     }
 }

@@ -30,6 +30,8 @@
 //! | 8 | sorted set, only if it has a tree: the number of its next node |
 //! | 8, 1, 8, 8 | hash, only if fields have deadlines: how many, and the same of their order |
 
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_engine::EngineError;
 
@@ -38,7 +40,7 @@ use super::layout::{self, Bounds, damaged};
 use super::named::score_in;
 use super::pack::Pack;
 use super::value::Value;
-use super::{Found, Store, map};
+use super::{Found, Store, map, survivors};
 use crate::capture::Splice;
 use crate::command::{BITMAP_BYTES_MAX, Kind, UnixMillis};
 use crate::level::StoreLevel;
@@ -122,6 +124,8 @@ pub(super) struct Elements {
     pub(super) pack: Option<Pack>,
     /// What the command has done to a list that a feed has. It is not stored.
     pub(super) splices: Option<Vec<Splice>>,
+    /// All live fields of a hash, if a read has found them among many expired ones. It is not stored.
+    pub(super) survivors: Option<Arc<survivors::Keys>>,
 }
 
 impl Elements {
@@ -144,6 +148,7 @@ impl Elements {
             seen_at: UnixMillis(0),
             pack: None,
             splices: None,
+            survivors: None,
         }
     }
 

@@ -14,6 +14,7 @@ use quorate_engine::EngineError;
 use super::Store;
 use super::budget::cost;
 use super::elements::{COPIED_BYTES_MAX, Elements, NAMES, Outcome};
+use super::forms::Walk;
 use super::layout::{Bounds, damaged};
 use super::named::name_in;
 use super::ranks::place_in;
@@ -64,7 +65,7 @@ impl Value {
 
 impl Elements {
     /// Whether fields are stored that have expired.
-    fn has_expired_fields(&self) -> bool {
+    pub(super) fn has_expired_fields(&self) -> bool {
         self.expiring > 0 && time_of(self.lowest) <= self.seen_at
     }
 
@@ -90,6 +91,17 @@ impl Store {
             elements.length = elements.length.saturating_sub(expired);
         }
         Ok(elements)
+    }
+
+    /// Whether a value is a hash that loses neither its key nor a field between the store's time and a later one.
+    pub(super) fn keeps_its_fields(&self, until: UnixMillis, key: &[u8], value: &Value) -> bool {
+        let Some(hash) = value.expiring_hash().filter(|_| value.is_live(until)) else {
+            return false;
+        };
+        let length = |at| {
+            self.seen_at(at, Elements { slot: Slot::of(key), ..hash.clone() }).map(|it| it.length)
+        };
+        matches!((length(self.meta.now), length(until)), (Ok(before), Ok(after)) if before == after)
     }
 
     /// The value as it is once its expired fields are removed, and without what says when the others expire.
@@ -166,13 +178,19 @@ impl Store {
         elements: &'a Elements,
         bounds: Bounds,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'a> {
-        let may_have_expired = elements.has_expired_fields();
+        let may_have_expired = elements.has_expired_fields() && elements.survivors.is_none();
         let live = move |record: Result<(Bytes, Bytes), EngineError>| {
             let (key, value) = record?;
             let is_gone = may_have_expired && self.has_expired(elements, &name_in(&key)?.1)?;
             Ok((!is_gone).then_some((key, value)))
         };
-        let records = map::scan(&self.engine, &self.pending, bounds);
+        let records: Walk<'a, (Bytes, Bytes)> = match &elements.survivors {
+            Some(keys) => Box::new(keys.range(bounds).filter_map(|key| {
+                let value = map::get(&self.engine, &self.pending, key).transpose()?;
+                Some(value.map(|value| (key.clone(), value)))
+            })),
+            None => Box::new(map::scan(&self.engine, &self.pending, bounds)),
+        };
         records
             .filter_map(move |record| live(record).transpose())
             .inspect(|record| self.count_scanned(record))
@@ -267,6 +285,9 @@ impl Store {
             hash.length -= 1;
         }
         self.find_ends(&mut hash)?;
+        if hash.expiring == 0 || time_of(hash.lowest) > self.meta.now {
+            self.survivors.forget(hash.id);
+        }
         let value = Value { data: hash.encode(), ..stored.clone() };
         self.put_record(key, Some(stored), Some(value.clone()));
         Ok((names.len(), value))

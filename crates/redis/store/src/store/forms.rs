@@ -94,6 +94,9 @@ impl Store {
             }
             self.unpack(elements)?;
         }
+        if elements.expiring > 0 {
+            self.survivors.add(elements, name);
+        }
         self.pending.set_given(elements.name_key(name), value);
         Ok(())
     }

@@ -61,6 +61,7 @@ mod expirations;
 mod extended;
 mod field_deadlines;
 mod field_expiry;
+mod fill;
 mod forms;
 mod garbage;
 mod geo;
@@ -91,6 +92,7 @@ mod sorted_sets;
 mod statistics;
 mod stream;
 mod strings;
+mod survivors;
 mod task;
 mod time;
 mod tombstone_runs;
@@ -143,6 +145,9 @@ pub struct Store {
     capturing: Capturing,
     garbage: Garbage,
     watches: Watches,
+    survivors: survivors::Survivors,
+    /// Set while a sorted set is filled.
+    draft_nodes: Option<tree::DraftNodes>,
     journal: Journal,
     /// Set while it executes its part of a transaction across shards: by how much its counter has risen since the evaluation.
     participation: Option<u64>,
@@ -228,6 +233,8 @@ impl Store {
             capturing: Capturing::default(),
             garbage: Garbage::default(),
             watches: Watches::default(),
+            survivors: survivors::Survivors::default(),
+            draft_nodes: None,
             journal: Journal::default(),
             participation: None,
             meta: Meta::default(),
@@ -583,6 +590,9 @@ impl Store {
             && elements(value.as_ref())?.is_none_or(|new| new.id != old.id)
         {
             self.drop_value(stored, &old)?;
+            if old.expiring > 0 {
+                self.survivors.forget(old.id);
+            }
         }
         self.put(key, stored, value);
         Ok(())

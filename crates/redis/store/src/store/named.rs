@@ -88,7 +88,18 @@ impl Store {
         action: &Named,
     ) -> Outcome {
         let elements = self.look(now, kind, key)?;
-        let elements = elements.unwrap_or_else(|| Elements::new(kind, crate::Slot::of(key), 0));
+        let mut elements = elements.unwrap_or_else(|| Elements::new(kind, crate::Slot::of(key), 0));
+        if elements.has_expired_fields() {
+            let wanted = match action {
+                Named::All { .. } => u64::MAX,
+                Named::Page { limit, .. } => u64::from(*limit) + 1,
+                Named::Sample { count, .. } => {
+                    count.unsigned_abs().saturating_mul(IN_A_ROW as u64).max(CHOSEN_FROM)
+                }
+                _ => 0,
+            };
+            elements.survivors = self.find_survivors(&elements, wanted)?;
+        }
         match action {
             Named::Length => Ok(Reply::Integer(elements.length as i64)),
             Named::Get { names } => self.get_named(&elements, names).map(Reply::List),

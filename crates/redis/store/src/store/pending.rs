@@ -117,8 +117,8 @@ impl Pending {
     }
 
     /// As [`Pending::set`], for a record that one command may write for each of its elements. Only its growth is charged again.
-    pub(super) fn set_often(&mut self, key: Bytes, change: Change) {
-        let charge = cost(&key, change.as_deref().unwrap_or_default());
+    /// `charge` is the cost of its largest version.
+    pub(super) fn set_often(&mut self, key: Bytes, change: Change, charge: u64) {
         let (charged, charged_before) = self.insert(key, change, charge);
         self.budget.charge_write(charged.saturating_sub(charged_before), 0);
     }

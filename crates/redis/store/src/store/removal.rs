@@ -116,16 +116,19 @@ impl Store {
             // A script may use keys that it has not declared.
             _ if read.has_call() => true,
             _ => {
-                let is_due = |value: Value| {
+                let is_due = |key: &[u8], value: Value| {
                     let times = [value.next_removal(), value.next_sweep()];
                     let has_lease = value.lease().is_some_and(|it| it.until > self.meta.now);
                     (value.is_live(self.meta.now) || has_lease)
                         && times.iter().flatten().any(|time| *time <= at)
+                        && !self.keeps_its_fields(at, key, &value)
                 };
                 let mut may = false;
                 read.for_each_key(&mut |key| {
                     if !may && key.len() <= KEY_BYTES_MAX {
-                        may = self.load_value(key).map_or(true, |value| value.is_some_and(is_due));
+                        may = self
+                            .load_value(key)
+                            .map_or(true, |value| value.is_some_and(|it| is_due(key, it)));
                     }
                 });
                 may

@@ -7,7 +7,7 @@ use super::budget::Purpose;
 use super::elements::{Elements, ExecuteError, Outcome};
 use super::pages::StoredString;
 use crate::collection::{
-    Collection, ELEMENTS_MAX, End, ListAction, Named, Part, Range, SortedAction, Span,
+    Collection, ELEMENTS_MAX, ListAction, Named, Part, Range, SortedAction, Span,
 };
 use crate::command::{KEY_BYTES_MAX, Kind, UnixMillis};
 use crate::level::StoreLevel;
@@ -50,9 +50,8 @@ impl Store {
         let sorted = self.sort_elements(self.meta.now, sorting)?;
         let (length, stored) = (sorted.len(), self.load_value(to)?);
         let mut list = self.new_elements(Kind::List, Slot::of(to));
-        for value in sorted {
-            self.push_item(&mut list, End::Last, &value.unwrap_or_default())?;
-        }
+        let items: Vec<_> = sorted.into_iter().map(Option::unwrap_or_default).collect();
+        self.fill_list(&mut list, &items)?;
         self.keep(to, stored.as_ref(), None, list)?;
         Ok(Reply::Integer(length as i64))
     }
@@ -122,11 +121,16 @@ impl Store {
             };
             weighed.push((weight, element));
         }
-        weighed.sort_unstable();
-        if sorting.is_descending {
-            weighed.reverse();
-        }
         let count = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
+        let order = |one: &(Weight, Bytes), other: &(Weight, Bytes)| {
+            if sorting.is_descending { other.cmp(one) } else { one.cmp(other) }
+        };
+        let end = count(sorting.offset.saturating_add(sorting.limit));
+        if end < weighed.len() {
+            weighed.select_nth_unstable_by(end, order);
+            weighed.truncate(end);
+        }
+        weighed.sort_unstable_by(order);
         let taken = weighed.into_iter().skip(count(sorting.offset)).take(count(sorting.limit));
         Ok(taken.map(|(_, element)| element).collect())
     }

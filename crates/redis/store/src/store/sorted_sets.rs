@@ -284,9 +284,7 @@ impl Store {
     pub(super) fn keep_scored(&mut self, to: &Bytes, members: Vec<Scored>) -> Outcome {
         let stored = self.load_value(to)?;
         let mut set = self.new_elements(Kind::SortedSet, crate::Slot::of(to));
-        for (member, score) in &members {
-            self.set_score(&mut set, member, None, *score)?;
-        }
+        self.fill_sorted_set(&mut set, &members)?;
         self.keep(to, stored.as_ref(), None, set)?;
         Ok(Reply::Integer(members.len() as i64))
     }

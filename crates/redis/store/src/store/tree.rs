@@ -38,6 +38,9 @@ const SPLIT_ENTRIES_MIN: usize = 4;
 /// So many bytes of a node count as one of work. Otherwise one command could not store a million members.
 const NODE_BYTES_PER_WORK: u64 = 16;
 
+/// The nodes of a growing tree that are not written yet, by their numbers. Each has the most bytes that it has had.
+pub(super) type DraftNodes = Vec<Option<(Pack, usize)>>;
+
 struct Node {
     number: u64,
     /// 0 for a leaf.
@@ -251,15 +254,23 @@ impl Store {
 
     fn node(&self, set: &Elements, number: u64, level: u8) -> Result<Node, EngineError> {
         self.count_passed();
-        let record = map::get(&self.engine, &self.pending, &set.node_key(number))?;
-        let record =
-            record.or_else(|| (number == ROOT).then(Bytes::new)).ok_or_else(damaged_node)?;
-        self.pending.budget.charge_work(cost(&[], &[]) + record.len() as u64 / NODE_BYTES_PER_WORK);
-        Ok(Node {
-            number,
-            level,
-            pack: Pack::decode(Kind::SortedSet, record).ok_or_else(damaged_node)?,
-        })
+        let draft =
+            self.draft_nodes.as_ref().and_then(|nodes| nodes.get(number as usize)?.as_ref());
+        let pack = match draft {
+            Some((pack, _)) => {
+                self.pending.budget.check()?;
+                self.pending.budget.add_traffic(cost(&[], pack.bytes()));
+                Some(pack.clone())
+            }
+            None => map::get(&self.engine, &self.pending, &set.node_key(number))?
+                .or_else(|| (number == ROOT).then(Bytes::new))
+                .and_then(|record| Pack::decode(Kind::SortedSet, record)),
+        };
+        let pack = pack.ok_or_else(damaged_node)?;
+        self.pending
+            .budget
+            .charge_work(cost(&[], &[]) + pack.bytes().len() as u64 / NODE_BYTES_PER_WORK);
+        Ok(Node { number, level, pack })
     }
 
     /// Writes a child that has grown or shrunk, and changes its parent to match.
@@ -336,10 +347,30 @@ impl Store {
         Ok(())
     }
 
-    /// An empty node is removed.
     fn write_node(&mut self, set: &Elements, node: &Node) {
-        let record = Some(node.pack.bytes().clone()).filter(|bytes| !bytes.is_empty());
-        self.pending.set_often(set.node_key(node.number), record);
+        let (place, bytes) = (node.number as usize, node.pack.bytes().len());
+        let Some(nodes) = &mut self.draft_nodes else {
+            return self.put_node(set.node_key(node.number), &node.pack, bytes);
+        };
+        nodes.resize(nodes.len().max(place + 1), None);
+        let bytes_max = nodes[place].as_ref().map_or(bytes, |(_, before)| bytes.max(*before));
+        nodes[place] = Some((node.pack.clone(), bytes_max));
+    }
+
+    /// Ends the draft of a tree.
+    pub(super) fn write_draft_nodes(&mut self, set: &Elements) {
+        for (number, node) in (0..).zip(self.draft_nodes.take().unwrap_or_default()) {
+            if let Some((pack, bytes_max)) = node {
+                self.put_node(set.node_key(number), &pack, bytes_max);
+            }
+        }
+    }
+
+    /// An empty node is removed.
+    fn put_node(&mut self, key: Bytes, pack: &Pack, bytes_max: usize) {
+        let record = Some(pack.bytes().clone()).filter(|bytes| !bytes.is_empty());
+        let charge = cost(&key, &[]) + bytes_max as u64;
+        self.pending.set_often(key, record, charge);
     }
 }
 

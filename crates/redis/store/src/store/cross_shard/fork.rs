@@ -59,6 +59,7 @@ impl Store {
         store.meta = self.meta.clone();
         store.capturing.is_off = true;
         store.mutants = self.mutants;
+        store.survivors = self.survivors.clone();
         store.meta.now = at.max(self.meta.now);
         if is_whole {
             store.counts = self.counts.clone();
