@@ -61,7 +61,6 @@ mod output;
 mod parse;
 pub mod plugin;
 mod port;
-mod registration;
 mod resp;
 mod router;
 mod scripting;
@@ -71,6 +70,7 @@ mod service;
 mod session;
 pub mod settings;
 mod transaction_size;
+mod wait_host;
 mod walk;
 
 pub use answer::{REDIS_VERSION, is_about_size};

@@ -9,6 +9,7 @@ use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::request_stats::RequestStats;
 use quorate_frontend::spans::Spans;
+use quorate_redis_duties::waiting::Waiting;
 use quorate_redis_eventual::EventualClient;
 use quorate_tls::LogThrottle;
 use tokio::sync::{Notify, Semaphore};
@@ -27,6 +28,7 @@ use crate::monitoring::Monitoring;
 use crate::scripting::registry::Registry;
 use crate::sentinel::Sentinel;
 use crate::settings::{NodeSettings, Startup};
+use crate::wait_host::TokioWaitHost;
 
 /// How many exports a node serves at one time.
 const EXPORTS_MAX: usize = 2;
@@ -79,6 +81,7 @@ pub struct Service {
     pub(crate) clients: Clients,
     pub(crate) monitoring: Monitoring,
     pub(crate) loads: Loads,
+    pub(crate) waiting: Arc<Waiting>,
     pub(crate) scripts: Registry,
     pub(crate) hub: Arc<Hub>,
     pub(crate) loops: EventLoops,
@@ -117,6 +120,7 @@ impl Service {
             )),
             batchers: Batchers::default(),
             scripts: Registry::new(keyspace.clone()),
+            waiting: Waiting::new(Box::new(TokioWaitHost(keyspace.clone()))),
             keyspace,
             coordinated,
             users,

@@ -2,7 +2,7 @@
 //!
 //! What must never live here: RESP, a rule about keys, or reading a clock, a socket, a file or randomness.
 //!
-//! Open first: `client.rs`, `orphans.rs`, `key_counts.rs`.
+//! Open first: `client.rs`, `orphans.rs`, `waiting.rs`.
 
 mod client;
 mod creation;
@@ -10,6 +10,7 @@ mod freeze;
 pub mod key_counts;
 mod member;
 pub mod orphans;
+pub mod waiting;
 
 pub use client::{CreateSlots, ListSlotShards, SlotCommand, SlotsClient, SplitSlots};
 pub use freeze::RedisBackup;

@@ -21,6 +21,7 @@ use crate::locks::Parked;
 use crate::participant::knows_locks;
 use crate::requests::Purpose;
 use crate::{Answer, SlotShard, Slots, waits};
+pub(crate) use waiters::SHARED_POLL_HELD;
 use waiters::Waiters;
 
 /// For how many ticks a request or a reply is held.
@@ -60,6 +61,7 @@ impl Blocking {
     pub(crate) fn is_idle(&self) -> bool {
         self.waiters.is_empty()
             && !self.waiters.has_changed
+            && !self.waiters.has_shared_polls()
             && self.waiters.replies.is_empty()
             && self.parked.is_empty()
             && self.withheld.is_empty()
@@ -166,11 +168,14 @@ impl Slots {
         let (node, now) = (self.sender_of(id), self.now);
         let Some(SlotShard { state, answers, .. }) = self.shards.get_mut(group) else { return };
         let Blocking { waiters, withheld, .. } = &mut state.blocking;
-        let mut joined = None;
+        let (mut joined, is_proxy) = (None, matches!(request, Block::Proxy(_)));
         match request {
-            Block::Poll(_) if !self.has_time => answers.push((id, Err(Failure::Unavailable))),
-            Block::Poll(poll) => {
-                joined = waiters.join(&poll, node, now).then_some(poll.id);
+            Block::Poll(_) | Block::Proxy(_) if !self.has_time => {
+                answers.push((id, Err(Failure::Unavailable)))
+            }
+            Block::SharedPoll(ids) => waiters.share_poll(id, ids),
+            Block::Poll(poll) | Block::Proxy(poll) => {
+                joined = waiters.join(&poll, is_proxy, node, now).then_some(poll.id);
                 match state.mutants.has("waits_only_for_later_writes")
                     || state.mutants.has("sleeps_through_a_due_time")
                 {
@@ -362,14 +367,16 @@ impl Slots {
 
     /// Ends leases, and answers requests that were held for long. Returns whether the next tick has more to do.
     pub(crate) fn tick_waiters(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
-        let Some(SlotShard { state, answers, .. }) = self.shards.get_mut(group) else {
-            return false;
-        };
+        let tick = self.shards.ticks();
+        let Some(replica) = self.shards.get_mut(group) else { return false };
+        let applied = replica.applied();
+        let SlotShard { state, answers, .. } = replica;
         let Blocking { waiters, parked, withheld, refused, priority, .. } = &mut state.blocking;
         refused.retain_mut(|(_, ticks)| {
             *ticks += 1;
             *ticks <= 1
         });
+        waiters.tick_shared_polls(tick, applied, &reader(&state.store, self.now));
         let is_busy =
             waiters.tick() || !parked.is_empty() || !withheld.is_empty() || !refused.is_empty();
         waiters.has_changed |= !parked.is_empty();
@@ -401,6 +408,7 @@ fn may_starve(Parked { command, footprint, .. }: &Parked) -> bool {
 /// Adds the replies that need not wait any more to a replica's answers.
 fn pass_replies(replica: &mut SlotShard) {
     let Blocking { waiters, withheld, .. } = &mut replica.state.blocking;
+    waiters.answer_shared_polls();
     replica.answers.extend(waiters.replies.drain(..).map(|(id, reply)| (id, Ok(reply))));
     let is_due = |it: &mut Withheld| it.ticks > HELD_TICKS || !waiters.is_unsettled(&it.keys);
     replica.answers.extend(withheld.extract_if(.., is_due).map(|it| (it.id, it.answer)));

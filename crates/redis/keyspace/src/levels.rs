@@ -10,6 +10,9 @@ use quorate_redis::{Command, StoreLevel};
 use crate::Slots;
 use crate::requests::{BACKGROUND, Purpose};
 
+/// The level from which on all leaders know the shared polls and the proxies of blocked clients.
+const SHARED_WAITS: u64 = 17;
+
 impl Slots {
     /// The highest level that all members are known to have; none if a command needs a higher one.
     pub(crate) fn level_for(
@@ -45,6 +48,10 @@ impl Slots {
         let id = self.shards.accept(group, BACKGROUND);
         self.propose_command(group, id, &raise, cx);
     }
+}
+
+pub(crate) fn has_shared_waits(host: &Host) -> bool {
+    u64::from(host.root().level) >= SHARED_WAITS
 }
 
 /// The cluster's level, as far as this node knows.

@@ -16,13 +16,14 @@ use quorate_multiraft::model::{
 use quorate_multiraft::router::Access;
 use quorate_multiraft::{FIRST_INDEX, Model, Opened, Replica, Shards};
 use quorate_raft::{Index, Raft};
+use quorate_redis::blocking::Block;
 use quorate_redis::cross_shard::Record;
 use quorate_redis::store::eviction::Evictor;
 use quorate_redis::store::snapshot::{SnapshotError, SnapshotMark, SnapshotReader, SnapshotWriter};
 use quorate_redis::{Command, Reply, Store, StoreLevel, wire};
 
 use crate::Answer;
-use crate::blocking::Blocking;
+use crate::blocking::{Blocking, SHARED_POLL_HELD};
 use crate::expiry::Expiry;
 use crate::feeds::Feeds;
 use crate::glances;
@@ -227,7 +228,10 @@ impl StateMachine for SlotState {
                 self.store.apply_record(at, locked_since, record)?
             }
             Entry::Rewind { from, to } => self.store.rewind(from, to).map(|_| Reply::Done)?,
-            Entry::Split(split) => split.apply(self, raft, index).map(|()| Reply::Done)?,
+            Entry::Split(split) => {
+                self.blocking.waiters.note_split();
+                split.apply(self, raft, index).map(|()| Reply::Done)?
+            }
         };
         if id.is_none() || !raft.is_leader() {
             receivers.fill_in(&mut reply);
@@ -392,7 +396,11 @@ impl Model for SlotState {
     }
 
     fn held_for(command: &Command) -> Duration {
-        if glances::is_poll(command) { glances::HELD_AT_MOST } else { Duration::ZERO }
+        match command.as_block() {
+            Some(Block::SharedPoll(_)) => SHARED_POLL_HELD,
+            _ if glances::is_poll(command) => glances::HELD_AT_MOST,
+            _ => Duration::ZERO,
+        }
     }
 
     fn may_be_slow(command: &Command) -> bool {

@@ -9,14 +9,14 @@ use quorate_redis::blocking::Block;
 use quorate_redis::message::Message;
 use quorate_redis::{Command, Reply, Slot, StoreLevel};
 
-use crate::levels::store_level;
+use crate::levels::{has_shared_waits, store_level};
 use crate::receivers::Receivers;
 use crate::{SlotShard, Slots, eviction, glances, machine};
 
 /// The origin of an entry whose answer changes nothing.
 pub(crate) const BACKGROUND: Origin<Purpose> = Origin::Own(Purpose::Background);
 
-/// A blocked client keeps a poll open at each of its shards, so polls have their own limit: this multiple of that for requests.
+/// A blocked client may keep a poll open at each of its shards, so polls have their own limit: this multiple of that for requests.
 const POLLS_PER_REQUEST: usize = 8;
 
 /// A client's request, as its node keeps it.
@@ -56,7 +56,10 @@ impl Slots {
         if self.config.mutants().has("publishes_without_a_stamp") {
             command.for_each_stamp(&mut |stamp| *stamp = None);
         }
+        let is_shared_wait =
+            matches!(command.as_block(), Some(Block::SharedPoll(_) | Block::Proxy(_)));
         if command.level() > store_level(cx.host)
+            || (is_shared_wait && !has_shared_waits(cx.host))
             || command.restores_too_early(store_level(cx.host))
         {
             let has_transactions = store_level(cx.host) >= StoreLevel::CrossShard;
@@ -66,6 +69,7 @@ impl Slots {
             }));
         }
         let is_poll = matches!(command.as_block(), Some(Block::Poll(_) | Block::Leave(_)))
+            || is_shared_wait
             || glances::is_poll(&command);
         let load = match is_poll {
             true => self.polls / POLLS_PER_REQUEST,

@@ -308,9 +308,9 @@ fn bitmap(command: &Bitmap) -> StoreLevel {
 
 fn block(command: &Block) -> StoreLevel {
     match command {
-        Block::Poll(poll) => StoreLevel::CrossShard.max(poll.attempt.level()),
+        Block::Poll(poll) | Block::Proxy(poll) => StoreLevel::CrossShard.max(poll.attempt.level()),
         Block::Take { attempt, .. } => StoreLevel::CrossShard.max(attempt.level()),
-        Block::Leave(_) | Block::Settle(_) => StoreLevel::CrossShard,
+        Block::Leave(_) | Block::Settle(_) | Block::SharedPoll(_) => StoreLevel::CrossShard,
     }
 }
 

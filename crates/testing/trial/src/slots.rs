@@ -16,6 +16,7 @@ mod stops;
 mod texts;
 mod timed;
 pub mod transactions;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -50,6 +51,7 @@ pub use queues::judge_queues;
 pub use stops::judge_stops;
 use texts::{Text, TextInput, TextOutput};
 pub use timed::judge_timed;
+pub use workers::judge_workers;
 pub(crate) use {
     clocks::WrongClocks,
     growth::{Growth, unbalanced},

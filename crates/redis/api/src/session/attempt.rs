@@ -8,13 +8,13 @@ use futures_util::future::Shared;
 use quorate_frontend::spans;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Refusal, Reply};
+use quorate_redis_duties::waiting::Reservation;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::answer;
 use crate::keyspace::{Asking, Keyspace, Unavailable};
 use crate::operation::Keyed;
 use crate::port::Port;
-use crate::registration::Reservation;
 use crate::resp::value::Value;
 use crate::router::Pipeline;
 

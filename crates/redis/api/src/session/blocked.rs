@@ -1,12 +1,13 @@
 //! A client that waits for an element (`BLPOP`, `XREAD` and the like). Meanwhile none of its other commands is carried out.
 //!
-//! The client [registers](crate::registration) with its shards. When one offers an element, the command is tried again.
+//! The client [registers](BlockedClient) with its shards. When one offers an element, the command is tried again.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quorate_redis_duties::waiting::BlockedClient;
 use tokio::time::{Instant, timeout_at};
 
 use super::attempt::{Transaction, execute};
@@ -15,7 +16,6 @@ use crate::clients::Wait;
 use crate::monitoring::call::Call;
 use crate::operation::{Blocking, Keyed};
 use crate::output::Output;
-use crate::registration::Seniority;
 use crate::resp::value::Value;
 use crate::{answer, loads};
 
@@ -32,7 +32,7 @@ impl Blocked {
 
     /// When a postponed attempt ends. The first does not: no shard has said yet that there is nothing.
     fn gives_up_at(&self) -> Instant {
-        if self.seniority.was_registered() { self.until } else { Instant::now() + NEVER }
+        if self.wait.may_time_out() { self.until } else { Instant::now() + NEVER }
     }
 }
 
@@ -47,15 +47,19 @@ impl Session {
     ) -> io::Result<()> {
         let until = Instant::now() + blocking.timeout.unwrap_or(NEVER).min(NEVER);
         let waiter = self.service.loads.join(&blocking.attempt.command);
-        let is_queued = waiter.is_some() && Instant::now() < until;
+        // Without confirmed access, the attempt finds out whether the client may wait.
+        let idle_timeout =
+            blocking.timeout.filter(|_| !self.was_served && self.access.is_confirmed());
+        let wait =
+            BlockedClient::new(&self.service.waiting, &blocking.attempt.command, idle_timeout);
+        let is_queued = (waiter.is_some() && Instant::now() < until) || wait.is_unchecked();
         self.show(&call);
         self.observer.blocked = Some((call, Duration::ZERO));
         self.client.about().wait = Wait::Waiting;
         self.client.about().is_blocked = waiter.is_some();
-        let seniority = Arc::new(Seniority::new());
         self.blocked = Some(Blocked {
             blocking,
-            seniority,
+            wait: Arc::new(wait),
             postponed: None,
             transaction: None,
             until,
@@ -97,7 +101,14 @@ impl Session {
             return Ok(());
         };
         let is_in_vain = blocked.blocking.is_in_vain(&value);
-        if (is_in_vain || loads::is_busy(&value)) && Instant::now() < blocked.until {
+        if is_in_vain && matches!(chance, Chance::Attempt) {
+            blocked.wait.note_empty();
+        }
+        // A pause permits no attempt, so there the timeout ends an unchecked wait too.
+        let needs_attempt = blocked.wait.is_unchecked() && !matches!(chance, Chance::TimedOut);
+        if (is_in_vain || loads::is_busy(&value))
+            && (needs_attempt || Instant::now() < blocked.until)
+        {
             self.client.about().is_blocked = blocked.waiter.is_some();
             return Ok(());
         }
@@ -107,6 +118,7 @@ impl Session {
     /// Gives the command that the client waits for its reply.
     pub(super) async fn end_wait(&mut self, value: Value, output: &mut Output) -> io::Result<()> {
         let is_silent = self.blocked.take().is_none_or(|blocked| blocked.is_silent);
+        self.was_served = !matches!(value, Value::NullArray);
         self.client.about().is_blocked = false;
         self.client.about().wait = Wait::None;
         self.service.stats.commands.fetch_add(1, Ordering::Relaxed);
@@ -179,21 +191,15 @@ impl Session {
 
     /// Waits until it is worth while to try again. The future can be dropped.
     pub(crate) fn chance(&mut self) -> impl Future<Output = Chance> + Send + use<> {
-        // Polls read no data, and a client must leave its queues even after its access is revoked.
-        let (shards, access, client) =
-            (self.service.keyspace.clone(), self.access.clone(), self.client.clone());
+        let (access, client) = (self.access.clone(), self.client.clone());
         let postponed = self.blocked.as_mut().and_then(|blocked| blocked.postponed.take());
-        let wait =
-            self.blocked.as_ref().filter(|it| postponed.is_none() && it.transaction.is_none()).map(
-                |it| {
-                    (
-                        it.blocking.attempt.command.clone(),
-                        it.seniority.clone(),
-                        it.until,
-                        it.waiter.clone(),
-                    )
-                },
-            );
+        let wait = self
+            .blocked
+            .as_ref()
+            .filter(|it| postponed.is_none() && it.transaction.is_none())
+            .map(|it| {
+                (it.blocking.attempt.command.clone(), it.wait.clone(), it.until, it.waiter.clone())
+            });
         let transaction = self
             .blocked
             .as_ref()
@@ -202,7 +208,7 @@ impl Session {
             if let Some(transaction) = transaction {
                 transaction.await;
             }
-            let Some((attempt, seniority, until, waiter)) = wait else {
+            let Some((attempt, wait, until, waiter)) = wait else {
                 return postponed.unwrap_or(Chance::Attempt);
             };
             if let Some(waiter) = waiter {
@@ -210,9 +216,9 @@ impl Session {
                 return Chance::Attempt;
             }
             let on_blocked = || client.about().is_blocked = true;
-            match timeout_at(until, seniority.wait(&shards, &attempt, on_blocked)).await {
+            match timeout_at(until, wait.wait(&attempt, &on_blocked)).await {
                 Ok(Some(reservation)) => Chance::Reserved(Box::new(reservation)),
-                Err(_) if seniority.was_registered() => Chance::TimedOut,
+                Err(_) if wait.may_time_out() => Chance::TimedOut,
                 Ok(None) | Err(_) => Chance::Attempt,
             }
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_redis::SlotRange;
 use quorate_redis::database::Database;
+use quorate_redis_duties::waiting::{BlockedClient, Reservation};
 use tokio::time::Instant;
 
 use super::attempt;
@@ -21,7 +22,6 @@ use crate::loads::Waiter;
 use crate::messages::subscriber::Subscriber;
 use crate::operation::{Blocking, Keyed, Walk};
 use crate::port::Port;
-use crate::registration::{Reservation, Seniority};
 use crate::resp::value::{ErrorText, Resp, Value};
 use crate::service::Service;
 use crate::walk;
@@ -49,6 +49,8 @@ pub(crate) struct Session {
     pub(super) eventual: Eventual,
     /// What the client waits for.
     pub(crate) blocked: Option<Blocked>,
+    /// Whether its last blocking command has got more than a timeout. Then the next joins no crowd of idle workers.
+    pub(super) was_served: bool,
 }
 
 /// Which replies a client wants.
@@ -67,7 +69,7 @@ pub(crate) enum Replies {
 /// What a client waits for.
 pub(crate) struct Blocked {
     pub(crate) blocking: Blocking,
-    pub(crate) seniority: Arc<Seniority>,
+    pub(crate) wait: Arc<BlockedClient>,
     /// An attempt that its shard has put off.
     pub(crate) postponed: Option<Chance>,
     /// The transaction of that attempt, if it is still under way.
@@ -133,6 +135,7 @@ impl Session {
             is_over: false,
             observer: Observer::new(),
             blocked: None,
+            was_served: false,
         }
     }
 

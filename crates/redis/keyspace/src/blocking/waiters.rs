@@ -1,16 +1,22 @@
 //! The blocked clients that a leader knows, in their order for each key, and the offers that they have.
 
+mod shared_polls;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, RequestId, UnixMillis};
-use quorate_redis::blocking::{Demand, Offer, Poll, Status, WaiterId, elements_max, questions};
+use quorate_redis::blocking::{
+    Demand, Offer, Poll, Status, WaiterId, elements_max, questions, ticket_after,
+};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::slot::Position;
 use quorate_redis::{Command, Refusal, Reply, wire};
 
 use super::ATTEMPT_TICKS;
+pub(crate) use shared_polls::SHARED_POLL_HELD;
+use shared_polls::SharedPolls;
 
 /// For how many ticks a poll is held. That is less than the time after which its sender takes it for late.
 const POLL_TICKS: u32 = 2;
@@ -18,11 +24,9 @@ const POLL_TICKS: u32 = 2;
 const LEASE_TICKS: u32 = 10;
 /// For how many ticks a key's waiters wait for an attempt that needs a locked key.
 const LOCKED_TICKS: u32 = 4;
-/// Tickets follow the time, so those of a later leader are higher.
-const TICKETS_PER_MS: u64 = 1 << 10;
 
 /// Answers a [question](quorate_redis::blocking::question) from the store. None if the store cannot be read now.
-pub(super) type Ask<'a> = &'a dyn Fn(&Command) -> Option<Reply>;
+pub(crate) type Ask<'a> = &'a dyn Fn(&Command) -> Option<Reply>;
 
 #[derive(Default)]
 pub(crate) struct Waiters {
@@ -33,6 +37,7 @@ pub(crate) struct Waiters {
     /// The waiters that have left lately, with their ages in ticks. A late poll must not bring one back.
     departed: BTreeMap<WaiterId, u32>,
     last_ticket: u64,
+    shared: SharedPolls,
     /// How many waiters claim tasks.
     pub(super) claimers: usize,
     /// Replies to be sent.
@@ -53,6 +58,9 @@ struct Waiter {
     idle_ticks: u32,
     offer: Option<Offer>,
     request: Option<Request>,
+    shared_poll: Option<RequestId>,
+    /// See [`Block::Proxy`](quorate_redis::blocking::Block::Proxy).
+    is_proxy: bool,
 }
 
 enum Request {
@@ -149,12 +157,20 @@ impl Waiters {
     }
 
     /// Registers a waiter, unless it is known or has left. Returns whether it is new.
-    pub(super) fn join(&mut self, poll: &Poll, node: Option<NodeId>, now: UnixMillis) -> bool {
+    pub(super) fn join(
+        &mut self,
+        poll: &Poll,
+        is_proxy: bool,
+        node: Option<NodeId>,
+        now: UnixMillis,
+    ) -> bool {
+        if let Some(ticket) = poll.ticket.filter(|_| is_proxy) {
+            self.move_back(poll.id, ticket);
+        }
         if self.by_id.contains_key(&poll.id) || self.departed.contains_key(&poll.id) {
             return false;
         }
-        self.last_ticket =
-            now.0.saturating_mul(TICKETS_PER_MS).max(self.last_ticket.saturating_add(1));
+        self.last_ticket = ticket_after(self.last_ticket, now);
         let ticket = poll.ticket.unwrap_or(self.last_ticket);
         let mut demand = Demand::of(&poll.attempt);
         poll.attempt.for_each_slot(&mut |slot| {
@@ -163,13 +179,15 @@ impl Waiters {
         let mut waiter = Waiter {
             ticket,
             node,
-            demand,
+            demand: if is_proxy { demand.of_crowd() } else { demand },
             first_elsewhere: None,
-            elements_max: elements_max(&poll.attempt),
+            elements_max: if is_proxy { 0 } else { elements_max(&poll.attempt) },
             keys: Vec::new(),
             idle_ticks: 0,
             offer: None,
             request: None,
+            shared_poll: None,
+            is_proxy,
         };
         for (place, question) in questions(&poll.attempt).enumerate() {
             let Some(key) = Footprint::of(&question).within(poll.slots).keys.pop_first() else {
@@ -193,6 +211,20 @@ impl Waiters {
         self.claimers += usize::from(demand.has(Demand::CLAIMS));
         self.by_id.insert(poll.id, waiter);
         true
+    }
+
+    /// Gives a proxy a higher ticket, which ends its offer. Its clients with lower tickets have registered.
+    fn move_back(&mut self, id: WaiterId, ticket: u64) {
+        let Some(proxy) = self.by_id.get_mut(&id).filter(|it| it.ticket < ticket) else { return };
+        for (key, name, place) in &proxy.keys {
+            let Some(queue) = self.queues.get_mut(key) else { continue };
+            queue.offered.retain(|other| *other != id);
+            if let Some(line) = queue.lines.get_mut(name) {
+                line.waiters.remove(&(proxy.ticket, id, *place));
+                line.waiters.insert((ticket, id, *place));
+            }
+        }
+        (proxy.ticket, proxy.offer) = (ticket, None);
     }
 
     /// Holds a poll. It also finds what no write has announced: an older element, an expired stream, or a split.
@@ -293,12 +325,15 @@ impl Waiters {
 
     pub(super) fn leave(&mut self, id: WaiterId) {
         self.departed.insert(id, 0);
+        // Its node knows, so the shared poll of the others stays.
+        self.by_id.entry(id).and_modify(|waiter| waiter.shared_poll = None);
         self.remove(id);
     }
 
     fn remove(&mut self, id: WaiterId) {
         let Some(mut waiter) = self.by_id.remove(&id) else { return };
         self.claimers -= usize::from(waiter.demand.has(Demand::CLAIMS));
+        self.shared.due.extend(waiter.shared_poll);
         self.replies.extend(waiter.release());
         for (key, name, place) in take(&mut waiter.keys) {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
@@ -351,9 +386,11 @@ impl Waiters {
             if !must_wait {
                 // A store that cannot be read may have an element, so the key stays closed.
                 must_wait = offer(queue, &mut self.by_id, ask).is_none();
-                self.replies.extend(
-                    queue.offered.iter().filter_map(|id| self.by_id.get_mut(id)?.release()),
-                );
+                for id in &queue.offered {
+                    let Some(waiter) = self.by_id.get_mut(id) else { continue };
+                    self.replies.extend(waiter.release());
+                    self.shared.due.extend(waiter.shared_poll);
+                }
             }
             if must_wait || !queue.offered.is_empty() {
                 is_choosing |= queue.is_one_of_several && queue.demand().has(Demand::CHOOSES);
@@ -413,6 +450,12 @@ impl Waiters {
         }
         let mut expired = Vec::new();
         for (id, waiter) in &mut self.by_id {
+            if waiter.shared_poll.is_some()
+                && waiter.request.is_none()
+                && waiter.idle_ticks < LEASE_TICKS
+            {
+                continue;
+            }
             waiter.idle_ticks = waiter.idle_ticks.saturating_add(1);
             match waiter.request {
                 Some(Request::Taking { .. }) => {}
@@ -427,7 +470,7 @@ impl Waiters {
             *ticks += 1;
             *ticks <= POLL_TICKS
         });
-        !self.is_empty() || !self.departed.is_empty()
+        !self.is_empty() || !self.departed.is_empty() || self.has_shared_polls()
     }
 }
 
@@ -443,10 +486,18 @@ fn offer(queue: &mut Queue, waiters: &mut BTreeMap<WaiterId, Waiter>, ask: Ask<'
             },
             _ => None,
         };
+        let mut is_behind_proxy = false;
         for (_, id, place) in &line.waiters {
-            let Some(waiter) = waiters.get_mut(id).filter(|it| it.offer.is_none()) else {
+            let Some(waiter) = waiters.get_mut(id) else { continue };
+            // A proxy's clients may take all that is left, even if it has an offer for another key. Later proxies are told too,
+            // so that all nodes register their clients at the same time.
+            if waiter.is_proxy && left != Some(0) {
+                (waiter.offer, is_behind_proxy) = (Some(Offer::AnyKey), true);
+                queue.offered.push_back(*id);
+            }
+            if is_behind_proxy || waiter.offer.is_some() {
                 continue;
-            };
+            }
             let (demand, is_one_of_several) = (waiter.demand_at(*place), queue.is_one_of_several);
             // A transaction does not wait for the attempts before it, so it must be the first.
             let is_transaction =
@@ -478,7 +529,7 @@ mod tests {
         let (id, attempt) = (WaiterId(1), Command::Collection(pop));
         let (key, mut waiters) = (Footprint::of(&attempt), Waiters::default());
         let poll = Poll { id, ticket: None, slots: SlotRange::ALL, attempt };
-        assert!(waiters.join(&poll, None, UnixMillis(0)));
+        assert!(waiters.join(&poll, false, None, UnixMillis(0)));
         waiters.mark_ready(Position::before_key(b"queue"));
 
         waiters.make_offers(&|_| None, |_| false);
@@ -486,5 +537,35 @@ mod tests {
         let found = Reply::List(vec![Reply::Value("queue".into()), Reply::Integer(1)]);
         waiters.make_offers(&|_| Some(found.clone()), |_| false);
         assert!(waiters.has_offer(id));
+    }
+
+    #[test]
+    fn a_proxy_holds_up_later_waiters_on_all_its_keys_until_it_moves_back() {
+        let join = |waiters: &mut Waiters, id, ticket| {
+            let keys = vec!["a".into(), "b".into()];
+            let pop = Collection::Pop { kind: Kind::List, keys, from: End::First, count: 1 };
+            let (slots, attempt) = (SlotRange::ALL, Command::Collection(pop));
+            let poll = Poll { id: WaiterId(id), ticket: Some(ticket), slots, attempt };
+            waiters.join(&poll, id == 0, None, UnixMillis(0));
+        };
+        let offered = |waiters: &mut Waiters| {
+            let found = Reply::List(vec![Reply::Missing, Reply::Integer(1)]);
+            waiters.make_offers(&|_| Some(found.clone()), |_| false);
+            waiters.answer_shared_polls();
+            (0..4).filter(|id| waiters.has_offer(WaiterId(*id))).collect::<Vec<_>>()
+        };
+        let waiters = &mut Waiters::default();
+        join(waiters, 0, 10);
+        join(waiters, 3, 30);
+        waiters.share_poll(RequestId(1), vec![WaiterId(0), WaiterId(3)]);
+        assert!((0..2 * LEASE_TICKS).all(|_| waiters.tick()) && waiters.replies.is_empty());
+        waiters.mark_ready(Position::before_key(b"a"));
+        waiters.mark_ready(Position::before_key(b"b"));
+        assert_eq!((offered(waiters), waiters.replies.len()), (vec![0], 1));
+        join(waiters, 1, 11);
+        join(waiters, 2, 12);
+        assert_eq!(offered(waiters), [0]);
+        join(waiters, 0, 13);
+        assert_eq!(offered(waiters), [1, 2]);
     }
 }

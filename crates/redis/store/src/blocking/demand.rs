@@ -50,6 +50,13 @@ impl Demand {
             .with(Demand::CHOOSES, questions(attempt).nth(1).is_some())
     }
 
+    /// The demand of a proxy, which stands for any number of such waiters, with their keys in any order.
+    #[must_use]
+    pub fn of_crowd(self) -> Demand {
+        self.with(Demand::TAKES_SEVERAL, true)
+            .with(Demand::PREFERS_ELSEWHERE, self.has(Demand::CHOOSES))
+    }
+
     fn at(end: End) -> Demand {
         if end == End::First { Demand::TAKES_FIRST } else { Demand::TAKES_LAST }
     }

@@ -4,10 +4,12 @@
 
 mod demand;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::collection::Collection;
-use crate::command::{Command, Kind};
+use crate::command::{Command, Kind, UnixMillis};
 use crate::extended::{Extended, Family};
 use crate::footprint::Footprint;
 use crate::reply::Reply;
@@ -15,6 +17,9 @@ use crate::slot::SlotRange;
 use crate::stream::{Id, Start, Stream};
 use crate::task::Task;
 pub use demand::{Demand, correct_lengths, fed_by, is_addition, uninterrupted_length};
+
+/// Tickets follow the time, so those of a later leader are higher.
+const TICKETS_PER_MS: u64 = 1 << 10;
 
 /// Names one registration of a blocked client. Its node draws it at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +41,11 @@ pub enum Block {
     Leave(WaiterId),
     /// Is answered when the waiters of some keys are served, if that concerns other keys.
     Settle(Footprint),
+    /// Stands for the polls of some registered waiters, and is held for longer. The reply is [`News`]. It needs feature level 17.
+    SharedPoll(Vec<WaiterId>),
+    /// As [`Block::Poll`], for a waiter that stands for clients that only their node knows. It takes nothing, and its offer holds
+    /// up all later waiters until it polls with a higher ticket. It needs feature level 17.
+    Proxy(Poll),
 }
 
 /// See [`Block::Poll`].
@@ -60,6 +70,10 @@ pub struct Status {
     pub offer: Option<Offer>,
 }
 
+/// The reply to [`Block::SharedPoll`]: the waiters that have an offer, and without a status those that the leader does not know.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct News(pub BTreeMap<WaiterId, Option<Status>>);
+
 /// Says where a waiter finds an element. Of two offers, the lower one is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Offer {
@@ -76,6 +90,17 @@ impl Offer {
             Offer::Key(place) => attempt_on_key(whole, place).unwrap_or_else(|| whole.clone()),
             Offer::AnyKey => whole.clone(),
         }
+    }
+
+    /// The same for a client that has made no attempt yet. The keys before the offered one may have had elements all along.
+    pub fn first_attempt(self, whole: &Command) -> Command {
+        let mut attempt = whole.clone();
+        if let Offer::Key(place) = self
+            && let Command::Collection(Collection::Pop { keys, .. }) = attempt.unwrapped_mut()
+        {
+            keys.truncate(place.saturating_add(1));
+        }
+        attempt
     }
 }
 
@@ -100,6 +125,27 @@ impl Status {
             _ => None,
         };
         Some(Status { ticket: ticket.cast_unsigned(), offer })
+    }
+}
+
+impl News {
+    /// Its form as a reply.
+    pub fn to_reply(&self) -> Reply {
+        let pairs = self.0.iter().flat_map(|(id, status)| {
+            [Reply::Integer(id.0.cast_signed()), status.map_or(Reply::Missing, Status::to_reply)]
+        });
+        Reply::List(pairs.collect())
+    }
+
+    /// Reads such a reply.
+    pub fn from_reply(reply: &Reply) -> Option<Self> {
+        let Reply::List(items) = reply else { return None };
+        let mut news = BTreeMap::new();
+        for pair in items.chunks(2) {
+            let [Reply::Integer(id), status] = pair else { return None };
+            news.insert(WaiterId(id.cast_unsigned()), Status::from_reply(status));
+        }
+        Some(News(news))
     }
 }
 
@@ -137,7 +183,37 @@ impl Family for Block {
     }
 
     fn bytes(&self) -> usize {
-        if let Block::Poll(poll) = self { poll.attempt.bytes() } else { 0 }
+        match self {
+            Block::Poll(poll) | Block::Proxy(poll) => poll.attempt.bytes(),
+            Block::SharedPoll(ids) => size_of_val(&ids[..]),
+            _ => 0,
+        }
+    }
+}
+
+/// The next ticket at a time.
+pub fn ticket_after(last: u64, now: UnixMillis) -> u64 {
+    now.0.saturating_mul(TICKETS_PER_MS).max(last.saturating_add(1))
+}
+
+/// A pop or a move with its keys in a fixed order. None for streams and tasks, where an empty attempt has a result or an effect.
+pub fn crowd_attempt(attempt: &Command) -> Option<Command> {
+    let mut attempt = attempt.clone();
+    match attempt.unwrapped_mut() {
+        Command::Collection(Collection::Pop { keys, .. }) => keys.sort_unstable(),
+        Command::Collection(Collection::MoveItem { .. }) => {}
+        _ => return None,
+    }
+    Some(attempt)
+}
+
+/// The read that counts the keys that a pop or a move takes from. At 0 the attempt would find neither an element nor an error.
+pub fn existence(attempt: &Command) -> Option<Command> {
+    match question(attempt, 0)?.unwrapped() {
+        (database, Command::Collection(Collection::Await { keys, .. })) => {
+            Some(Command::Exists { keys: keys.clone() }.in_database(database))
+        }
+        _ => None,
     }
 }
 

@@ -12,6 +12,8 @@ variants!(Block, "request of a blocked client" {
     = 2 => Poll(poll),
     = 3 => Leave(id),
     = 4 => Settle(keys),
+    = 5 => SharedPoll(ids),
+    = 6 => Proxy(poll),
 });
 
 fields!(Poll { id, ticket, slots, attempt });

@@ -116,6 +116,13 @@ const QUEUES: Trial = Trial {
     bounds: slots::bounds,
     judge: slots::judge_queues,
 };
+const WORKERS: Trial = Trial {
+    prefix: "WORKERS",
+    arguments: "--test trial idle_workers",
+    seeds: 24,
+    bounds: slots::bounds,
+    judge: slots::judge_workers,
+};
 const TRANSACTIONS: Trial = Trial {
     prefix: "TRANSACTIONS",
     arguments: "--test trial strictly_serializable",
@@ -335,6 +342,12 @@ fn every_mutant_of_a_planned_stop_is_caught() {
 #[test]
 fn queues_lose_nothing_give_nothing_twice_and_wake_their_clients() {
     let Some(tallies) = QUEUES.stand() else { return };
+    assert_all_seen(tallies);
+}
+
+#[test]
+fn idle_workers_pass_over_no_element() {
+    let Some(tallies) = WORKERS.stand() else { return };
     assert_all_seen(tallies);
 }
 
