@@ -71,8 +71,13 @@ impl Workers {
         ledger.events
     }
 
+    fn has_served_enough(&self) -> bool {
+        let ledger = lock(&self.0);
+        ledger.served_before_healing.is_some_and(|it| ledger.served >= it + SERVED_WHEN_HEALED)
+    }
+
     async fn produce(self, node: LocalNode) {
-        while !self.is_done() {
+        while !self.has_served_enough() {
             let element = Bytes::from(self.now().to_string());
             let command = push(KEYS[node.random() as usize % KEYS.len()], &element);
             if let Some(Reply::Integer(_)) = ask(&node, command).await {
@@ -84,7 +89,7 @@ impl Workers {
     }
 
     async fn work(self, node: LocalNode, waiting: Arc<Waiting>) {
-        while !self.is_done() {
+        while !self.has_served_enough() {
             let mut keys = KEYS.map(Bytes::from).to_vec();
             keys.rotate_left(node.random() as usize % KEYS.len());
             let began = self.now();
@@ -218,9 +223,9 @@ impl Workload<Node> for Workers {
         lock(&self.0).violation.take().map_or(Ok(()), Err)
     }
 
+    /// The replicas are compared once all tasks have ended. Only this part and the code that boots a machine have the ledger then.
     fn is_done(&self) -> bool {
-        let ledger = lock(&self.0);
-        ledger.served_before_healing.is_some_and(|it| ledger.served >= it + SERVED_WHEN_HEALED)
+        self.has_served_enough() && Arc::strong_count(&self.0) == 2
     }
 
     fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
