@@ -6,6 +6,7 @@
 //! a query are checked when it is answered. So a revoked permission is never used. The API layer only identifies the user.
 
 pub mod acl;
+pub mod quota;
 pub mod redis;
 pub mod scram;
 
@@ -146,7 +147,7 @@ pub enum AuthCommand {
         /// One for each mechanism.
         verifiers: Vec<Verifier>,
     },
-    /// A change of ACLs or verifiers. It needs [`acl::LEVEL`].
+    /// A change of ACLs or verifiers, which needs [`acl::LEVEL`], or of quotas, which needs [`quota::LEVEL`].
     Access(Box<AccessCommand>),
     /// A change of Redis users. It needs [`redis::LEVEL`].
     Redis(Box<RedisChange>),

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use crate::auth::acl::{AccessChange, Acl};
+use crate::auth::quota::Quota;
 use crate::auth::scram::Verifier;
 use crate::auth::{AuthCommand, PasswordHash, TokenKey};
 use crate::error::Error;
@@ -129,6 +130,7 @@ fn check_auth(command: &AuthCommand) -> Result<(), Error> {
             None => Err(Error::InvalidAuthMgmt),
             Some(AccessChange::CreateAcls(list)) => check_acls(&list.acls),
             Some(AccessChange::DeleteAcls(_)) => Ok(()),
+            Some(AccessChange::Quotas(change)) => check_quotas(&change.quotas),
             Some(AccessChange::Verifiers(change)) => {
                 check_name(&change.user).and_then(|()| check_verifiers(&change.set))
             }
@@ -170,6 +172,10 @@ pub(crate) fn check_verifiers(verifiers: &[Verifier]) -> Result<(), Error> {
         true => Ok(()),
         false => Err(Error::Unsupported("an invalid or repeated SCRAM verifier")),
     }
+}
+
+pub(crate) fn check_quotas(quotas: &[Quota]) -> Result<(), Error> {
+    quotas.iter().find_map(|it| it.key.fault()).map_or(Ok(()), |it| Err(Error::Unsupported(it)))
 }
 
 pub(crate) fn check_acls(acls: &[Acl]) -> Result<(), Error> {

@@ -95,6 +95,9 @@ pub const REPLICA_COUNTS: Level = Level(15);
 /// The level from which on the registry's history is compacted. A cluster rises to it if any member serves the registry.
 pub const REGISTRY: Level = quorate_kv::reserved::LEVEL;
 
+/// The level from which on clients may have quotas. A cluster rises to it if any member announces it.
+const QUOTAS: Level = quorate_kv::auth::quota::LEVEL;
+
 /// The level from which on a prefix of Redis keys may be eventual.
 pub const EVENTUAL: Level = Level(12);
 
@@ -125,9 +128,9 @@ impl Root {
             }
         };
         let needed = self.config.level_needed.max(of_shards);
-        let follows_others =
-            needed.max(self.store().level()) < REGISTRY && self.is_announced(REGISTRY);
-        self.config.level.min(if follows_others { REGISTRY } else { needed })
+        let is_followed =
+            |level: &Level| needed.max(self.store().level()) < *level && self.is_announced(*level);
+        self.config.level.min([QUOTAS, REGISTRY].into_iter().find(is_followed).unwrap_or(needed))
     }
 
     /// Whether some member has announced a level, or a higher one.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::RequestId;
-use quorate_kv::auth::{AuthCommand, AuthQuery, Principal, acl};
+use quorate_kv::auth::{AuthCommand, AuthQuery, Principal, acl, quota};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyValue, Query, Response, Revision, TxnRequest,
 };
@@ -177,6 +177,12 @@ impl Root {
             return Err(Error::Unsupported(
                 "a compaction of the registry before all members are upgraded",
             ));
+        }
+        if let Command::Auth(AuthCommand::Access(access)) = command
+            && matches!(access.change, Some(acl::AccessChange::Quotas(_)))
+            && self.store().level() < quota::LEVEL
+        {
+            return Err(Error::Unsupported(quota::BEFORE_LEVEL));
         }
         if matches!(
             command,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use prost::{Enumeration, Message, Oneof};
 
+use super::quota::QuotaChange;
 use super::scram::{Mechanism, Verifier};
 use crate::request::Level;
 
@@ -112,14 +113,14 @@ pub type PrincipalAcls = BTreeMap<(i32, i32), AclsByName>;
 /// ACLs by their resource names.
 pub type AclsByName = BTreeMap<String, BTreeSet<Acl>>;
 
-/// A change of ACLs or verifiers. It needs the role `root`, or an ACL to alter the cluster.
+/// A change of ACLs, verifiers or quotas. It needs the role `root`, or an ACL on the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct AccessCommand {
     /// The client's IP address, for the hosts of ACLs.
     #[prost(string, tag = "1")]
     pub host: String,
     /// The change.
-    #[prost(oneof = "AccessChange", tags = "2, 3, 4")]
+    #[prost(oneof = "AccessChange", tags = "2, 3, 4, 5")]
     pub change: Option<AccessChange>,
 }
 
@@ -135,6 +136,9 @@ pub enum AccessChange {
     /// Changes the verifiers of one user.
     #[prost(message, tag = "4")]
     Verifiers(VerifierChange),
+    /// Sets and removes quotas.
+    #[prost(message, tag = "5")]
+    Quotas(QuotaChange),
 }
 
 /// Some ACLs.
@@ -218,14 +222,19 @@ impl Acls {
         [user, WILDCARD].map(rules).into_iter().flatten()
     }
 
-    /// Whether an ACL allows a client to alter the cluster, and no ACL denies it.
-    pub(crate) fn may_change_access(&self, user: &str, address: IpAddr) -> bool {
+    /// Whether an ACL allows a client an operation on the cluster, and no ACL denies it.
+    pub(crate) fn permit_on_cluster(
+        &self,
+        operation: Operation,
+        user: &str,
+        address: IpAddr,
+    ) -> bool {
         let kinds = self.of_user(user).flat_map(|rules| rules.iter());
         let effects: Vec<Effect> = kinds
             .filter(|((resource_type, _), _)| *resource_type == ResourceType::Cluster as i32)
             .filter_map(|(_, by_name)| by_name.get(CLUSTER_NAME))
             .flatten()
-            .filter(|acl| matches!(acl.operation(), Operation::All | Operation::Alter))
+            .filter(|acl| [Operation::All, operation].contains(&acl.operation()))
             .filter(|acl| acl.is_for(Some(address)))
             .map(Acl::effect)
             .collect();

@@ -4,6 +4,7 @@
 //! whether two digests can be compared.
 
 use bytes::Bytes;
+use prost::Message;
 use quorate_engine::{AnyView, Engine, EngineError};
 
 use super::Store;
@@ -11,6 +12,7 @@ use super::layout::{all_keys, history_bounds, history_prefix, split_history};
 use super::map::Map;
 use super::range_tombstones::RangeTombstone;
 use super::version::Version;
+use crate::auth::quota::QuotaRates;
 use crate::error::Error;
 use crate::request::{Event, Revision};
 
@@ -84,6 +86,16 @@ pub fn hash_of_event(event: &Event) -> u64 {
     digest.add_bytes(&kv.value);
     for number in [kv.mod_revision.0, kv.create_revision.0, kv.version, kv.lease.0] {
         digest.add(number);
+    }
+    digest.finish()
+}
+
+/// A hash of all quotas. They have no history, so only stores with one version of the users can be compared.
+pub fn hash_of_quotas(quotas: &QuotaRates) -> u64 {
+    let mut digest = Digest::new();
+    for (key, per_second) in quotas {
+        digest.add_bytes(&key.encode_to_vec());
+        digest.add_word(*per_second);
     }
     digest.finish()
 }

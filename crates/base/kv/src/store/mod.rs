@@ -19,7 +19,7 @@
 //! | `k` key | version | the newest version of a key that is there: a read of now looks nowhere else |
 //! | `m` | meta | what the store knows of itself, and how far its owner has applied |
 //! | `d` | | the directory of shards: see `directory.rs` |
-//! | `a`, `e`, `p`, `u`, `v` | | users, roles and ACLs: see `auth/mod.rs` |
+//! | `a`, `e`, `p`, `u`, `v`, `w` | | users, roles, ACLs and quotas: see `auth/mod.rs` |
 //! | `b`, `c`, `l` | | leases: see `leases.rs` |
 //! | `n`, `o` | | root of a sharded keyspace: see `ledger.rs` |
 //! | `f`, `s` | | a shard of it: see `staged.rs` |
@@ -130,7 +130,7 @@ use arena::Arena;
 pub use auth::{AuthDump, AuthTable, UserDump};
 use changes::Followers;
 pub use changes::{Changes, Detail, PageOfChanges, Portion, PreparedChanges};
-pub use digest::{PreparedDigest, hash_of_event, hash_of_revisions};
+pub use digest::{PreparedDigest, hash_of_event, hash_of_quotas, hash_of_revisions};
 use directory::Directory;
 use emptied::Emptied;
 pub use following::FollowingPart;

@@ -233,6 +233,10 @@ fn computed(answers: &[DigestAnswer]) -> Fingerprints {
 fn accused(leader: NodeId, found: &Fingerprints) -> Vec<NodeId> {
     let mut compared = found.clone();
     compared.retain(|_, it| found.get(&leader).is_some_and(|own| are_comparable(own, it)));
+    let users_version = found.get(&leader).map(|own| own.users_version);
+    for other in compared.values_mut().filter(|it| Some(it.users_version) != users_version) {
+        other.second_hash = None;
+    }
     match verdict_on_both(&compared, compared.len()) {
         Agreement::Unanimous => Vec::new(),
         Agreement::Outvoted(nodes) => nodes,
@@ -296,6 +300,7 @@ mod tests {
             let of = |(hash, second_hash)| Fingerprint {
                 compacted: Revision(0),
                 is_sharded: None,
+                users_version: 0,
                 hash,
                 second_hash,
             };
@@ -325,6 +330,7 @@ mod tests {
                 Fingerprint {
                     compacted: Revision(*compacted),
                     is_sharded: None,
+                    users_version: 0,
                     hash: *hash,
                     second_hash: None,
                 },
@@ -362,10 +368,27 @@ mod tests {
     }
 
     #[test]
+    fn quotas_are_compared_at_one_version_of_the_users() {
+        let one = |users_version, quotas| Fingerprint {
+            compacted: Revision(1),
+            is_sharded: None,
+            hash: 7,
+            second_hash: Some(quotas),
+            users_version,
+        };
+        let with = |third| {
+            accused(LEADER, &(1..).map(NodeId).zip([one(4, 1), one(4, 1), third]).collect())
+        };
+        assert_eq!(with(one(4, 2)), [NodeId(3)]);
+        assert_eq!(with(one(6, 2)), []);
+    }
+
+    #[test]
     fn without_the_leaders_own_nothing_is_compared() {
         let one = |hash| Fingerprint {
             compacted: Revision(1),
             is_sharded: None,
+            users_version: 0,
             hash,
             second_hash: None,
         };

@@ -14,6 +14,7 @@ use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
 use quorate_duties::service::Member;
 use quorate_kv::request::Revision;
+use quorate_kv::store::hash_of_quotas;
 use quorate_multiraft::care::{Answer, Task};
 use quorate_raft::Index;
 use quorate_root::error::Error;
@@ -48,8 +49,10 @@ pub(super) struct Fingerprint {
     /// Whether root's keys are in shards; none for a shard, and from an earlier version.
     pub(super) is_sharded: Option<bool>,
     pub(super) hash: u64,
-    /// None unless the replica's kind and version have a second digest.
+    /// None unless the replica's kind and version have a second digest. Root's covers the quotas.
     pub(super) second_hash: Option<u64>,
+    /// The version of the users that root's second digest is of; 0 for a shard.
+    pub(super) users_version: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -95,6 +98,10 @@ struct WireRootDigest {
     compacted: i64,
     #[prost(bool, optional, tag = "4")]
     is_sharded: Option<bool>,
+    #[prost(fixed64, optional, tag = "5")]
+    second_hash: Option<u64>,
+    #[prost(uint64, tag = "6")]
+    users_version: u64,
 }
 
 #[derive(Message)]
@@ -152,13 +159,17 @@ pub(super) async fn ask(
         return poll(node, at).map_err(PeerError::Refused);
     }
     let member = find(node, member).await.ok_or(PeerError::Refused(Error::MemberNotFound))?;
-    let (compacted, is_sharded, hash, second_hash) = match at {
+    let (compacted, is_sharded, hash, second_hash, users_version) = match at {
         DigestPoint::Root(Revision(upto)) => {
             let is_final = |it: &PeerError| matches!(it, PeerError::Refused(_));
             match call_until(node, &member, &DigestRoot { upto }, is_final).await?.digest {
-                Some(digest) if digest.is_computed => {
-                    (digest.compacted, digest.is_sharded, digest.hash, None)
-                }
+                Some(digest) if digest.is_computed => (
+                    digest.compacted,
+                    digest.is_sharded,
+                    digest.hash,
+                    digest.second_hash,
+                    digest.users_version,
+                ),
                 Some(_) => return Ok(DigestState::Pending),
                 None => return Err(PeerError::invalid_answer()),
             }
@@ -167,7 +178,7 @@ pub(super) async fn ask(
             let call = DigestShard { group, index: Some(index.0) };
             match node.call_member(&member, &call).await?.digest {
                 WireShardDigest { hash: Some(hash), second_hash, .. } => {
-                    (0, None, hash, second_hash)
+                    (0, None, hash, second_hash, 0)
                 }
                 WireShardDigest { is_pending: true, .. } => return Ok(DigestState::Pending),
                 WireShardDigest { is_missed: true, .. } => return Ok(DigestState::Missed),
@@ -180,6 +191,7 @@ pub(super) async fn ask(
         is_sharded,
         hash,
         second_hash,
+        users_version,
     }))
 }
 
@@ -209,6 +221,8 @@ fn answer_for_root(node: &LocalNode, call: DigestRoot) -> Result<RootDigestReply
             hash: it.hash,
             compacted: it.compacted.0,
             is_sharded: it.is_sharded,
+            second_hash: it.second_hash,
+            users_version: it.users_version,
         };
     }
     Ok(RootDigestReply { digest: Some(digest) })
@@ -268,8 +282,16 @@ fn poll(node: &LocalNode, at: DigestPoint) -> DigestOutcome {
 async fn compute_root(node: &LocalNode, upto: Revision) -> DigestOutcome {
     let digest = node.digest(Some(upto)).await?;
     let (compacted, is_sharded) = (digest.compact_revision, Some(digest.is_sharded));
+    let users = node.history(None).await?.auth;
+    let (second_hash, users_version) = (Some(hash_of_quotas(users.quotas())), users.version());
     let hash = node.run_blocking(move || digest.compute()).await??;
-    Ok(DigestState::Computed(Fingerprint { compacted, is_sharded, hash, second_hash: None }))
+    Ok(DigestState::Computed(Fingerprint {
+        compacted,
+        is_sharded,
+        hash,
+        second_hash,
+        users_version,
+    }))
 }
 
 async fn compute_shard(node: &LocalNode, group: GroupId, index: Index) -> DigestOutcome {
@@ -297,6 +319,7 @@ async fn compute_shard(node: &LocalNode, group: GroupId, index: Index) -> Digest
             is_sharded: None,
             hash,
             second_hash,
+            users_version: 0,
         }))
     };
     let outcome = node.run_blocking(compute).await?;

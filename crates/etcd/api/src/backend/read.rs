@@ -17,8 +17,8 @@ use thiserror::Error;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KEY, LEASE,
-    Lease, META, PREFIX_COMPACTION, REDIS_GUARD, REDIS_USER, Role, SCHEDULED_COMPACTION, User,
-    parse_revision,
+    Lease, META, PREFIX_COMPACTION, QUOTA, REDIS_GUARD, REDIS_USER, Role, SCHEDULED_COMPACTION,
+    User, parse_revision,
 };
 use crate::auth::permission;
 use crate::proto::mvccpb;
@@ -184,6 +184,7 @@ impl<R: ReadAt> Backend<R> {
                     let user: RedisUser = decode(AUTH, value)?;
                     dump.redis.users.insert(user.name.clone(), user.into());
                 }
+                _ if key.starts_with(QUOTA) => dump.quotas.push(decode(AUTH, value)?),
                 _ if key.starts_with(acl::BACKUP_PREFIX) => dump.acls.push(decode(AUTH, value)?),
                 _ => {}
             }

@@ -18,6 +18,8 @@ pub(super) const OTHERS: [&[u8]; 4] = [b"alarm", b"cluster", b"members", b"membe
 
 pub(super) const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub(super) const AUTH_REVISION: &[u8] = b"authRevision";
+/// Each quota is in [`AUTH`] under this prefix and a number.
+pub(super) const QUOTA: &[u8] = b"quota";
 /// Each Redis user is in [`AUTH`] under this prefix and a number. etcd does not read such keys.
 pub(super) const REDIS_USER: &[u8] = b"redisUser";
 /// Two bytes in [`AUTH`], if there are Redis users: whether they guard the data, and whether roles are ignored.

@@ -7,7 +7,7 @@ use quorate_core::Mutants;
 
 use super::records;
 use super::table::AuthTable;
-use crate::auth::acl::{ACLS_MAX, AccessChange, AccessCommand, Acl, VerifierChange};
+use crate::auth::acl::{ACLS_MAX, AccessChange, AccessCommand, Acl, Operation, VerifierChange};
 use crate::auth::{Denial, PasswordHash, Principal, User};
 use crate::error::Error;
 use crate::store::Store;
@@ -22,13 +22,18 @@ impl AuthTable {
         if self.rights(principal, Mutants::NONE)?.require_root().is_ok() {
             return Ok(());
         }
-        let may_alter = principal
-            .zip(command.host.parse().ok())
-            .is_some_and(|(it, address)| self.acls.may_change_access(&it.user, address));
         // A role gives more than any ACL does, so no ACL lets a client take over or log out a user that has one.
         let has_role = |name: &String| self.users.get(name).is_some_and(|it| !it.roles.is_empty());
-        let needs_root =
-            matches!(&command.change, Some(AccessChange::Verifiers(it)) if has_role(&it.user));
+        let (operation, needs_root) = match &command.change {
+            Some(AccessChange::Verifiers(it)) => (Operation::Alter, has_role(&it.user)),
+            Some(AccessChange::Quotas(it)) => {
+                (Operation::AlterConfigs, it.quotas.iter().any(|it| !it.key.kind().is_for_topics()))
+            }
+            _ => (Operation::Alter, false),
+        };
+        let may_alter = principal
+            .zip(command.host.parse().ok())
+            .is_some_and(|(it, address)| self.acls.permit_on_cluster(operation, &it.user, address));
         if may_alter && !needs_root { Ok(()) } else { Err(Denial::PermissionDenied) }
     }
 }
@@ -42,6 +47,7 @@ impl Store {
                 Ok(())
             }
             AccessChange::Verifiers(change) => self.change_verifiers(change),
+            AccessChange::Quotas(change) => self.change_quotas(&change.quotas),
         }
     }
 

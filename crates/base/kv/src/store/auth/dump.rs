@@ -6,12 +6,13 @@ use std::sync::Arc;
 use super::records;
 use super::table::AuthTable;
 use crate::auth::acl::{self, Acl};
+use crate::auth::quota::{self, Quota};
 use crate::auth::redis::{self, RedisUser, RedisUsers};
 use crate::auth::scram::Verifier;
 use crate::auth::{PasswordHash, Permission, TokenKey, User};
 use crate::error::Error;
 use crate::store::Store;
-use crate::validate::{check_acls, check_verifiers};
+use crate::validate::{check_acls, check_quotas, check_verifiers};
 
 /// All users and roles, without tokens: the users log in again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +29,8 @@ pub struct AuthDump {
     pub acls: Vec<Acl>,
     /// The users that Redis clients manage.
     pub redis: RedisUsers,
+    /// The quotas of users and clients.
+    pub quotas: Vec<Quota>,
 }
 
 /// One user.
@@ -59,6 +62,11 @@ impl AuthTable {
             roles: roles.collect(),
             acls: self.acls.iter().cloned().collect(),
             redis: self.redis.clone(),
+            quotas: self
+                .quotas
+                .iter()
+                .map(|(key, rate)| Quota { key: key.clone(), per_second: *rate })
+                .collect(),
         }
     }
 }
@@ -66,8 +74,9 @@ impl AuthTable {
 impl Store {
     /// Sets the users and roles of a store that has none.
     pub(in crate::store) fn load_auth(&mut self, dump: AuthDump) -> Result<(), Error> {
-        let AuthDump { revision, enabled, users, roles, acls, mut redis } = dump;
+        let AuthDump { revision, enabled, users, roles, acls, mut redis, quotas } = dump;
         check_acls(&acls)?;
+        check_quotas(&quotas)?;
         users.iter().try_for_each(|user| check_verifiers(&user.verifiers))?;
         let names = users.iter().map(|user| records::user_key(&user.name));
         let names = names.chain(redis.users.keys().map(|name| records::redis_user_key(name)));
@@ -80,6 +89,10 @@ impl Store {
         if redis != RedisUsers::default() {
             self.meta.level = self.meta.level.max(redis::LEVEL);
         }
+        if !quotas.is_empty() {
+            self.meta.level = self.meta.level.max(quota::LEVEL);
+        }
+        quotas.iter().for_each(|quota| self.set_quota(quota));
         for acl in acls {
             self.add_acl(acl);
         }

@@ -15,6 +15,7 @@
 //! | `p` name | permissions | a role |
 //! | `u` name | password, since when, roles; since level 9, verifiers | a user |
 //! | `v` name | rules, since when | a Redis user; since level 11 |
+//! | `w` user, client id, kind | the same, and a rate | a quota; since level 17 |
 //!
 //! All of it is in memory too, for checks, and as an immutable table for watches.
 //!
@@ -27,6 +28,7 @@ mod acl;
 mod checks;
 mod demands;
 mod dump;
+mod quota;
 mod records;
 mod redis;
 mod sharded;
@@ -320,6 +322,7 @@ impl Store {
             Some(user) => table.users.insert(name.to_owned(), user),
             None => table.users.remove(name),
         };
+        self.remove_orphaned_quotas(name);
     }
 
     fn set_role(&mut self, name: &str, permissions: Option<Vec<Permission>>) {

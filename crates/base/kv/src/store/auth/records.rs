@@ -10,6 +10,7 @@ use quorate_engine::EngineError;
 
 use super::table::{AuthTable, Role, Settings};
 use crate::auth::acl::Acl;
+use crate::auth::quota::{Quota, QuotaKey};
 use crate::auth::redis::RedisUser;
 use crate::auth::scram::Verifier;
 use crate::auth::{Access, PasswordHash, Permission, TokenKey, User};
@@ -22,6 +23,7 @@ const ACL: u8 = b'e';
 const ROLE: u8 = b'p';
 const USER: u8 = b'u';
 const REDIS_USER: u8 = b'v';
+const QUOTA: u8 = b'w';
 
 #[derive(Clone, PartialEq, Message)]
 struct SettingsRecord {
@@ -100,6 +102,10 @@ pub(super) fn acl_record(acl: &Acl) -> Bytes {
     acl.encode_to_vec().into()
 }
 
+pub(super) fn quota_key(key: &QuotaKey) -> Bytes {
+    [&[QUOTA], &key.encode_to_vec()[..]].concat().into()
+}
+
 fn key(family: u8, name: &str) -> Bytes {
     [&[family], name.as_bytes()].concat().into()
 }
@@ -131,7 +137,7 @@ pub(super) fn user_record(user: &User) -> Bytes {
 
 /// Whether a key of the map is of one of these records.
 pub(in crate::store) fn holds(raw: &[u8]) -> bool {
-    raw == SETTINGS_KEY || matches!(raw.first(), Some(&(ACL | ROLE | USER | REDIS_USER)))
+    raw == SETTINGS_KEY || matches!(raw.first(), Some(&(ACL | ROLE | USER | REDIS_USER | QUOTA)))
 }
 
 pub(super) fn role_record(permissions: &[Permission]) -> Bytes {
@@ -170,6 +176,10 @@ pub(super) fn read(map: Map<'_>) -> Result<AuthTable, EngineError> {
     })?;
     for pair in map.scan(bounds(ACL)) {
         table.acls.insert(decode("the record of an ACL", pair?.1)?);
+    }
+    for pair in map.scan(bounds(QUOTA)) {
+        let Quota { key, per_second } = decode("the record of a quota", pair?.1)?;
+        Arc::make_mut(&mut table.quotas).insert(key, per_second);
     }
     Ok(table)
 }

@@ -36,6 +36,7 @@ impl Store {
             }
         }
         Arc::make_mut(&mut self.auth).redis = redis;
+        change.deleted.iter().for_each(|name| self.remove_orphaned_quotas(name));
         self.count_change();
         Ok(())
     }

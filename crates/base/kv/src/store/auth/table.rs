@@ -8,6 +8,7 @@ use quorate_core::Mutants;
 
 use super::spans::{Reach, Spans, cover, reach};
 use crate::auth::acl::Acls;
+use crate::auth::quota::QuotaRates;
 use crate::auth::redis::RedisUsers;
 use crate::auth::scram::Verifier;
 use crate::auth::{Access, Denial, PasswordHash, Permission, Principal, ROOT, TokenKey, User};
@@ -21,6 +22,7 @@ pub struct AuthTable {
     pub(super) roles: BTreeMap<String, Arc<Role>>,
     pub(super) acls: Acls,
     pub(super) redis: RedisUsers,
+    pub(super) quotas: Arc<QuotaRates>,
 }
 
 /// What a role permits. Its users look it up here: a copy for each of thousands would take the memory of all nodes.
@@ -108,6 +110,7 @@ impl Default for AuthTable {
             roles: BTreeMap::new(),
             acls: Acls::default(),
             redis: RedisUsers::default(),
+            quotas: Arc::default(),
         }
     }
 }
