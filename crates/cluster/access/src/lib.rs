@@ -9,6 +9,7 @@
 //! | [`UsersBarrier`] | waits until no node serves clients by an older copy |
 //! | [`users`], [`NodeUsers`] | log a connection in, and tell when its access ends |
 //! | [`password`], [`scram`] | hash and check passwords |
+//! | [`quotas`] | slows down the clients that are over their quotas |
 //!
 //! What must never live here: what a grant means in one API, or that API's messages.
 //!
@@ -20,6 +21,12 @@ mod node_users;
 #[expect(clippy::disallowed_types, reason = "the simulator checks no passwords")]
 #[cfg_attr(test, allow(clippy::disallowed_methods, reason = "the tests run on tokio"))]
 pub mod password;
+#[expect(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "the simulator has no connections"
+)]
+pub mod quotas;
 mod recoveries;
 pub mod scram;
 #[expect(clippy::disallowed_methods, reason = "the simulator has no connections")]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_access::UsersBarrier;
 use quorate_access::password::{BCRYPT_COST, Passwords};
+use quorate_access::quotas::NodeQuotas;
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::grpc::GrpcMetrics;
 use quorate_core::NodeId;
@@ -140,6 +141,7 @@ pub struct EtcdService {
     /// Whether the call is a login that may be [local](crate::local_login).
     pub(crate) accepts_local_login: bool,
     pub(crate) passwords: Arc<Passwords>,
+    pub(crate) quotas: Arc<NodeQuotas>,
     /// Asks the node for the user that has sent the call, if it names one.
     pub(crate) node: NodeClient,
     /// Asks the node that leads.
@@ -182,6 +184,7 @@ impl EtcdService {
             local_tokens: Arc::new(LocalTokens::new()),
             accepts_local_login: false,
             passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
+            quotas: node.state(),
             config: Arc::new(config),
             node,
             leading_node,

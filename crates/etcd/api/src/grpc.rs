@@ -33,6 +33,7 @@ use crate::metadata::Metadata;
 use crate::method::{Method, Shape};
 use crate::outbound::Outbound;
 use crate::proto::{etcdserverpb as wire, health, v3electionpb};
+use crate::quota;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::access::RedisNeed;
 use quorate_frontend::backups::{BackupScope, Order};
@@ -173,6 +174,10 @@ where
     let message = read_message(body, encoding, face.config.request_bytes_max, reservation).await?;
     face.grpc_metrics.count_received(method.index(), message.len());
     let _held = reserve_long_request(face, method, message.len())?;
+    let meter = match face.quotas.is_active() {
+        true => boxed(|| quota::admit(&caller, method, message.len())).await?,
+        false => None,
+    };
     let subject = face.config.audit.then(|| audit::subject(method, &message));
     let again = is_unseen.then(|| message.clone());
     let mut answer = if method.endangers_redis_data() {
@@ -185,6 +190,9 @@ where
     {
         caller = face.on_behalf_of(method, metadata).await?;
         answer = carry_out(&caller, method, message).await;
+    }
+    if let (Some(meter), Ok(answer)) = (meter, &mut answer) {
+        quota::charge(meter, answer);
     }
     if let Some(subject) = subject.flatten() {
         audit::log(&caller, method, &subject, answer.as_ref());

@@ -46,6 +46,7 @@ mod maintenance;
 mod metadata;
 mod method;
 mod outbound;
+mod quota;
 mod refusal;
 mod reserved;
 mod routes;

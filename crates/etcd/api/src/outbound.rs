@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use quorate_access::quotas::QuotaMeter;
 use quorate_admin::metrics::grpc::OpenCall;
 use quorate_http::MessageStream;
 use quorate_root::error::Error as NodeError;
@@ -24,6 +26,8 @@ pub(crate) struct Outbound {
     prefix_left: usize,
     /// When one of these ends, so does the call, with that error.
     ends: Vec<Pin<Box<dyn Future<Output = NodeError> + Send>>>,
+    /// Counts the messages for their user's quota.
+    pub(crate) meter: Option<Arc<QuotaMeter>>,
 }
 
 impl fmt::Debug for Outbound {
@@ -34,7 +38,7 @@ impl fmt::Debug for Outbound {
 
 impl From<Receiver<Result<Bytes, Error>>> for Outbound {
     fn from(messages: Receiver<Result<Bytes, Error>>) -> Self {
-        Outbound { messages, call: None, prefix_left: PREFIX_BYTES, ends: Vec::new() }
+        Outbound { messages, call: None, prefix_left: PREFIX_BYTES, ends: Vec::new(), meter: None }
     }
 }
 
@@ -83,6 +87,9 @@ impl Outbound {
     }
 
     fn count(&mut self, bytes: usize) {
+        if let Some(meter) = &self.meter {
+            meter.charge(0, bytes);
+        }
         let Some((call, shape)) = &self.call else { return };
         match shape {
             // These are pieces of one message, whose length is known only after the last piece.

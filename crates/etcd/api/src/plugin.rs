@@ -7,6 +7,7 @@ mod tokens;
 
 use std::sync::Arc;
 
+use quorate_access::quotas::NodeQuotas;
 use quorate_admin::console::Console;
 use quorate_admin::endpoints::Mounts;
 use quorate_etcd_keyspace::client::{RangeReader, connect_loops};
@@ -59,6 +60,7 @@ impl EtcdPlugin {
         endpoints.vitals = node.member.vitals.clone();
         endpoints.keyspaces = std::mem::take(&mut parts.admins);
         endpoints.api_metrics.extend(metrics);
+        endpoints.api_metrics.push(node.client.state::<NodeQuotas>());
         let endpoints = Arc::new(endpoints);
 
         let leader = peers::forward_changes(node.member.clone());

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use hyper::body::Body;
 use prost::Message;
+use quorate_access::quotas::QuotaMeter;
 use quorate_frontend::watch_server::Order;
 use quorate_kv::auth::{Denial, Principal};
 use quorate_kv::error::Error as StoreError;
@@ -43,7 +44,7 @@ impl EtcdService {
     {
         let (messages, sent) = channel(QUEUED_MAX);
         let (stream, notices) = self.watch_server.open();
-        let call = Call { face: self.clone(), metadata, stream, messages, term: 0 };
+        let call = Call { face: self.clone(), metadata, stream, messages, term: 0, meter: None };
         tokio::spawn(call.run(inbound, notices));
         sent
     }
@@ -58,6 +59,8 @@ struct Call {
     messages: Sender<Result<Bytes, Error>>,
     /// The term of the node when it was last asked.
     term: u64,
+    /// Counts the call for its user's quota, from its first watch on.
+    meter: Option<Arc<QuotaMeter>>,
 }
 
 impl Drop for Call {
@@ -128,6 +131,7 @@ impl Call {
         self.term = history.term;
         let mut next = Some(first);
         while let Some(message) = next {
+            let bytes = message.len();
             let request = wire::WatchRequest::decode(message).map_err(Error::from)?;
             let stream = self.stream;
             let order = match request.request_union {
@@ -142,6 +146,9 @@ impl Call {
                     let history = history.clone();
                     match self.face.principal_of(&self.metadata).await {
                         Ok(principal) => {
+                            self.meter.get_or_insert_with(|| {
+                                QuotaMeter::of_user(&self.face.quotas, principal.as_ref())
+                            });
                             let (id, watch) = (create.watch_id, watch(create, principal));
                             Order::Create { stream, id, watch, history }
                         }
@@ -165,14 +172,30 @@ impl Call {
                     continue;
                 }
             };
+            self.meter().inspect(|meter| meter.charge(1, bytes));
             self.face.watch_server.order(order);
             next = inbound.next_arrived()?;
         }
         Ok(())
     }
 
+    fn meter(&self) -> Option<&QuotaMeter> {
+        self.meter.as_deref().filter(|_| self.face.quotas.is_active())
+    }
+
+    /// Waits while the user is over its quota, and counts a notice. The watches fall behind, as those of a slow client do.
+    async fn await_quota(&self, bytes: usize) -> Result<(), End> {
+        let Some(meter) = self.meter() else { return Ok(()) };
+        tokio::select! {
+            () = meter.unmuted() => meter.charge(0, bytes),
+            () = self.messages.closed() => return Err(End::Gone),
+        }
+        Ok(())
+    }
+
     async fn pass_on(&self, notice: Notice) -> Result<(), End> {
         let bytes = notice.bytes();
+        self.await_quota(bytes).await?;
         for response in self.responses(notice) {
             let framed = grpc::frame(&response)?;
             self.messages.send(Ok(framed)).await.map_err(|_| End::Gone)?;

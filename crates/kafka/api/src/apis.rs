@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use quorate_kafka_wire::messages::*;
 use quorate_kafka_wire::{ApiKey, ErrorCode, Message, RequestHeader, Response};
 
-use crate::access::{acls, credentials, sasl};
+use crate::access::{acls, credentials, quotas, sasl};
 use crate::context::{Context, Reply};
 use crate::errors::Close;
 use crate::groups::unsupported;
@@ -62,8 +62,9 @@ macro_rules! api {
                     )?
                     let replying: Replying = Box::pin(async move {
                         let outcome = $handler(&cx, request).await;
-                        let response: <$request as quorate_kafka_wire::Request>::Response =
+                        let mut response: <$request as quorate_kafka_wire::Request>::Response =
                             outcome.into_result()?;
+                        cx.report_throttle(&mut response);
                         cx.reply(&response)
                     });
                     Ok(replying)
@@ -110,7 +111,8 @@ static APIS: &[Api] = &[
     api!(DeleteGroupsRequest, 0..=2, groups::delete_groups, |it| it.groups_names.len()),
     api!(IncrementalAlterConfigsRequest, 0..=1, configs::change, |it| it.resources.len()),
     api!(OffsetDeleteRequest, 0..=0, groups::offset_delete, |it| items(&it.topics, |it| it.partitions.len())),
-    api!(DescribeClientQuotasRequest, 0..=1, credentials::describe_quotas),
+    api!(DescribeClientQuotasRequest, 0..=1, quotas::describe),
+    api!(AlterClientQuotasRequest, 0..=1, quotas::alter, |it| items(&it.entries, |it| it.entity.len())),
     api!(DescribeUserScramCredentialsRequest, 0..=0, credentials::describe, |it| it.users.as_ref().map_or(0, Vec::len)),
     api!(AlterUserScramCredentialsRequest, 0..=0, credentials::alter, |it| it.deletions.len() + it.upsertions.len()),
     api!(DescribeClusterRequest, 0..=2, metadata::describe_cluster),

@@ -87,6 +87,7 @@ async fn read_requests<'a>(
         if length > if is_permitted { PRODUCE_BYTES_MAX } else { SMALL_BYTES } {
             return Err(Close::TooLarge);
         }
+        session.throttle.before_reading(length).await;
         let mut memory = session.service.request_memory.reservation();
         let frame = frames.body(length, &mut memory).await?;
         let is_produce = is_permitted && frame.starts_with(&ApiKey::Produce.code().to_be_bytes());
@@ -125,11 +126,13 @@ async fn begin<'a>(
     if needs_access {
         session.confirm().await?;
     }
+    let mut cx = Context::new(session.clone(), header);
+    cx.await_quota(api.key, body.len()).await?;
     let may_wait = matches!(api.key, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup);
     let began = (!may_wait).then(Instant::now);
     let operation = || Operation { system: "kafka", service: "kafka", method: api.key.name() };
     let span = session.service.node.spans().and_then(|spans| spans.sample(None, operation));
-    let beginning = (api.begin)(Context::new(session.clone(), header), body);
+    let beginning = (api.begin)(cx, body);
     let reply = match span {
         None => beginning.await?,
         Some(span) => {

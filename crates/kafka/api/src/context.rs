@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_access::quotas::QuotaMeter;
 use quorate_access::users::{AccessDenial, AccessGrant, VerifiedLogin};
 use quorate_frontend::memory_budget::Reservation;
 use quorate_frontend::request_stats::OpenConnection;
@@ -21,6 +22,7 @@ use crate::audit::{Audited, Entry};
 use crate::errors::{self, Close, Refused};
 use crate::frames::SMALL_BYTES;
 use crate::service::{Config, Service};
+use crate::throttle::ConnectionThrottle;
 
 const LOGIN_WITHIN: Duration = Duration::from_secs(30);
 /// How long a request waits for root to confirm the catalog. That is about one election.
@@ -38,6 +40,7 @@ const OBJECT_BYTES_MAX: usize = 1024;
 pub(crate) struct Session {
     pub(crate) service: Arc<Service>,
     pub(crate) admission: AccessGrant,
+    pub(crate) throttle: ConnectionThrottle,
     /// Whether ApiVersions has named Kafka's own Java client.
     pub(crate) is_java: AtomicBool,
     address: SocketAddr,
@@ -55,6 +58,8 @@ pub(crate) struct Context {
     /// The version of the request and of its response.
     pub(crate) version: i16,
     pub(crate) client_id: String,
+    /// None unless the request counts for quotas.
+    pub(crate) meter: Option<Arc<QuotaMeter>>,
     pub(crate) address: SocketAddr,
     correlation_id: i32,
     reply_memory: Mutex<Reservation>,
@@ -70,6 +75,7 @@ impl Session {
     pub(crate) fn new(service: Arc<Service>, address: SocketAddr) -> Self {
         Session {
             admission: AccessGrant::new(Some(service.users.clone())),
+            throttle: ConnectionThrottle::default(),
             is_java: AtomicBool::new(false),
             address,
             login_state: Mutex::default(),
@@ -159,6 +165,7 @@ impl Context {
         Context {
             version: header.api_version,
             client_id: header.client_id.unwrap_or_default(),
+            meter: None,
             address: session.address,
             correlation_id: header.correlation_id,
             reply_memory: Mutex::new(session.service.reply_memory.reservation()),

@@ -61,7 +61,7 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
     let catalog = cx.catalog_that(is_known).await;
     let checked_at = cx.session.service.users.version();
     let wanted = wanted(cx, &catalog, &request);
-    let bytes_max = bytes(request.max_bytes).min(RESPONSE_BYTES_MAX);
+    let bytes_max = cx.within_quota(bytes(request.max_bytes)).min(RESPONSE_BYTES_MAX);
     let is_committed = request.isolation_level == READ_COMMITTED;
     let found = loop {
         let mut found = find(cx, &wanted, is_committed).await;
@@ -100,6 +100,7 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
         });
         response.responses[place].partitions.push(data);
     }
+    cx.charge_fetched(taken);
     if !has_memory && taken == 0 {
         sleep_until(deadline.min(Instant::now() + BUSY_PAUSE)).await;
     }

@@ -15,7 +15,8 @@
 //! | `copies.rs`, `closed.rs` | write the topics that follow another cluster, and keep producers out |
 //! | `groups/`, `transactions/` | consumer groups and transactions |
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
-//! | `access/` | logs a connection in, says what it may do, and changes ACLs and SCRAM verifiers |
+//! | `access/` | logs a connection in, says what it may do, and changes ACLs, SCRAM verifiers and quotas |
+//! | `throttle.rs` | slows down a client that is over its quota |
 //! | `errors.rs`, `audit.rs` | turn failures into Kafka's codes, and describe changes for the audit log |
 //! | `context.rs`, `service.rs` | what one request, one connection and all connections have |
 //!
@@ -44,6 +45,7 @@ pub mod plugin;
 mod produce;
 mod serve;
 mod service;
+mod throttle;
 mod topics;
 mod transactions;
 

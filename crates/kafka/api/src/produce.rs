@@ -99,6 +99,7 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
             response.responses.push(TopicProduceResponse { name, partition_responses });
         }
         if acks != 0 {
+            cx.report_throttle(&mut response);
             return cx.reply(&response);
         }
         // A closed connection is the only way to make such a producer read the metadata again.

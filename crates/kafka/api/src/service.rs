@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use quorate_access::quotas::NodeQuotas;
 use quorate_access::users::UserSource;
 use quorate_core::NodeId;
 use quorate_frontend::listener::KeepAlive;
@@ -51,6 +52,7 @@ pub struct Service {
     pub(crate) topics: KafkaClient,
     pub(crate) users: Arc<dyn UserSource>,
     pub(crate) table: Arc<dyn UserTable>,
+    pub(crate) quotas: Arc<NodeQuotas>,
     pub(crate) config: Config,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) decompressions: Arc<Semaphore>,
@@ -71,6 +73,7 @@ impl Service {
     ) -> Self {
         Service {
             topics: KafkaClient::new(&node),
+            quotas: node.state(),
             node,
             users,
             table,

@@ -111,7 +111,9 @@ macro_rules! apis {
                 type Response = messages::$response;
             }
 
-            impl Response for messages::$response {}
+            impl Response for messages::$response {
+                throttle_time!($name);
+            }
         )*
     };
 }
@@ -128,6 +130,17 @@ macro_rules! message {
             fn encode(&self, version: i16, output: &mut Vec<u8>) {
                 self.write(&mut Writer::new(output, version, Self::KEY.is_flexible(version)));
             }
+        }
+    };
+}
+
+macro_rules! throttle_time {
+    (SaslHandshake) => {};
+    (SaslAuthenticate) => {};
+    (CopyRecords) => {};
+    ($name:ident) => {
+        fn set_throttle_time_ms(&mut self, time_ms: i32) {
+            self.throttle_time_ms = time_ms;
         }
     };
 }
@@ -170,6 +183,7 @@ apis! {
     IncrementalAlterConfigs = 44, 0..=1, Some(1), IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse;
     OffsetDelete = 47, 0..=0, None, OffsetDeleteRequest => OffsetDeleteResponse;
     DescribeClientQuotas = 48, 0..=1, Some(1), DescribeClientQuotasRequest => DescribeClientQuotasResponse;
+    AlterClientQuotas = 49, 0..=1, Some(1), AlterClientQuotasRequest => AlterClientQuotasResponse;
     DescribeUserScramCredentials = 50, 0..=0, Some(0), DescribeUserScramCredentialsRequest
         => DescribeUserScramCredentialsResponse;
     AlterUserScramCredentials = 51, 0..=0, Some(0), AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse;

@@ -61,6 +61,9 @@ pub trait Request: Message {
 
 /// A message from a broker.
 pub trait Response: Message {
+    /// Sets `throttle_time_ms`, if the response has that field.
+    fn set_throttle_time_ms(&mut self, _: i32) {}
+
     /// The whole frame, with its length.
     fn to_frame(&self, version: i16, correlation_id: i32) -> Bytes {
         framed(|output| {

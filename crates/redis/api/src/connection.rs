@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
+use quorate_access::quotas::QuotaMeter;
 use quorate_frontend::memory_budget::Reservation;
 use quorate_frontend::spans::{self, Attribute, OpenSpan, Operation};
 use quorate_redis::command::VALUE_BYTES_MAX;
@@ -27,6 +28,7 @@ use crate::clients::Gauge;
 use crate::commands::table;
 use crate::monitoring::pause::Pause;
 use crate::output::Output;
+use crate::quota::{self, ConnectionQuota};
 use crate::resp::request::{Limits, ProtocolError, RequestReader};
 use crate::resp::value::Value;
 use crate::service::Service;
@@ -57,8 +59,9 @@ pub(crate) struct Connection {
     /// How many bytes the last two reads have brought. The last alone may be the short rest of a long pipeline.
     last_reads: [usize; 2],
     requests: RequestReader,
-    /// Requests that wait while the session is blocked or paused.
+    /// Requests that wait while the session is blocked, paused or over its quota.
     postponed: Vec<Vec<Bytes>>,
+    quota: ConnectionQuota,
     /// The span of the sampled command that the session is blocked by.
     blocked_span: Option<OpenSpan>,
     /// Why nothing more can be read, once everything before is answered.
@@ -87,6 +90,7 @@ impl Connection {
         let (config, client) = (&service.config, session.client.clone());
         Connection {
             users_changed: session.access.next_change().boxed(),
+            quota: ConnectionQuota::new(&session),
             session,
             reader,
             input: BytesMut::new(),
@@ -138,6 +142,12 @@ impl Connection {
                     postponed => postponed,
                 };
                 if !requests.is_empty() {
+                    let batch = self.quota.begin(&self.session, &requests);
+                    if let Some(batch) = batch.as_ref().filter(|it| it.meter.delay().is_some()) {
+                        self.postponed = requests;
+                        Box::pin(self.await_quota(&batch.meter)).await?;
+                        continue;
+                    }
                     let began = Instant::now();
                     let spans = self.session.service.spans.as_ref();
                     let span = spans.and_then(|spans| spans.sample(None, || operation(&requests)));
@@ -146,6 +156,9 @@ impl Connection {
                         Some(span) => Box::pin(self.serve_sampled(requests, span)).await?,
                     };
                     self.session.service.stats.durations.add(began.elapsed());
+                    if let Some(batch) = batch {
+                        batch.end(&self.session, &self.postponed);
+                    }
                     self.follow_change()?;
                     continue;
                 }
@@ -184,6 +197,31 @@ impl Connection {
             () = client.inbox.news() => {}
             _ = timeout_at(until, service.monitoring.pauses.changed(pause)) => self.session.set_pause(None),
         }
+        self.session.is_over |= self.is_read;
+        Ok(())
+    }
+
+    /// As [`Connection::sit_out`], for a user that is over its quota.
+    async fn await_quota(&mut self, meter: &QuotaMeter) -> io::Result<()> {
+        let (client, access) = (self.session.client.clone(), self.session.access.clone());
+        let transfer = async {
+            if self.input.len() < READ_BYTES_BUSY {
+                return self.read().await;
+            }
+            tokio::select! {
+                written = self.output.write(), if !self.output.is_done() => written?,
+                () = &mut self.stopped => self.is_read = true,
+                () = access.revoked() => {}
+                () = client.inbox.news() => {}
+            }
+            Ok(())
+        };
+        client.about().is_paused = true;
+        tokio::select! {
+            transferred = transfer => transferred?,
+            () = meter.unmuted() => {}
+        }
+        client.about().is_paused = false;
         self.session.is_over |= self.is_read;
         Ok(())
     }
@@ -258,7 +296,12 @@ impl Connection {
                 drop(chance);
                 let Some(due) = self.session.unless_paused(due) else { return Ok(()) };
                 self.session.track_again();
-                return self.session.try_again(due, &mut self.output).await;
+                let batch = self.quota.begin(&self.session, &[]);
+                self.session.try_again(due, &mut self.output).await?;
+                if let Some(batch) = batch {
+                    batch.end(&self.session, &[]);
+                }
+                return Ok(());
             }
             if !self.session.is_over && client.inbox.has_news() {
                 self.session.push(&mut self.output).await?;
@@ -272,6 +315,7 @@ impl Connection {
     async fn take_requests(&mut self) -> io::Result<Vec<Vec<Bytes>>> {
         let mut found = Vec::with_capacity(if self.input.is_empty() { 0 } else { USUAL_COMMANDS });
         let mut bytes = 0;
+        let batch_max = self.quota.batch_max(&self.session);
         while found.len() < TOGETHER_COMMANDS && bytes < TOGETHER_BYTES && self.broken.is_none() {
             let may_ask = self.session.may_ask();
             let limits = if may_ask { &LIMITS } else { &STRANGER_LIMITS };
@@ -285,6 +329,9 @@ impl Connection {
             }
             if !may_ask {
                 // The limits change if this request logs the client in.
+                break;
+            }
+            if batch_max.is_some_and(|max| quota::is_batch_full(&found, max)) {
                 break;
             }
         }

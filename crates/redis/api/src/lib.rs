@@ -61,6 +61,7 @@ mod output;
 mod parse;
 pub mod plugin;
 mod port;
+mod quota;
 mod registration;
 mod resp;
 mod router;

@@ -26,6 +26,7 @@ mod json;
 mod members;
 mod metrics;
 pub mod plugin;
+mod quota;
 mod reply;
 mod select;
 mod service;

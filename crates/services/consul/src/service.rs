@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
+use quorate_access::quotas::NodeQuotas;
 use quorate_access::users::UserSource;
 use quorate_agent::{Agent, Authority, Networks};
 use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text};
@@ -23,6 +24,7 @@ use crate::call::{Call, Consistency, Query, ReadOptions, Seen};
 use crate::decode::{self, PREFIX, Request};
 use crate::failure::ConsulError;
 use crate::metrics::Stats;
+use crate::quota::QuotaUsage;
 use crate::reply::{JSON, Reply};
 use crate::{audit, json, members, span};
 
@@ -54,7 +56,8 @@ pub struct Service {
     config: Config,
     logins: Logins,
     users: watch::Receiver<Arc<AuthTable>>,
-    stopped: watch::Receiver<()>,
+    pub(crate) quotas: Arc<NodeQuotas>,
+    pub(crate) stopped: watch::Receiver<()>,
 }
 
 impl Service {
@@ -72,6 +75,7 @@ impl Service {
             config,
             logins: Logins::new(users, random().unwrap_or_default()),
             users: agent.users(),
+            quotas: agent.node().state(),
             agent,
             stopped,
         }
@@ -98,21 +102,23 @@ impl Service {
         })?;
         let token = access::token(&head);
         let span = self.agent.node().spans().and_then(|spans| span::begin(spans, &head));
+        let mut usage = QuotaUsage::new(head.uri.path().len() + body.len());
         // A blocking query must not keep them for minutes.
         drop((head, body));
         let is_blocking = matches!(call, Call::Read(_, ReadOptions { seen: Some(_), .. }));
         let began = Instant::now();
         let response = match span {
-            None => self.execute(call, token, certified_user).await,
+            None => self.execute(call, token, certified_user, &mut usage).await,
             // Boxed, so that the future of an unsampled request stays small.
             Some(span) => {
                 Box::pin(traced(
                     span.may_wait(is_blocking),
-                    self.execute(call, token, certified_user),
+                    self.execute(call, token, certified_user, &mut usage),
                 ))
                 .await
             }
         };
+        usage.charge_reply(response.as_ref().map_or(0, |it| it.body().len()));
         if !is_blocking {
             self.stats.durations.add(began.elapsed());
         }
@@ -124,6 +130,7 @@ impl Service {
         call: Call,
         token: Option<String>,
         certified_user: Option<Arc<str>>,
+        usage: &mut QuotaUsage,
     ) -> Result<Response<Bytes>, ConsulError> {
         let mut line = match &call {
             Call::Write(write) if self.config.audit => audit::Line::of(write),
@@ -136,6 +143,7 @@ impl Service {
             if let Some((line, user)) = line.as_mut().zip(user.as_ref()) {
                 line.user.clone_from(&user.user);
             }
+            usage.admit(self, &call, user.as_ref()).await?;
             access::authorize(&self.table(), user.as_ref(), || access::demands(&call))?;
             if let Call::Write(write) = &call {
                 self.config.probe_networks.admit(write).map_err(ConsulError::invalid)?;

@@ -1,4 +1,4 @@
-//! What `kafka-configs` asks about users: their SCRAM credentials and quotas.
+//! What `kafka-configs` asks about users: their SCRAM credentials.
 //!
 //! The client salts a password, so nothing here is slow.
 
@@ -9,8 +9,7 @@ use quorate_access::users::VerifiedLogin;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    AlterUserScramCredentialsResult, CredentialInfo, DescribeClientQuotasRequest,
-    DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest,
+    AlterUserScramCredentialsResult, CredentialInfo, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
     ScramCredentialUpsertion,
 };
@@ -70,17 +69,6 @@ fn credentials(table: &AuthTable, user: &str) -> Result<Vec<CredentialInfo>, Ref
         mechanism: verifier.mechanism as i8,
         iterations: verifier.iterations as i32,
     })))
-}
-
-/// No client has a quota. `kafka-configs` asks for them before it shows a user's credentials.
-pub(crate) async fn describe_quotas(
-    cx: &Context,
-    _: DescribeClientQuotasRequest,
-) -> DescribeClientQuotasResponse {
-    let permission = cx.check(Operation::DescribeConfigs, Resource::Cluster);
-    let (error_code, error_message) = cx.report(permission.err().map(Refused::from));
-    let entries = permission.is_ok().then(Vec::new);
-    DescribeClientQuotasResponse { error_code, error_message, entries, ..Default::default() }
 }
 
 /// The changes of each user happen together, or not at all.

@@ -24,7 +24,6 @@ const REFUSED: &[(&str, &str)] = &[
          DeleteShareGroupOffsets",
     ),
     ("streams groups", "StreamsGroupHeartbeat StreamsGroupDescribe"),
-    ("client quotas; DescribeClientQuotas says that there are none", "AlterClientQuotas"),
     ("client telemetry", "GetTelemetrySubscriptions PushTelemetry ListConfigResources"),
     ("metadata in pages; clients use Metadata instead", "DescribeTopicPartitions"),
     (

@@ -175,6 +175,39 @@ structs! {
         value: i64,
     }
 
+    /// Sets and removes quotas.
+    AlterClientQuotasRequest {
+        entries: Vec<QuotaAlteration>,
+        validate_only: bool,
+    }
+
+    /// An element of [`AlterClientQuotasRequest::entries`].
+    QuotaAlteration {
+        entity: Vec<QuotaEntity>,
+        ops: Vec<QuotaOperation>,
+    }
+
+    /// An element of [`QuotaAlteration::ops`].
+    QuotaOperation {
+        key: String,
+        /// The bits of a 64-bit float.
+        value: i64,
+        remove: bool,
+    }
+
+    /// The answer to [`AlterClientQuotasRequest`].
+    AlterClientQuotasResponse {
+        throttle_time_ms: i32,
+        entries: Vec<QuotaAlterationResult>,
+    }
+
+    /// An element of [`AlterClientQuotasResponse::entries`].
+    QuotaAlterationResult {
+        error_code: ErrorCode,
+        error_message: Option<String>,
+        entity: Vec<QuotaEntity>,
+    }
+
     /// Lists the SCRAM mechanisms of users.
     DescribeUserScramCredentialsRequest {
         users: Option<Vec<UserName>>,

@@ -12,6 +12,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use quorate_access::quotas::NodeQuotas;
 use quorate_kv::auth::redis::{RedisChange, RedisUser};
 use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::store::AuthTable;
@@ -35,6 +36,11 @@ pub type Changing<'a> = Pin<Box<dyn Future<Output = Result<(), ChangeError>> + S
 pub trait UserStore: UserSource {
     /// This node's copy; none before the first read.
     fn table(&self) -> Option<Arc<AuthTable>>;
+
+    /// This node's copy of the quotas.
+    fn quotas(&self) -> Arc<NodeQuotas> {
+        Arc::default()
+    }
 
     /// Brings the copy up to date with all committed changes.
     fn refresh(&self) -> Asking<'_, ()>;
@@ -146,6 +152,10 @@ impl Acl {
     /// This node's copy of the users.
     pub(crate) fn table(&self) -> Arc<AuthTable> {
         self.store.table().unwrap_or_default()
+    }
+
+    pub(crate) fn quotas(&self) -> Arc<NodeQuotas> {
+        self.store.quotas()
     }
 
     pub(super) fn all_channels(&self) -> bool {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_access::password::Passwords;
+use quorate_access::quotas::NodeQuotas;
 use quorate_access::users::{AccessFuture, LoggingIn, UserSource, VerifiedLogin};
 use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
 use quorate_frontend::access::RedisPasswords;
@@ -134,6 +135,10 @@ impl ClusterStore {
 impl UserStore for ClusterStore {
     fn table(&self) -> Option<Arc<AuthTable>> {
         self.users.cache.table()
+    }
+
+    fn quotas(&self) -> Arc<NodeQuotas> {
+        self.node.state()
     }
 
     fn refresh(&self) -> Asking<'_, ()> {

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use quorate_access::quotas::NodeQuotas;
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::address_check;
 use quorate_admin::service_manager::{self, ServiceManager};
@@ -102,6 +103,7 @@ fn host(
     parts: &mut NodeParts,
 ) -> (PluginHost, watch::Sender<()>) {
     let users = AuthCache::new(started.client.local(), config.election_timeout);
+    NodeQuotas::start(&started.client);
     let keeps_lease = keyspaces.needs().iter().any(|it| it.keeps_users_lease);
     let admits_alone = AdmitsAlone::default();
     let registered = admits_alone.clone();

@@ -1,0 +1,55 @@
+//! Delays the requests of a user that is over its [quota](quorate_access::quotas).
+
+use std::sync::Arc;
+
+use http::StatusCode;
+use quorate_access::quotas::QuotaMeter;
+use quorate_kv::auth::Principal;
+use quorate_registry::write::Write;
+
+use crate::call::Call;
+use crate::failure::ConsulError;
+use crate::service::Service;
+
+/// The traffic of one request.
+pub(crate) struct QuotaUsage {
+    request_bytes: usize,
+    /// None unless the request is counted.
+    meter: Option<Arc<QuotaMeter>>,
+}
+
+impl QuotaUsage {
+    pub(crate) fn new(request_bytes: usize) -> Self {
+        QuotaUsage { request_bytes, meter: None }
+    }
+
+    /// Waits for the request's turn. A quota must not end a session, or fail a check or a probe, so those calls are free.
+    pub(crate) async fn admit(
+        &mut self,
+        service: &Service,
+        call: &Call,
+        user: Option<&Principal>,
+    ) -> Result<(), ConsulError> {
+        let is_free = matches!(
+            call,
+            Call::Cluster(_) | Call::Write(Write::RenewSession(_) | Write::UpdateCheck { .. })
+        );
+        if is_free || !service.quotas.is_active() {
+            return Ok(());
+        }
+        let meter = self.meter.insert(QuotaMeter::of_user(&service.quotas, user));
+        let mut stopped = service.stopped.clone();
+        let admitted = tokio::select! {
+            biased;
+            admitted = meter.admit(self.request_bytes) => admitted.map_err(|refusal| refusal.to_string()),
+            _ = stopped.changed() => Err("the user is over its quota, and the node is stopping".into()),
+        };
+        admitted.map_err(|why| ConsulError::new(StatusCode::TOO_MANY_REQUESTS, why))
+    }
+
+    pub(crate) fn charge_reply(self, bytes: usize) {
+        if let Some(meter) = self.meter {
+            meter.charge(0, bytes);
+        }
+    }
+}
