@@ -1,5 +1,7 @@
 //! `quorate user`: users and their roles, which have an effect when authentication is on.
 
+mod quota;
+
 use std::io::BufRead;
 
 use clap::{Args, Subcommand};
@@ -72,6 +74,9 @@ enum UserCommand {
     GrantRole(WithRole),
     /// Take a role from a user
     RevokeRole(WithRole),
+    /// Limit the requests and bytes a second of users
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
 }
 
 #[derive(Debug, Args)]
@@ -127,6 +132,7 @@ pub(crate) fn run(args: UserArgs) -> Result<(), CliError> {
             flags.done(answer.header, || format!("User {} deleted", printable(&name)))
         }
         UserCommand::Get { detail, user } => get(detail, &user),
+        UserCommand::Quota(command) => quota::run(command),
         UserCommand::List(flags) => {
             let request = AuthUserListRequest {};
             let answer = flags.endpoints.call(async |client| client.user_list(request).await)?;

@@ -15,7 +15,7 @@ use crate::proto::etcdserverpb::auth_client::AuthClient;
 use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 
 /// The calls that a Redis password guards. No other call carries it.
-const GUARDED: [&str; 13] = [
+const GUARDED: [&str; 14] = [
     "MemberAdd",
     "MemberRemove",
     "MemberUpdate",
@@ -29,6 +29,7 @@ const GUARDED: [&str; 13] = [
     "GiveUpMember",
     "Recover",
     "CreateFeed",
+    "SetQuota",
 ];
 
 /// The name of a Redis user, a space and its password.

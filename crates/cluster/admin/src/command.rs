@@ -13,7 +13,7 @@ use quorate_root::error::Error as NodeError;
 
 use crate::audit::{member, part};
 use crate::endpoints::Endpoints;
-use crate::{health, recovery, shards, topology, version};
+use crate::{health, quotas, recovery, shards, topology, version};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +56,10 @@ pub enum Command {
     MemberGiveUp,
     /// Reads the node's version.
     Version,
+    /// Replaces the quota of a user.
+    QuotaSet,
+    /// Lists the quotas of clients.
+    QuotaList,
 }
 
 /// Why a command failed.
@@ -121,6 +125,8 @@ impl Command {
         Command::PartitionList,
         Command::MemberGiveUp,
         Command::Version,
+        Command::QuotaSet,
+        Command::QuotaList,
     ];
 
     /// The command's name in its service.
@@ -145,6 +151,8 @@ impl Command {
             Command::PartitionList => "Partitions",
             Command::MemberGiveUp => "GiveUpMember",
             Command::Version => "Version",
+            Command::QuotaSet => "SetQuota",
+            Command::QuotaList => "Quotas",
         }
     }
 
@@ -170,6 +178,8 @@ impl Command {
             Command::PartitionList => "shards/partitions",
             Command::MemberGiveUp => "shards/giveupmember",
             Command::Version => "shards/version",
+            Command::QuotaSet => "quotas/set",
+            Command::QuotaList => "quotas/list",
         }
     }
 
@@ -184,6 +194,7 @@ impl Command {
                 | Command::PartitionList
                 | Command::Topology
                 | Command::Version
+                | Command::QuotaList
                 | Command::Health
         )
     }
@@ -192,7 +203,8 @@ impl Command {
     pub fn open_to(self) -> OpenTo {
         // Those on feeds check the permissions for their keys and their topic.
         let is_on_feed = matches!(self, Command::FeedCreate | Command::FeedDelete);
-        if self.is_change() && !is_on_feed { OpenTo::Root } else { OpenTo::Users }
+        let needs_root = (self.is_change() && !is_on_feed) || self == Command::QuotaList;
+        if needs_root { OpenTo::Root } else { OpenTo::Users }
     }
 
     /// What the Redis users must permit to the client of a change, if anything.
@@ -252,6 +264,15 @@ impl Command {
                 let feed = wire::CreateFeedRequest::decode(message).ok()?;
                 format!("{} {} to {}", part(&feed.keyspace), part(&feed.prefix), part(&feed.topic))
             }
+            Command::QuotaSet => {
+                let set = wire::SetQuotaRequest::decode(message).ok()?;
+                format!(
+                    "{} requests {} bytes {}",
+                    part(&set.user),
+                    set.requests_per_second,
+                    set.bytes_per_second
+                )
+            }
             Command::FeedDelete => part(&wire::DeleteFeedRequest::decode(message).ok()?.topic),
             Command::ShardList
             | Command::FeedList
@@ -260,6 +281,7 @@ impl Command {
             | Command::PartitionList
             | Command::Topology
             | Command::Version
+            | Command::QuotaList
             | Command::Health => {
                 return None;
             }
@@ -282,6 +304,8 @@ impl CommandCall<'_> {
             Command::ShardRecover => self.run(|it| recovery::recover(endpoints, node, it)),
             Command::MemberGiveUp => self.run(|it| topology::give_up_member(leader, it)),
             Command::Version => self.run(|it| version::version(endpoints.vitals.version, it)),
+            Command::QuotaSet => self.run(|it| quotas::set(node, leader, it)),
+            Command::QuotaList => self.run(|it| quotas::list(node, it)),
             _ => endpoints.keyspaces.iter().find_map(|it| it.execute(self)).unwrap_or_else(|| {
                 Box::pin(async { Err(NodeError::Unsupported("this command's keyspace").into()) })
             }),

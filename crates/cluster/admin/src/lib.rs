@@ -27,6 +27,7 @@ pub mod keyspace;
 pub mod metrics;
 pub mod private_names;
 mod probes;
+mod quotas;
 mod recovery;
 pub mod service_manager;
 mod shards;
