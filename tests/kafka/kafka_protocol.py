@@ -18,7 +18,7 @@ from typing import Any
 from kafka_programs import python_clients
 
 Message = dict[str, Any]
-NUMBERS = {"bool": ">?", "int8": ">b", "int16": ">h", "int32": ">i", "int64": ">q"}
+NUMBERS = {"bool": ">?", "int8": ">b", "int16": ">h", "int32": ">i", "int64": ">q", "float64": ">d"}
 EMPTY = {"string": "", "bytes": b"", "records": b"", "uuid": bytes(16)}
 NO_ID = bytes(16)
 # The part of a batch's header that its CRC covers.

@@ -87,6 +87,7 @@ def requests(name: str, topic_id: bytes) -> dict[str, Message]:
         "IncrementalAlterConfigs": {"Resources": resources, "ValidateOnly": True},
         "OffsetDelete": {"GroupId": name, "Topics": [partition]},
         "DescribeClientQuotas": {},
+        "AlterClientQuotas": {"Entries": [{"Entity": [{"EntityType": "user", "EntityName": name}]}], "ValidateOnly": True},
         "DescribeUserScramCredentials": {"Users": [{"Name": "unknown"}]},
         "AlterUserScramCredentials": {"Deletions": [{"Name": "unknown", "Mechanism": 1}]},
         "DeleteGroups": {"GroupsNames": [name]},

@@ -1,10 +1,11 @@
-//! ACLs and SCRAM verifiers: who changes them, and that they are kept.
+//! ACLs, SCRAM verifiers and quotas: who changes them, and that they are kept.
 
 use quorate_core::Mutants;
 use quorate_kv::auth::acl::{
     ACLS_MAX, AccessChange, AccessCommand, Acl, AclList, CLUSTER_NAME, Effect, LEVEL, Operation,
     Pattern, ResourceType, VerifierChange,
 };
+use quorate_kv::auth::quota::{self, Quota, QuotaChange, QuotaKey, QuotaKind};
 use quorate_kv::auth::scram::{Mechanism, Verifier};
 use quorate_kv::auth::{AuthCommand, PasswordHash, Principal};
 use quorate_kv::error::Error;
@@ -164,4 +165,40 @@ fn acls_and_verifiers_are_stored_and_restored_with_their_level() {
     assert_eq!(copy.auth().acls(), store.auth().acls());
     assert_eq!(copy.auth().verifiers("alice"), Some(&Mechanism::ALL.map(verifier)[..]));
     assert!(copy.level() == LEVEL && copy.auth_is_as_kept().unwrap());
+}
+
+fn set_quota(user: &str, kind: QuotaKind) -> Command {
+    let key = QuotaKey { user: Some(user.into()), client_id: None, kind: kind.into() };
+    command(AccessChange::Quotas(QuotaChange { quotas: vec![Quota { key, per_second: 5 }] }))
+}
+
+#[test]
+fn an_acl_permits_only_changes_of_the_quotas_on_topics() {
+    let alice = Principal { user: "alice".into(), checked_at: None };
+    let may = |operation, kind| {
+        let acl = Acl {
+            resource_type: ResourceType::Cluster.into(),
+            name: CLUSTER_NAME.into(),
+            ..allow(operation)
+        };
+        with(&[acl]).authorize(Some(&alice), &set_quota("alice", kind)).is_ok()
+    };
+    assert!(may(Operation::AlterConfigs, QuotaKind::ProducedBytes));
+    assert!(!may(Operation::Alter, QuotaKind::ProducedBytes));
+    assert!(!may(Operation::All, QuotaKind::Requests));
+}
+
+#[test]
+fn quotas_are_restored_with_their_level_and_end_with_their_user() {
+    let mut store = guarded(Mutants::NONE);
+    for user in ["", "alice", "alice2"] {
+        apply(&mut store, &set_quota(user, QuotaKind::Requests)).unwrap();
+    }
+    assert!(store.auth_is_as_kept().unwrap());
+    let mut load = Load::begin(quorate_engine::AnyEngine::in_memory(), Revision(-1)).unwrap();
+    load.set_auth(store.dump().auth()).unwrap();
+    let copy = load.into_store();
+    assert!(copy.level() == quota::LEVEL && copy.auth().quotas() == store.auth().quotas());
+    auth(&mut store, AuthCommand::DeleteUser("alice".into())).unwrap();
+    assert!(store.auth().quotas().len() == 2 && store.auth_is_as_kept().unwrap());
 }
