@@ -22,7 +22,7 @@ use quorate_kv::watch::Known;
 use quorate_root::error::Error;
 use tokio::sync::Notify;
 
-use buckets::Buckets;
+use buckets::QuotaBuckets;
 pub use meter::{QuotaClient, QuotaMeter, QuotaRefusal};
 
 const RETRY_EVERY: Duration = Duration::from_millis(50);
@@ -37,7 +37,7 @@ pub struct NodeQuotas {
     /// The version of the users in which the quotas last changed.
     version: AtomicU64,
     changed: Notify,
-    buckets: Mutex<Buckets>,
+    buckets: Mutex<QuotaBuckets>,
     throttles: AtomicU64,
     refusals: AtomicU64,
 }

@@ -94,7 +94,7 @@ async fn newest_users(node: &NodeClient) -> Result<Arc<AuthTable>, Error> {
 /// A cluster that has only etcd's keys stays at its feature level until it gets its first quota.
 async fn raise_level(node: &NodeClient, leader: &NodeClient) -> Result<(), CommandError> {
     if node.status().await?.level < LEVEL {
-        // This announcement holds for no run. It makes each member that knows the level announce it for its own run.
+        // This number has the bit `MemberInfo::DEMANDS_LEVEL`, and names no run. Each member then announces its own run.
         leader
             .change_members(MemberChange::Announce { node: node.me(), level: LEVEL, run: u64::MAX })
             .await?;

@@ -43,6 +43,10 @@ pub struct MemberInfo {
 }
 
 impl MemberInfo {
+    /// A bit of `level_run` that makes the other members announce the level too, whether or not their flags need it. Earlier
+    /// versions keep the bit, and take the announcement for that of another run.
+    pub const DEMANDS_LEVEL: u64 = 1 << 63;
+
     /// As Raft keeps it.
     pub fn encode_to_bytes(&self) -> Bytes {
         self.encode_to_vec().into()
@@ -55,7 +59,12 @@ impl MemberInfo {
 
     /// The level that it has announced in this run.
     pub fn announced_in(&self, run: u64) -> u32 {
-        if self.level_run == run { self.level } else { 0 }
+        if self.level_run & !Self::DEMANDS_LEVEL == run { self.level } else { 0 }
+    }
+
+    /// Whether its announcement has [`MemberInfo::DEMANDS_LEVEL`].
+    pub fn demands_level(&self) -> bool {
+        self.level_run & Self::DEMANDS_LEVEL != 0
     }
 
     /// Whether it has said that its disk is full.

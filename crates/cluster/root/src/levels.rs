@@ -95,9 +95,6 @@ pub const REPLICA_COUNTS: Level = Level(15);
 /// The level from which on the registry's history is compacted. A cluster rises to it if any member serves the registry.
 pub const REGISTRY: Level = quorate_kv::reserved::LEVEL;
 
-/// The level from which on clients may have quotas. A cluster rises to it if any member announces it.
-const QUOTAS: Level = quorate_kv::auth::quota::LEVEL;
-
 /// The level from which on a prefix of Redis keys may be eventual.
 pub const EVENTUAL: Level = Level(12);
 
@@ -128,9 +125,9 @@ impl Root {
             }
         };
         let needed = self.config.level_needed.max(of_shards);
-        let is_followed =
-            |level: &Level| needed.max(self.store().level()) < *level && self.is_announced(*level);
-        self.config.level.min([QUOTAS, REGISTRY].into_iter().find(is_followed).unwrap_or(needed))
+        let follows_others =
+            needed.max(self.store().level()) < REGISTRY && self.is_announced(REGISTRY);
+        self.config.level.min(if follows_others { REGISTRY } else { needed })
     }
 
     /// Whether some member has announced a level, or a higher one.
@@ -141,14 +138,24 @@ impl Root {
 
     /// What the leader is yet to note about this node, so that the cluster's level can be raised.
     pub(crate) fn announcement(&self) -> Option<MemberChange> {
-        let level = self.level_wanted();
+        let (level, is_demanded) = self.level_to_reach();
         let (node, run) = (self.config.raft.me, self.raft().boot());
         let member = self.raft().committed_membership().get(node)?;
         // An announcement must not hold for a later run of an earlier version.
         let is_wanted = self.raft().is_run_durable()
             && level > self.store().level()
             && MemberInfo::decode_or_default(&member.context).announced_in(run) != level.0;
+        let run = if is_demanded { run | MemberInfo::DEMANDS_LEVEL } else { run };
         is_wanted.then_some(MemberChange::Announce { node, level, run })
+    }
+
+    /// The level that this node asks for, and whether an operator has [demanded](MemberInfo::DEMANDS_LEVEL) the level of quotas.
+    fn level_to_reach(&self) -> (Level, bool) {
+        let of_quotas = self.config.level.min(quorate_kv::auth::quota::LEVEL);
+        let mut members = self.raft().committed_membership().members.values();
+        let is_demanded = self.store().level() < of_quotas
+            && members.any(|it| MemberInfo::decode_or_default(&it.context).demands_level());
+        (self.level_wanted().max(if is_demanded { of_quotas } else { Level(0) }), is_demanded)
     }
 
     /// The level that every member knows, if this node leads and the cluster's level is lower.
@@ -156,7 +163,7 @@ impl Root {
         let raft = self.raft();
         let members = raft.committed_membership();
         let is_changing = !Arc::ptr_eq(raft.membership(), members) || members.is_joint();
-        let highest = self.level_wanted();
+        let (highest, _) = self.level_to_reach();
         if highest <= self.store().level() || !raft.is_leader() || is_changing {
             return None;
         }

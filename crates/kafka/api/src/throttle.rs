@@ -1,7 +1,7 @@
 //! Slows down a client that is over its [quota](quorate_access::quotas), as Kafka does (KIP-219).
 //!
-//! The request that exceeds the quota is executed, and its response has `throttle_time_ms`. The connection is then *muted* for that
-//! time: its next counted request waits, in case the client does not.
+//! The request that exceeds the quota is executed, and its response has `throttle_time_ms`. The connection is then *muted* for
+//! that time: its next counted request waits, in case the client does not.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

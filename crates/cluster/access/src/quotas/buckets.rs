@@ -23,7 +23,7 @@ pub(super) const QUEUED_BYTES_MAX: usize = 8 << 20;
 
 /// A token bucket. It stores the time at which it is full again, so no timer has to refill it.
 #[derive(Debug)]
-pub(super) struct Bucket {
+pub(super) struct QuotaBucket {
     pub(super) per_second: u64,
     full_at: Mutex<Instant>,
     /// Admits waiting requests in the order of their arrival.
@@ -33,17 +33,17 @@ pub(super) struct Bucket {
 
 /// The quotas, and the buckets of the clients that were active lately.
 #[derive(Debug, Default)]
-pub(super) struct Buckets {
+pub(super) struct QuotaBuckets {
     pub(super) rates: Arc<QuotaRates>,
     /// The key is a hash, because a client may choose a long id.
-    pub(super) by_hash: BTreeMap<u64, Arc<Bucket>>,
+    pub(super) by_hash: BTreeMap<u64, Arc<QuotaBucket>>,
     swept_at: Option<Instant>,
 }
 
-impl Bucket {
+impl QuotaBucket {
     fn full(per_second: u64, now: Instant) -> Arc<Self> {
         let queue_bytes = Semaphore::new(QUEUED_BYTES_MAX);
-        Arc::new(Bucket {
+        Arc::new(QuotaBucket {
             per_second,
             full_at: Mutex::new(now),
             queue: Default::default(),
@@ -64,14 +64,14 @@ impl Bucket {
     }
 }
 
-impl Buckets {
+impl QuotaBuckets {
     /// The bucket that counts a client; none if the client has no quota of this kind.
     pub(super) fn of(
         &mut self,
         client: &QuotaClient,
         kind: QuotaKind,
         now: Instant,
-    ) -> Option<Arc<Bucket>> {
+    ) -> Option<Arc<QuotaBucket>> {
         let (key, per_second) = self.quota_of(client, kind)?;
         // The rate is a part of the hash, so a changed quota begins without debt.
         let hash_of =
@@ -86,7 +86,7 @@ impl Buckets {
                 hash = hash_of((key.user.as_ref(), key.client_id.as_ref()));
             }
         }
-        Some(self.by_hash.entry(hash).or_insert_with(|| Bucket::full(per_second, now)).clone())
+        Some(self.by_hash.entry(hash).or_insert_with(|| QuotaBucket::full(per_second, now)).clone())
     }
 
     /// The most specific quota. A name goes before the default, and the user decides before the client id.

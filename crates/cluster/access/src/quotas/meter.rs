@@ -14,7 +14,7 @@ use quorate_kv::auth::Principal;
 use quorate_kv::auth::quota::{ANONYMOUS, QuotaKind};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::buckets::{Bucket, QUEUED_BYTES_MAX};
+use super::buckets::{QUEUED_BYTES_MAX, QuotaBucket};
 use super::{NodeQuotas, lock};
 
 /// About the memory that a short request takes in a queue.
@@ -41,20 +41,20 @@ pub struct QuotaRefusal;
 pub struct QuotaMeter {
     quotas: Arc<NodeQuotas>,
     client: QuotaClient,
-    limits: Mutex<Limits>,
+    limits: Mutex<MeterLimits>,
 }
 
 /// A client's quotas as of one version.
 #[derive(Clone, Debug, Default)]
-struct Limits {
+struct MeterLimits {
     version: u64,
-    list: Vec<Limit>,
+    list: Vec<MeterLimit>,
 }
 
 #[derive(Clone, Debug)]
-struct Limit {
+struct MeterLimit {
     kind: QuotaKind,
-    bucket: Arc<Bucket>,
+    bucket: Arc<QuotaBucket>,
     /// The end of the debt after this meter's last charge. Later charges of other meters do not move it, so none starves.
     muted_until: Instant,
 }
@@ -124,7 +124,7 @@ impl QuotaMeter {
     pub fn admit(&self, bytes: usize) -> BoxFuture<'_, Result<(), QuotaRefusal>> {
         Box::pin(async move {
             loop {
-                let Limits { version, list } = self.limits().clone();
+                let MeterLimits { version, list } = self.limits().clone();
                 tokio::select! {
                     biased;
                     outcome = self.queue_up(&list, bytes) => return outcome,
@@ -134,9 +134,9 @@ impl QuotaMeter {
         })
     }
 
-    async fn queue_up(&self, limits: &[Limit], bytes: usize) -> Result<(), QuotaRefusal> {
+    async fn queue_up(&self, limits: &[MeterLimit], bytes: usize) -> Result<(), QuotaRefusal> {
         // All requests of a user have the same buckets, so the first bucket's queue orders them.
-        let Some(Limit { bucket: first, .. }) = limits.first() else { return Ok(()) };
+        let Some(MeterLimit { bucket: first, .. }) = limits.first() else { return Ok(()) };
         let room = bytes.clamp(QUEUED_BYTES_MIN, QUEUED_BYTES_MAX / 2) as u32;
         let Ok(_room) = first.queue_bytes.try_acquire_many(room) else {
             self.quotas.refusals.fetch_add(1, Relaxed);
@@ -159,7 +159,7 @@ impl QuotaMeter {
         rates.min()?.try_into().ok()
     }
 
-    fn limits(&self) -> MutexGuard<'_, Limits> {
+    fn limits(&self) -> MutexGuard<'_, MeterLimits> {
         let (mut limits, version) = (lock(&self.limits), self.quotas.version.load(Acquire));
         if limits.version != version {
             let (mut buckets, now) = (lock(&self.quotas.buckets), Instant::now());
@@ -167,9 +167,9 @@ impl QuotaMeter {
                 [QuotaKind::Requests, QuotaKind::Bytes].into_iter().chain(self.client.topic_kind);
             let list = kinds.filter_map(|kind| {
                 let bucket = buckets.of(&self.client, kind, now)?;
-                Some(Limit { kind, muted_until: now + bucket.debt(now), bucket })
+                Some(MeterLimit { kind, muted_until: now + bucket.debt(now), bucket })
             });
-            *limits = Limits { version, list: list.collect() };
+            *limits = MeterLimits { version, list: list.collect() };
         }
         limits
     }
