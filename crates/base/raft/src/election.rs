@@ -269,6 +269,16 @@ impl Raft {
         out.persist(Record::Voted { term, vote });
     }
 
+    /// Leader: whether the next check would find a majority, if the `assumed` members counted as having answered.
+    pub fn would_keep_quorum(&self, config: &Config, assumed: &dyn Fn(NodeId) -> bool) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        self.membership().has_majority(|node| {
+            node == config.me
+                || assumed(node)
+                || leader.progress.get(&node).is_some_and(Progress::has_answered)
+        })
+    }
+
     /// Leader: steps down unless a majority has answered since the last look (thesis §6.2).
     pub(super) fn check_quorum(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         let Role::Leader(leader) = &mut self.role else { return };

@@ -60,6 +60,11 @@ pub trait Roster<P: Protocol> {
     fn catch_up(_timer: &P::Timer) -> Option<Duration> {
         None
     }
+    /// Whether this timer concludes that a peer is gone. It stands still during a long turn, in which the loop hears no peer.
+    /// Safety must not depend on it.
+    fn judges_silence(_timer: &P::Timer) -> bool {
+        false
+    }
     /// The node's load while its records are durable up to `durable`. It is asked every turn, and so must be cheap.
     fn load(_state: &P, _durable: u64) -> Load {
         Load::default()

@@ -267,6 +267,7 @@ where
         let on_done = self.world.journal.on_done();
         let mut log_is_back = pin!(on_done.notified());
         let (mut alarm, mut alarm_at) = (pin!(sleep_until(None)), None);
+        let has_turned = self.world.metrics.pulses.register();
         let mut has_work = self.settle()?;
         loop {
             let paced_at = self.world.paced.as_ref().map(|_| self.pacer.due_at());
@@ -292,6 +293,7 @@ where
                 }
             }
             Metrics::count(&self.world.metrics.turns);
+            has_turned.store(true, Ordering::Relaxed);
             if is_writing && questions.len() > 1 {
                 gather(&mut self.questions, &mut questions, Instant::now() + GATHER_FOR).await;
             }
@@ -439,6 +441,7 @@ where
     }
 
     fn fire_due(&mut self, now: Instant) {
+        self.world.timers.discount_absence(now, C::judges_silence);
         loop {
             let held = || C::load(self.host.state(), self.host.durable()).held;
             if let Some(timer) = self.world.paced.take_if(|_| self.pacer.releases(now, held())) {

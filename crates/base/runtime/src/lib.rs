@@ -15,6 +15,7 @@ pub mod handle;
 pub mod memory;
 pub mod metrics;
 pub mod open_files;
+pub mod pulse;
 pub mod tasks;
 pub mod trace;
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 
+use crate::pulse::LoopPulses;
+
 /// The upper bounds of the buckets for disks and networks, in seconds.
 const BUCKETS: [f64; 12] =
     [0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.256, 1.024];
@@ -90,6 +92,8 @@ impl Durations {
 pub struct Metrics {
     /// Turns of the event loop.
     pub turns: AtomicU64,
+    /// Shows whether a loop is in a long turn.
+    pub pulses: LoopPulses,
     /// Connections on the peer port that were closed because the other side is not a peer of ours.
     pub strangers: AtomicU64,
     /// Connections with peers that were lost.

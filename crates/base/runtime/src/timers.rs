@@ -8,6 +8,11 @@ use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::time::{Duration, Instant};
 
+/// A loop that is later than this for a deadline was *absent*: busy, blocked or paused.
+const ABSENT_AFTER: Duration = Duration::from_millis(50);
+/// The most time that a timer gets after an absence.
+const GRACE_MAX: Duration = Duration::from_millis(500);
+
 /// The timers of one node that are set.
 #[derive(Debug)]
 pub(crate) struct Timers<T> {
@@ -77,6 +82,16 @@ impl<T: Clone + Ord> Timers<T> {
         self.arm(timer, at);
     }
 
+    /// Postpones the chosen timers by the time for which the loop was absent, so that it first reads the waiting messages.
+    /// [`ABSENT_AFTER`] always counts, so they also fire in a loop that is late in every turn.
+    pub(crate) fn discount_absence(&mut self, now: Instant, is_chosen: fn(&T) -> bool) {
+        let Some(late) = self.next_at().filter(|at| *at < now).map(|at| now - at) else { return };
+        let Some(absence) = late.checked_sub(ABSENT_AFTER) else { return };
+        for (_, deadline) in self.set.iter_mut().filter(|(timer, _)| is_chosen(timer)) {
+            deadline.at = (deadline.at + absence).min(now + GRACE_MAX).max(deadline.at);
+        }
+    }
+
     /// Unsets a timer.
     pub(crate) fn disarm(&mut self, timer: &T) {
         self.now.retain(|due| due != timer);
@@ -131,6 +146,18 @@ mod tests {
         assert_eq!(due(&mut timers, at(9)), []);
         assert_eq!(due(&mut timers, at(20)), [2, 1]);
         assert_eq!(due(&mut timers, at(99)), []);
+    }
+
+    #[test]
+    fn the_absence_of_the_loop_does_not_count_as_the_silence_of_a_peer() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut timers = Timers::new();
+        timers.arm(1, at(100));
+        timers.arm(2, at(500));
+        timers.discount_absence(at(3000), |timer| *timer == 2);
+        assert_eq!(due(&mut timers, at(3349)), [1]);
+        assert_eq!(due(&mut timers, at(3350)), [2]);
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! | [`call`] | how a crate declares a request with its reply, and how the node dispatches it |
 //! | [`service`] | the messages between a process and its event loops |
 //! | [`event_loops`] | the calls that every event loop takes, and the duty that tells the loops about root |
+//! | [`busy_loops`] | the duty that speaks for a loop during a long turn |
 //! | [`peers`] | typed calls to the processes of other members |
 //! | [`tickets`] | the proof that such a call comes from a member |
 //! | [`replicas`] | this node's replicas, for duties that look after their disk |
@@ -17,6 +18,7 @@
 //!
 //! Open first: `process.rs`, `call.rs`, `local_node.rs`.
 
+pub mod busy_loops;
 pub mod call;
 pub mod event_loops;
 mod local_node;

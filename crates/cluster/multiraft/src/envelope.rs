@@ -73,6 +73,8 @@ pub enum Notice {
     },
     /// Answers a probe.
     ClockReply(ProbeReply),
+    /// An event loop of the sender is [busy](crate::host::busy) with a long turn.
+    Busy,
     /// The sender is about to stop.
     Stopping {
         /// The run that ends; earlier versions do not say.

@@ -7,6 +7,7 @@
 //! handle their events, and calls [`Context::end_step`].
 
 mod backlogs;
+pub mod busy;
 mod dispatch;
 pub mod drain;
 mod effects;
@@ -147,6 +148,7 @@ pub struct Host {
     pub(crate) leaders: Leaders,
     pub(crate) kept_replies: KeptBytes,
     peers: Peers,
+    busy: busy::BusyNodes,
     releases: Releases,
     backlogs: Backlogs,
     sleepers: Sleepers,
@@ -206,6 +208,7 @@ impl Host {
             leaders: Leaders::default(),
             kept_replies: KeptBytes::default(),
             peers: Peers::default(),
+            busy: busy::BusyNodes::default(),
             releases: Releases::new(logs),
             backlogs: Backlogs::default(),
             sleepers: Sleepers::default(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId};
 use quorate_engine::AnyEngine;
+use quorate_multiraft::host::busy::EXCUSED_MAX;
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{
     Config, Context, Event, Failure, Fill, Model, Replica, Shards, Volumes, first_marker,
@@ -331,6 +332,8 @@ impl Coordinators {
                 continue;
             };
             leader.now_ms += tick_ms;
+            leader.timers.grace_ms =
+                if cx.host.has_busy_member() { EXCUSED_MAX.as_millis() as u64 } else { 0 };
             let store = &replica.state.store;
             let mut timeouts = leader.timers.due(store, leader.now_ms, &self.options);
             timeouts.extend(leader.duties.due(store, leader.now_ms, &self.options));

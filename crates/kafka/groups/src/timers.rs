@@ -25,6 +25,8 @@ pub(crate) struct Timers {
     next_sweep_ms: u64,
     /// Where the search for expired offsets goes on, while there is one.
     sweep: Option<Bound<String>>,
+    /// How much longer members may be silent at present, because their requests may wait in a busy event loop.
+    pub(crate) grace_ms: u64,
 }
 
 #[derive(Default)]
@@ -49,7 +51,8 @@ impl Timers {
     pub(crate) fn start(store: &Store, options: &Options) -> Self {
         let now_ms = store.now_ms;
         let next_sweep_ms = now_ms.saturating_add(options.sweep_interval_ms());
-        let mut timers = Timers { groups: BTreeMap::new(), next_sweep_ms, sweep: None };
+        let mut timers =
+            Timers { groups: BTreeMap::new(), next_sweep_ms, sweep: None, grace_ms: 0 };
         if !store.mutants.has("new_coordinator_starts_no_timers") {
             store.groups.iter().for_each(|(id, group)| timers.follow(id, group, now_ms, options));
         }
@@ -112,9 +115,12 @@ impl Timers {
     ) -> Vec<(String, Timeout)> {
         let mut due = Vec::new();
         for (id, Watch { sessions, wait }) in &mut self.groups {
-            let sessions = sessions.iter_mut().filter(|(_, it)| it.due_ms <= now_ms);
+            let sessions =
+                sessions.iter_mut().filter(|(_, it)| it.due_ms + self.grace_ms <= now_ms);
             let sessions = sessions.map(|(id, it)| (&mut it.due_ms, Timeout::Session(id.clone())));
-            let wait = wait.iter_mut().filter(|it| it.due_ms <= now_ms);
+            // The delay of a first rebalance removes no member.
+            let grace_ms = || if store.group(id).head.is_gathering { 0 } else { self.grace_ms };
+            let wait = wait.iter_mut().filter(|it| it.due_ms + grace_ms() <= now_ms);
             let wait = wait.map(|it| (&mut it.due_ms, it.timeout.clone()));
             for (due_ms, timeout) in sessions.chain(wait).take(TIMEOUTS_MAX - due.len()) {
                 *due_ms = now_ms + RETRY_MS;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId, UnixMillis};
 use quorate_duties::Call;
+use quorate_duties::busy_loops::AwaitBusyMembers;
 use quorate_duties::event_loops::{Care, GetRoot};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_etcd_keyspace::client::AwaitParcel;
@@ -50,6 +51,7 @@ pub const MUTANTS: &[&str] = &[
     "raises_level_after_it_was_judged",
     "quiet_groups_keep_the_log",
     "misses_no_peer",
+    "deposes_a_busy_leader",
 ];
 
 /// The checks of all keyspaces before a member is removed.
@@ -325,6 +327,9 @@ impl Models {
         }
         kafka::run(&mut self.partitions, &mut self.coordinators, &mut self.answers, cx);
         self.guest.run(&self.roots, &mut self.answers, cx);
+        if let Some((id, members)) = cx.host.take_busy_news() {
+            self.answers.push((id, AwaitBusyMembers::answer(members)));
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Gives each request to the part of the node that it is for, and passes root's answers on.
 
 use quorate_core::{GroupId, RequestId};
+use quorate_duties::busy_loops::{AnnounceBusy, AwaitBusyMembers, ExcuseMembers};
 use quorate_duties::call::{CallPayload, Dispatch};
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kafka_keyspace::hosting as kafka;
@@ -134,6 +135,7 @@ impl Models {
         self.guest.call(id, &mut call, &mut self.roots, cx);
         self.call_ranges(id, &mut call, cx);
         self.call_loop(id, &mut call, cx);
+        call_host(id, &mut call, cx.host);
         self.call_for_backup(&mut call, cx.host);
         match call {
             Dispatch::Taken(answer) => answer,
@@ -246,4 +248,20 @@ impl Models {
             Status { messages_unread, messages_nonsense, ..self.roots.0.get(&group)?.status() };
         Some(self.ranges.add_to(status, host.directory()))
     }
+}
+
+/// Takes the calls that concern no replica.
+fn call_host(id: RequestId, call: &mut Dispatch, host: &mut Host) {
+    call.on(|AnnounceBusy| {
+        host.announce_busy();
+        Some(())
+    });
+    call.on(|AwaitBusyMembers| {
+        host.await_busy_news(id);
+        None
+    });
+    call.on(|ExcuseMembers(members)| {
+        members.into_iter().for_each(|member| host.excuse(member));
+        Some(())
+    });
 }

@@ -58,6 +58,13 @@ impl Roster<Node> for NodeCodec {
         (*timer == Timer::Tick).then_some(TICK_CATCH_UP)
     }
 
+    fn judges_silence(timer: &Timer) -> bool {
+        matches!(
+            timer,
+            Timer::Group(_, quorate_raft::Timer::Election | quorate_raft::Timer::Quorum)
+        )
+    }
+
     fn load(state: &Node, durable: u64) -> Load {
         let (host, raft) = (state.host(), |group| state.raft(group));
         Load {

@@ -176,6 +176,7 @@ impl Context<'_> {
                 for stopped in self.host.peers.on_tick(&self.host.config) {
                     self.host.leaders.forget_led_by(stopped);
                 }
+                self.host.expire_excuses();
                 self.signal(owners, &Signal::Tick);
                 self.arm_once(Timer::Tick, self.host.config.tick_interval);
                 self.shorten_log(owners);
@@ -199,7 +200,9 @@ impl Context<'_> {
         self.host.peers.on_lost(peer);
         self.host.leaders.forget_led_by(peer);
         for group in self.host.groups.clone() {
-            if let Some(owner) = owner_of(owners, group) {
+            if (group == crate::ROOT || !self.host.has_neglected_connections())
+                && let Some(owner) = owner_of(owners, group)
+            {
                 owner.step(group, Input::Lost { peer }, self);
             }
         }
@@ -207,6 +210,9 @@ impl Context<'_> {
 
     pub(super) fn step(&mut self, owners: &mut Owners<'_>, group: GroupId, input: Input<Raft>) {
         match owner_of(owners, group) {
+            Some(owner)
+                if self.host.has_busy_member()
+                    && owner.raft(group).is_some_and(|it| self.postpone(group, it, &input)) => {}
             Some(owner) => owner.step(group, input, self),
             None => self.host.strays += 1,
         }
@@ -235,6 +241,7 @@ impl Context<'_> {
                     Notice::StopReply { is_finished, is_stopping: host.drain.is_some() },
                 );
             }
+            Notice::Busy => host.on_busy(from),
             Notice::StopReply { is_finished, .. } => {
                 if let Some(drain) = &mut host.drain {
                     drain.on_reply(from, is_finished);

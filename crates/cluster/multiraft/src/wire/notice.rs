@@ -10,7 +10,7 @@ use crate::clock::ProbeReply;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct WireNotice {
-    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 32")]
+    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 32")]
     kind: Option<WireNoticeKind>,
 }
 
@@ -36,6 +36,8 @@ enum WireNoticeKind {
     Holds(WireHolds),
     #[prost(uint32, tag = "10")]
     WhatIsHeld(u32),
+    #[prost(message, tag = "20")]
+    Busy(()),
     #[prost(bytes, tag = "32")]
     Guest(Bytes),
 }
@@ -105,6 +107,7 @@ impl From<&Notice> for WireNotice {
             Notice::Leading { group, term, commit } => {
                 WireNoticeKind::Leading(WireLeading { group: group.0, term, commit: commit.0 })
             }
+            Notice::Busy => WireNoticeKind::Busy(()),
             Notice::WhoLeads { group } => WireNoticeKind::WhoLeads(group.0),
             Notice::Leaderless { group } => WireNoticeKind::Leaderless(group.0),
             Notice::WhatIsHeld { group } => WireNoticeKind::WhatIsHeld(group.0),
@@ -138,6 +141,7 @@ pub(super) fn notice(notice: WireNotice) -> Option<Notice> {
             Notice::Leading { group: GroupId(group), term, commit: Index(commit) }
         }
         WireNoticeKind::Guest(message) => Notice::Guest { message },
+        WireNoticeKind::Busy(()) => Notice::Busy,
         WireNoticeKind::WhoLeads(group) => Notice::WhoLeads { group: GroupId(group) },
         WireNoticeKind::Leaderless(group) => Notice::Leaderless { group: GroupId(group) },
         WireNoticeKind::WhatIsHeld(group) => Notice::WhatIsHeld { group: GroupId(group) },

@@ -388,6 +388,7 @@ fn notices_are_read_as_they_were_written() {
         Notice::Stopping { run: Some(2) },
         Notice::Leading { group: GroupId(3), term: 4, commit: Index(5) },
         Notice::WhoLeads { group: GroupId(3) },
+        Notice::Busy,
         Notice::Leaderless { group: GroupId(3) },
         Notice::WhatIsHeld { group: GroupId(3) },
         Notice::Holds { group: GroupId(3), held: "segments".into() },

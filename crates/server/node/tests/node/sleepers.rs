@@ -3,6 +3,8 @@
 //!
 //! Messages take a millisecond, disks nothing, and time is virtual.
 
+mod busy;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::address_check;
 use quorate_admin::service_manager::{self, ServiceManager};
+use quorate_duties::busy_loops;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_http::{HttpConfig, HttpPort};
@@ -49,6 +50,9 @@ pub(super) fn start(
     let (node, stop) = host(config, &mut keyspaces, identity, &started, ports, &mut parts);
     let PluginHost { client, member, metrics, .. } = &node;
     quorate_duties::event_loops::start(client);
+    let runtime = metrics.clone();
+    let sample_busy = move || runtime.pulses.sample_busy(busy_loops::EXCUSED_MAX);
+    busy_loops::start(client, config.election_timeout, Box::new(sample_busy));
     tasks::spawn("clock", clocks::run(client.local(), member.vitals.clone()));
     quorate_duties::tickets::serve(client, &mut parts.peer_services);
     member.start(config.corrupt_check_time, &mut parts.peer_services);

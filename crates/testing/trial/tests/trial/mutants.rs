@@ -59,6 +59,7 @@ const OUT_OF_REACH: &[&str] = &[
     "names_a_first_life_again",
     "quiet_groups_keep_the_log",
     "misses_no_peer",
+    "deposes_a_busy_leader",
 ];
 
 fn suspects() -> Vec<(String, Suspect)> {

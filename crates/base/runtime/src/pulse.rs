@@ -1,0 +1,115 @@
+//! Lets one thread see that the event loop of another thread is busy with a long turn.
+//!
+//! A loop that waits for its disk is just as silent, also in the middle of a step. Only the system can tell the two apart, so
+//! it is asked whether the thread uses a core. On systems without Linux's `/proc`, no loop counts as busy.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, ThreadId};
+use std::time::{Duration, Instant};
+
+/// A loop that has neither ended a turn nor computed for so long has stalled. An idle loop has turns for its ticks.
+const STALLED_AFTER: Duration = Duration::from_millis(500);
+
+/// The progress of all event loops of a process.
+#[derive(Debug, Default)]
+pub struct LoopPulses(Mutex<Vec<LoopPulse>>);
+
+#[derive(Debug)]
+struct LoopPulse {
+    has_turned: Arc<AtomicBool>,
+    thread: ThreadId,
+    stat_file: PathBuf,
+    /// The last sample that found a new turn.
+    turned_at: Instant,
+    /// The last sample that found a new turn or a computing thread.
+    worked_at: Instant,
+    /// The thread's CPU time at the last sample of the present turn.
+    cpu_ticks: Option<u64>,
+}
+
+impl LoopPulses {
+    /// Adds the loop of the calling thread. The loop must set the returned flag in each turn.
+    pub(crate) fn register(&self) -> Arc<AtomicBool> {
+        let (has_turned, now) = (Arc::new(AtomicBool::new(true)), Instant::now());
+        if let Ok(task) = fs::read_link("/proc/thread-self") {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).push(LoopPulse {
+                has_turned: has_turned.clone(),
+                thread: thread::current().id(),
+                stat_file: Path::new("/proc").join(task).join("stat"),
+                turned_at: now,
+                worked_at: now,
+                cpu_ticks: None,
+            });
+        }
+        has_turned
+    }
+
+    /// Whether another thread's loop computes, and has had no turn since the last call. The answer is no while any loop has
+    /// stalled, or has been in one turn for `turn_max`.
+    pub fn sample_busy(&self, turn_max: Duration) -> bool {
+        let (now, me) = (Instant::now(), thread::current().id());
+        let mut pulses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        pulses.retain(|it| it.thread != me && Arc::strong_count(&it.has_turned) > 1);
+        let mut is_busy = false;
+        pulses.iter_mut().for_each(|it| is_busy |= it.sample_busy(now));
+        is_busy
+            && pulses
+                .iter()
+                .all(|it| now < it.worked_at + STALLED_AFTER && now < it.turned_at + turn_max)
+    }
+}
+
+impl LoopPulse {
+    fn sample_busy(&mut self, now: Instant) -> bool {
+        if self.has_turned.swap(false, Relaxed) {
+            (self.turned_at, self.worked_at, self.cpu_ticks) = (now, now, None);
+            return false;
+        }
+        let stat = fs::read_to_string(&self.stat_file).unwrap_or_default();
+        let Some((is_runnable, ticks)) = parse_stat(&stat) else { return false };
+        let is_busy =
+            self.cpu_ticks.replace(ticks).is_some_and(|before| before < ticks) || is_runnable;
+        if is_busy {
+            self.worked_at = now;
+        }
+        is_busy
+    }
+}
+
+/// Whether a thread has a core or waits for one, and its CPU time: fields 3, 14 and 15 of proc_pid_stat(5).
+fn parse_stat(stat: &str) -> Option<(bool, u64)> {
+    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
+    let is_runnable = fields.next()? == "R";
+    Some((is_runnable, fields.skip(10).take(2).filter_map(|it| it.parse::<u64>().ok()).sum()))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loop_is_busy_while_it_computes_and_not_while_it_waits() {
+        let (pulses, computes) = (LoopPulses::default(), AtomicBool::new(true));
+        let (end, long) = (std::sync::Barrier::new(2), Duration::from_secs(3600));
+        let is_excused_beyond_the_bound = thread::scope(|scope| {
+            scope.spawn(|| {
+                let _has_turned = pulses.register();
+                while computes.load(Relaxed) {
+                    std::hint::spin_loop();
+                }
+                end.wait();
+            });
+            while !pulses.sample_busy(long) {}
+            let is_excused = pulses.sample_busy(Duration::ZERO);
+            computes.store(false, Relaxed);
+            while pulses.sample_busy(long) {}
+            end.wait();
+            is_excused
+        });
+        assert!(!is_excused_beyond_the_bound);
+    }
+}

@@ -1,0 +1,47 @@
+//! Speaks for the event loops that are [busy](quorate_multiraft::host::busy), and tells all loops which members are.
+
+use std::time::Duration;
+
+use quorate_core::NodeId;
+pub use quorate_multiraft::host::busy::EXCUSED_MAX;
+use quorate_multiraft::host::busy::NOTICES_PER_TIMEOUT;
+
+use crate::{LocalNode, calls};
+
+calls! {
+    /// Has the first loop tell all members that another loop is busy.
+    AnnounceBusy -> ();
+    /// Waits until the first loop has heard of busy members. Only one such call may be in flight.
+    AwaitBusyMembers -> Vec<NodeId>;
+    /// Tells another loop of busy members.
+    ExcuseMembers(Vec<NodeId>) -> ();
+}
+
+/// Starts the duties on root's thread. `sample_busy` says whether a loop has computed in one turn since its last call.
+pub fn start(
+    node: &LocalNode,
+    election_timeout: Duration,
+    sample_busy: Box<dyn Fn() -> bool + Send>,
+) {
+    let local = node.clone();
+    node.spawn("busy loops", async move {
+        local.loops_started().await;
+        loop {
+            local.sleep(election_timeout / NOTICES_PER_TIMEOUT).await;
+            let is_busy = sample_busy();
+            if is_busy && local.call(AnnounceBusy).await.is_err() {
+                break;
+            }
+        }
+    });
+    node.spawn("busy members", carry_news(node.clone()));
+}
+
+async fn carry_news(node: LocalNode) {
+    while let Ok(members) = node.call(AwaitBusyMembers).await {
+        for other in node.loops().skip(1) {
+            // The reply is not awaited, because that loop may be busy itself.
+            drop(node.call_loop(other, ExcuseMembers(members.clone())));
+        }
+    }
+}
