@@ -92,7 +92,8 @@ fn node() -> Vec<Row> {
             "the client waits, as HTTP/2 has it";
         "requests that have begun to arrive, together", bytes(http.unfinished_bytes_max), "",
             "`etcdserver: too many requests`";
-        "writes and linearizable reads under way", number(raft.requests_max), "", "`etcdserver: too many requests`";
+        "writes and linearizable reads under way; reads and lease renewals may use twice as many", number(raft.requests_max), "",
+            "`etcdserver: too many requests`";
         "writes under way, together", bytes(raft.proposal_bytes_max), "", "`etcdserver: too many requests`";
         "long reads and snapshots under way, whether their clients read them or not", number(face.long_answers_max), "",
             "`etcdserver: too many requests`";

@@ -428,15 +428,19 @@ impl Raft {
         self.nonsense
     }
 
+    /// Whether the requests in flight leave room for a proposal, by the limits of `config`.
+    pub fn has_room_for_proposal(&self, config: &Config) -> bool {
+        self.proposals.len() + self.reads.len() < config.requests_max
+            && self.proposals.bytes() < config.proposal_bytes_max
+    }
+
     fn ask(&mut self, config: &Config, id: RequestId, request: Request, out: &mut Out<'_, Self>) {
         self.stir();
         match request {
-            Request::Propose(_) | Request::Read
-                if self.proposals.len() + self.reads.len() >= config.requests_max =>
-            {
+            Request::Read if self.proposals.len() + self.reads.len() >= config.requests_max => {
                 out.reply(id, Response::Refused(Refusal::Overloaded));
             }
-            Request::Propose(_) if self.proposals.bytes() >= config.proposal_bytes_max => {
+            Request::Propose(_) if !self.has_room_for_proposal(config) => {
                 out.reply(id, Response::Refused(Refusal::Overloaded));
             }
             Request::Propose(payload) => self.propose(config, id, payload, out),

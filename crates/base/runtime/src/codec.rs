@@ -60,6 +60,10 @@ pub trait Roster<P: Protocol> {
     fn catch_up(_timer: &P::Timer) -> Option<Duration> {
         None
     }
+    /// Whether a request overtakes the others in an overloaded loop.
+    fn is_urgent(_request: &P::Request) -> bool {
+        false
+    }
     /// Whether this timer concludes that a peer is gone. It stands still during a long turn, in which the loop hears no peer.
     /// Safety must not depend on it.
     fn judges_silence(_timer: &P::Timer) -> bool {

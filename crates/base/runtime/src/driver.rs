@@ -3,7 +3,7 @@
 //! A turn has these steps: take all messages that have arrived, then all requests; fire the timers that are due, including
 //! those for the end of the batch; send the messages that may leave early; append all records of the turn and sync once;
 //! send the messages that waited for the sync. Messages are taken first because they complete older requests, whose answers
-//! then need not wait for the disk because of newer ones.
+//! then need not wait for the disk because of newer ones. Under overload, requests wait for later turns (`intake.rs`).
 //!
 //! The clock is read once for the timers of a turn, after its inputs were taken and before any of its timers fires: a
 //! timer for the end of the batch comes after every timer whose deadline has passed by then.
@@ -38,6 +38,7 @@ use crate::Identity;
 use crate::codec::{Codec, Roster};
 use crate::error::DriverError;
 use crate::handle::{Handle, Question};
+use crate::intake::{BATCH_MAX, Intake};
 use crate::journal::Journal;
 use crate::metrics::Metrics;
 use crate::pace::{BATCH_INTERVAL, Pacer, SyncPlan, SyncPlanner};
@@ -51,8 +52,6 @@ use crate::shared_sync::{SharedSync, Writer};
 use crate::timers::Timers;
 use crate::trace::{Observed, Observer};
 
-/// The messages, or requests, that one turn takes at most.
-const BATCH_MAX: usize = 1024;
 /// For how long a turn lets the connections read requests, if they go on finding some.
 const GATHER_FOR: Duration = Duration::from_millis(1);
 /// After how many yields without a new request there is none left to read. In the first, the runtime finds the sockets that have
@@ -261,6 +260,7 @@ where
         let mut shutdown = FuturesUnordered::from_iter([shutdown]);
         let mut messages = Vec::with_capacity(BATCH_MAX);
         let mut questions = Vec::with_capacity(BATCH_MAX);
+        let mut intake = Intake::new();
         // Whether the last turn with requests wrote to the log.
         let mut is_writing = false;
         // These two live across turns: to register them with the runtime in each would cost more than most turns' work.
@@ -294,7 +294,7 @@ where
             }
             Metrics::count(&self.world.metrics.turns);
             has_turned.store(true, Ordering::Relaxed);
-            if is_writing && questions.len() > 1 {
+            if is_writing && questions.len() > 1 && intake.is_empty() {
                 gather(&mut self.questions, &mut questions, Instant::now() + GATHER_FOR).await;
             }
             while messages.len() < BATCH_MAX
@@ -305,19 +305,40 @@ where
             for event in messages.drain(..) {
                 self.take_event(event);
             }
-            take_waiting(&mut self.questions, &mut questions);
-            let (has_requests, persisted) = (!questions.is_empty(), self.host.persisted());
-            for question in questions.drain(..) {
-                self.take_question(question);
-            }
-            has_work = self.settle()?;
+            self.queue_questions(&mut questions, &mut intake);
+            let (has_requests, persisted) = (!intake.is_empty(), self.host.persisted());
+            let began = Instant::now();
+            intake.take_turn(began, |question| self.take_question(question));
+            has_work = self.settle()? || !intake.is_empty();
             self.world.observed.end_turn(self.host.state());
             if has_requests {
                 is_writing = self.host.persisted() > persisted || self.world.paced.is_some();
             }
+            let has_input = !self.questions.is_empty() || !self.peer_events.is_empty();
+            if intake.must_yield(began, has_work || has_input) {
+                for _ in 0..QUIET_YIELDS {
+                    tokio::task::yield_now().await;
+                }
+            }
         }
         self.world.journal.close()?;
         Ok(self.host.into_state())
+    }
+
+    /// Queues a batch and the requests behind it. Their order changes only if they need more than one turn.
+    fn queue_questions(
+        &mut self,
+        batch: &mut Vec<Question<P::Request, P::Response>>,
+        intake: &mut Intake<Question<P::Request, P::Response>>,
+    ) {
+        take_waiting(&mut self.questions, batch);
+        let behind = if batch.len() == BATCH_MAX { self.questions.len() } else { 0 };
+        let is_overloaded = behind > 0 || !intake.is_empty();
+        let rest = std::iter::from_fn(|| self.questions.try_recv().ok()).take(behind);
+        for question in batch.drain(..).chain(rest) {
+            let is_urgent = is_overloaded && C::is_urgent(&question.request);
+            intake.push(question, is_urgent);
+        }
     }
 
     fn take_question(&mut self, question: Question<P::Request, P::Response>) {

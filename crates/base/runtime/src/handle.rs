@@ -54,6 +54,7 @@ impl<Q, A> Handle<Q, A> {
     /// Asks now, and returns the channel of the answer. The channel closes if the node stops.
     pub fn send(&self, request: Q) -> oneshot::Receiver<A> {
         let (answer, answered) = oneshot::channel();
+        crate::intake::count_request();
         // If the inbox is gone, the question is, and with it the other end of the answer.
         let _ = self.inbox.send(Question { request, answer, span: trace::current() });
         answered

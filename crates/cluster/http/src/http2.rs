@@ -43,6 +43,9 @@ pub use hpack::ResponseDecoder;
 const INPUT_BYTES: std::ops::Range<usize> = 4 << 10..32 << 10;
 /// How many bytes a turn reads before other tasks get the thread.
 const TURN_BYTES: usize = 64 << 10;
+/// The same for a connection with many calls, while the event loop has a backlog. Its further requests wait unread.
+const THROTTLED_TURN_BYTES: usize = 1 << 10;
+const MANY_CALLS: usize = 16;
 /// How long a client may take to hang up after the last reply.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
@@ -180,8 +183,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
     /// Reads and takes frames. It is pending if the socket has no more.
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<Next, Broken>> {
         let mut total = 0;
-        while total < TURN_BYTES && self.connection.takes_input() {
-            let read = ready!(pin!(self.socket.read_buf(&mut self.input)).poll(context))?;
+        let is_throttled =
+            self.connection.calls() >= MANY_CALLS && quorate_runtime::intake::is_backlogged();
+        let bytes_max = if is_throttled { THROTTLED_TURN_BYTES } else { TURN_BYTES };
+        while total < bytes_max && self.connection.takes_input() {
+            let mut room = bytes::BufMut::limit(&mut self.input, bytes_max);
+            let read = ready!(pin!(self.socket.read_buf(&mut room)).poll(context))?;
             if read == 0 {
                 return Poll::Ready(Ok(Next::ClientLeft));
             }

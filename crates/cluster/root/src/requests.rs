@@ -190,6 +190,12 @@ impl Root {
         {
             return Err(Error::Unsupported("Redis users before the cluster has feature level 11"));
         }
+        // The replica itself has higher limits, so a flood of writes leaves room for renewals, probes and root's own entries.
+        if !matches!(command, Command::LeaseRenew(_))
+            && !self.raft().has_room_for_proposal(&self.config.raft)
+        {
+            return Err(Error::TooManyRequests);
+        }
         let alarms = self.membership_requests.alarms();
         match alarms.objection(command, self.replica.is_full()) {
             Some(refusal) => Err(refusal),

@@ -112,6 +112,14 @@ impl Config {
         }
     }
 
+    /// Root refuses the writes of clients at the usual limits. Its replica has room beyond those for the requests that go first.
+    pub(crate) fn of_root_replica(&self) -> multiraft::Config {
+        let mut config = self.of_host();
+        config.raft.requests_max *= 2;
+        config.raft.proposal_bytes_max += config.raft.proposal_bytes_max / 8;
+        config
+    }
+
     pub(crate) fn of_shards(&self) -> multiraft::Config {
         let mut config = self.of_host();
         (config.raft.sleeps_after, config.quota_bytes) = (self.slot_shards_sleep_after, None);

@@ -35,3 +35,4 @@ pub use quorate_root::{
 pub use config::Config;
 pub use durable::{Durable, membership_in};
 pub use node::{MUTANTS, Node, REMOVAL_CHECKS};
+pub use requests::is_urgent;

@@ -353,7 +353,7 @@ impl Protocol for Node {
         let (with_volumes, synced) = (durable.groups(), out.persisted());
         let Durable { mut logs, mut engines, factory, partitions, partition_factory } = durable;
         let (of_root, hosting) = (Arc::new(config.of_root()), Arc::new(config.of_host()));
-        let mut host = Host::start(hosting.clone(), with_volumes, &logs, out);
+        let mut host = Host::start(hosting, with_volumes, &logs, out);
         host.expect_clock_readings(config.has_clock_readings);
         let mut cx = Context::new(&mut host, out);
         let recover = |group: &GroupId| {
@@ -361,7 +361,13 @@ impl Protocol for Node {
             let log = logs.groups.remove(group).unwrap_or_default();
             (
                 *group,
-                Root::recover(*group, (of_root.clone(), hosting.clone()), log, engine, &mut cx),
+                Root::recover(
+                    *group,
+                    (of_root.clone(), Arc::new(config.of_root_replica())),
+                    log,
+                    engine,
+                    &mut cx,
+                ),
             )
         };
         let roots = Roots(config.groups.iter().map(recover).collect());

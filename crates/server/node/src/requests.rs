@@ -5,7 +5,8 @@ use quorate_duties::busy_loops::{AnnounceBusy, AwaitBusyMembers, ExcuseMembers};
 use quorate_duties::call::{CallPayload, Dispatch};
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kafka_keyspace::hosting as kafka;
-use quorate_kv::request::Command;
+use quorate_kafka_keyspace::{AskCoordinator, groups};
+use quorate_kv::request::{Command, Query};
 use quorate_multiraft::GUEST;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{Context, Host, ROOT};
@@ -247,6 +248,29 @@ impl Models {
         let status =
             Status { messages_unread, messages_nonsense, ..self.roots.0.get(&group)?.status() };
         Some(self.ranges.add_to(status, host.directory()))
+    }
+}
+
+/// Whether a request goes first under overload, because a lease, a session, a probe or the cluster itself depends on it.
+pub fn is_urgent(body: &RequestBody) -> bool {
+    match body {
+        RequestBody::Command(Command::LeaseRenew(_))
+        | RequestBody::Query { query: Query::Auth(_), .. }
+        | RequestBody::Status
+        | RequestBody::Tick
+        | RequestBody::Members { .. }
+        | RequestBody::ChangeMembers(_) => true,
+        RequestBody::Call(call) => {
+            call.get::<AnnounceBusy>().is_some()
+                || call.get::<AwaitBusyMembers>().is_some()
+                || call.get::<ExcuseMembers>().is_some()
+                || call.get::<SetClocks>().is_some()
+                || call.get::<GetRoot>().is_some()
+                || call.get::<Follow>().is_some()
+                || call.get::<GetReplicas>().is_some()
+                || matches!(call.get(), Some(AskCoordinator(it)) if matches!(it.command, groups::Command::Heartbeat(_)))
+        }
+        _ => false,
     }
 }
 

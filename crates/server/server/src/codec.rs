@@ -58,6 +58,10 @@ impl Roster<Node> for NodeCodec {
         (*timer == Timer::Tick).then_some(TICK_CATCH_UP)
     }
 
+    fn is_urgent(request: &quorate_node::service::NodeRequest) -> bool {
+        quorate_node::is_urgent(&request.body)
+    }
+
     fn judges_silence(timer: &Timer) -> bool {
         matches!(
             timer,

@@ -148,6 +148,11 @@ impl Http2Connection {
         !self.output.is_overfull()
     }
 
+    /// How many requests are in flight.
+    pub(super) fn calls(&self) -> usize {
+        self.streams.len()
+    }
+
     pub(super) fn ping(&mut self) {
         self.output.put(frame::PING, 0, 0, &KEEP_ALIVE_PING);
     }

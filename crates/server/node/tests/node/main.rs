@@ -222,6 +222,19 @@ fn all_groups_write_to_one_log_and_one_sync_serves_them() {
 }
 
 #[test]
+fn a_flood_of_writes_leaves_room_for_renewals_and_reads() {
+    let mut node = Driven::boot_with(3, Durable::in_memory(&GROUPS), |it| it.raft.requests_max = 4);
+    node.lead_all();
+    (1..=5).for_each(|id| node.ask(id, put(GROUPS[0], "k", "v")));
+    let renewal = Command::LeaseRenew(quorate_kv::request::LeaseId(1));
+    node.ask(6, NodeRequest::new(GROUPS[0], RequestBody::Command(renewal)));
+    node.ask(7, get(GROUPS[0], "k", false));
+    node.settle();
+    let refusal = NodeResponse::Done { term: 1, outcome: Err(Error::TooManyRequests) };
+    assert_eq!(node.deeds.answers, BTreeMap::from([(RequestId(5), refusal)]));
+}
+
+#[test]
 fn shards_count_their_revisions_each_for_itself() {
     let mut node = Driven::boot(1);
     for group in GROUPS {
