@@ -34,7 +34,8 @@ struct Job {
     full: usize,
     delivery: Delivery,
     rest: Option<Span>,
-    sent_at: u64,
+    /// None while the page is [held](Eventual::hold_repairs).
+    sent_at: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -67,9 +68,13 @@ impl<E: Engine> Eventual<E> {
         self.hint_bytes = self.foreign_partitions().map(|it| roots[&it].bytes).sum();
         self.handoffs.attempts.retain(|partition, _| roots.contains_key(partition));
         let retry = self.config.ticks(self.config.retry_after) + 1;
-        for (id, job) in std::mem::take(&mut self.handoffs.jobs) {
+        for (id, mut job) in std::mem::take(&mut self.handoffs.jobs) {
             if job.awaited.iter().all(|home| self.in_step(*home).is_some()) {
-                let waited = self.ticks - job.sent_at;
+                if job.sent_at.is_none() && !self.holds_repairs {
+                    job.sent_at = Some(self.ticks);
+                    self.send_page(id, &job, out);
+                }
+                let waited = job.sent_at.map_or(0, |at| self.ticks - at);
                 // Ever more rarely, so that a slow home is not flooded.
                 if waited.is_multiple_of(retry) && (waited / retry).is_power_of_two() {
                     self.send_page(id, &job, out);
@@ -145,10 +150,12 @@ impl<E: Engine> Eventual<E> {
             full: 0,
             delivery: self.delivery(Purpose::Handoff, self.standing.epoch, page.elements),
             rest: page.next.and_then(|next| span.rest(&next)),
-            sent_at: self.ticks,
+            sent_at: (!self.holds_repairs).then_some(self.ticks),
         };
         let id = self.next_exchange();
-        self.send_page(id, &job, out);
+        if job.sent_at.is_some() {
+            self.send_page(id, &job, out);
+        }
         self.handoffs.jobs.insert(id, job);
     }
 

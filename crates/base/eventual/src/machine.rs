@@ -91,6 +91,7 @@ pub struct Eventual<E: Engine = AnyEngine> {
     pub(super) hint_bytes: u64,
     pub(super) space: Space,
     pub(super) is_in_backup: bool,
+    pub(super) holds_repairs: bool,
     pub(super) requests: Requests,
     pub(super) handoffs: Handoffs,
     pub(super) cleanup: Cleanup,
@@ -131,6 +132,11 @@ impl<E: Engine> Eventual<E> {
     /// hint could move from a node whose view is taken late to the homes whose views were taken early, and be in none.
     pub fn set_in_backup(&mut self, is_in_backup: bool) {
         self.is_in_backup = is_in_backup;
+    }
+
+    /// While this is set, the pages of anti-entropy and of handoffs wait for a later tick. The host limits their rate with it.
+    pub fn hold_repairs(&mut self, holds_repairs: bool) {
+        self.holds_repairs = holds_repairs;
     }
 
     /// Whether the engine is an old copy that may still have deleted values. An [export](super::export) would bring them back.
@@ -423,6 +429,7 @@ impl<E: Engine> Protocol for Eventual<E> {
             hint_bytes: 0,
             space: Space::Free,
             is_in_backup: false,
+            holds_repairs: false,
             requests: Requests::default(),
             handoffs: Handoffs::default(),
             cleanup: Cleanup::default(),

@@ -44,7 +44,7 @@ impl<E: Engine> Eventual<E> {
             match &mut peer.session {
                 Some(_) if report.is_none() => peer.session = None,
                 Some(Session { question: Some((_, body)), repeat: (at, pause), .. })
-                    if *at <= self.ticks =>
+                    if *at <= self.ticks && !self.holds_repairs =>
                 {
                     *pause = (*pause * 2).min(pause_max);
                     *at = self.ticks + *pause;
@@ -160,9 +160,13 @@ impl<E: Engine> Eventual<E> {
         question: (Exchange, Body),
         out: &mut Io<'_, E>,
     ) {
-        self.send(to, question.1.clone(), out);
         let pause = self.config.ticks(self.config.retry_after) + 1;
-        (session.question, session.repeat) = (Some(question), (self.ticks + pause, pause));
+        let mut repeat_at = self.ticks;
+        if !self.holds_repairs {
+            self.send(to, question.1.clone(), out);
+            repeat_at += pause;
+        }
+        (session.question, session.repeat) = (Some(question), (repeat_at, pause));
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.session = Some(session);
         }

@@ -161,6 +161,10 @@ impl KeptViews {
             },
             Some(ViewOperation::Close(())) | None => {}
         }
+        // The member that takes the backup counts its own chunks when it sends them to the client.
+        if let Some(chunk) = answer.chunk.as_ref().filter(|_| request.from != self.node.me().0) {
+            self.node.pace_repair(chunk.len()).await;
+        }
         Ok(answer)
     }
 

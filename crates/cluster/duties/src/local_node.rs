@@ -4,6 +4,7 @@ mod compaction;
 mod directory;
 mod keys;
 mod long_write;
+mod repair_rate;
 
 use std::any::Any;
 use std::ops::Deref;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_kv::auth::Principal;
 use quorate_multiraft::EventLoop;
+use quorate_multiraft::repair_rate::RepairRate;
 use quorate_root::error::Error;
 use tokio::sync::{Mutex, oneshot};
 
@@ -34,6 +36,7 @@ pub struct LocalNode {
 #[derive(Debug, Default)]
 struct Shared {
     key_shards: OnceLock<&'static dyn KeyShards>,
+    repair_rate: OnceLock<Arc<RepairRate>>,
     /// Held during a change of the directory, so that this node's changes do not overtake each other.
     changing: Mutex<()>,
     states: RwLock<Vec<Arc<dyn Any + Send + Sync>>>,

@@ -31,6 +31,7 @@ use quorate_raft::{self as raft, Membership};
 
 use crate::activity::{Activity, Observer};
 use crate::directory::{Directory, Kind};
+use crate::repair_rate::{RepairRate, RepairTurn};
 use crate::router::sessions::KeptBytes;
 use crate::{Config, LEVEL, Notice};
 use backlogs::Backlogs;
@@ -149,6 +150,9 @@ pub struct Host {
     pub(crate) kept_replies: KeptBytes,
     peers: Peers,
     busy: busy::BusyNodes,
+    /// The node's limit for repairs. A new host has none.
+    pub repair_rate: Arc<RepairRate>,
+    guest_repair_turn: RepairTurn,
     releases: Releases,
     backlogs: Backlogs,
     sleepers: Sleepers,
@@ -209,6 +213,8 @@ impl Host {
             kept_replies: KeptBytes::default(),
             peers: Peers::default(),
             busy: busy::BusyNodes::default(),
+            repair_rate: Arc::default(),
+            guest_repair_turn: RepairTurn::default(),
             releases: Releases::new(logs),
             backlogs: Backlogs::default(),
             sleepers: Sleepers::default(),

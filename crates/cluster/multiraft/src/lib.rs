@@ -31,6 +31,7 @@ pub mod layout;
 pub mod member;
 pub mod model;
 pub mod recovery;
+pub mod repair_rate;
 mod replica;
 pub mod router;
 mod shards;

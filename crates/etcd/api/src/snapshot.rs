@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_frontend::access::{OpenTo, RedisLogin};
 use quorate_frontend::backups::{BackupScope, Cut, Order};
-use quorate_frontend::store_readers::StoreReaders;
+use quorate_frontend::node_client::NodeClient;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::store::dump::MEMORY_BYTES;
 use sha2::{Digest, Sha256};
@@ -85,7 +85,7 @@ impl EtcdService {
                 said_at: Instant::now(),
             };
             let _held = (under_way, share);
-            let rest = send(sending, cut, &readers, messages).await;
+            let rest = send(sending, cut, &face.node, messages).await;
             // Its many small allocations take too long to free in the event loop. This fails only if the process is ending.
             let _ = readers.run(TURNS.acquire().await, move || drop(rest)).await;
         });
@@ -124,9 +124,10 @@ async fn wait_for<T>(
 async fn send(
     mut sending: Sending,
     mut cut: Option<Cut>,
-    readers: &StoreReaders,
+    node: &NodeClient,
     messages: Messages,
 ) -> Option<Sending> {
+    let readers = node.readers();
     // The next piece is made once the queue has room. The reservation fails if the client has left.
     while let Ok(room) = messages.reserve().await {
         let permits = (TURNS.acquire_many(sending.turns).await, readers.await_permit().await);
@@ -140,7 +141,11 @@ async fn send(
             }
         };
         match next {
-            Ok(Next::Message(message)) => room.send(Ok(message)),
+            Ok(Next::Message(message)) => {
+                let bytes = message.len();
+                room.send(Ok(message));
+                node.pace_repair(bytes).await;
+            }
             Ok(Next::Nothing) => {}
             Ok(Next::Appendix) => {
                 drop(room);

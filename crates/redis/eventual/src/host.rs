@@ -14,8 +14,8 @@ use quorate_duties::Call;
 use quorate_duties::service::NodeResponse;
 use quorate_engine::AnyEngine;
 use quorate_eventual::{
-    self as eventual, Durable, Eventual, Log, Member, Message, Prefix, PrefixId, Quorums, Record,
-    Response, Topology,
+    self as eventual, Body, Durable, Eventual, Log, Member, Message, Prefix, PrefixId, Purpose,
+    Quorums, Record, Response, Topology,
 };
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::{Context, Host, Timer, Volumes};
@@ -208,6 +208,7 @@ impl EventualHost {
     /// Returns whether there is a machine that takes input.
     fn step(&mut self, input: Input<Eventual>, cx: &mut Context<'_>) -> bool {
         let Some(machine) = self.machine.as_mut().filter(|_| self.is_active) else { return false };
+        machine.hold_repairs(!cx.may_guest_repair());
         machine.step(
             &self.config,
             input,
@@ -228,6 +229,10 @@ impl Sink<Eventual> for HostSink<'_, '_> {
             Effect::Send { to, message, gate } => {
                 let mut bytes = Vec::with_capacity(message.size());
                 message.encode(&mut bytes);
+                if matches!(&message.body, Body::Store(_, it) if matches!(it.purpose, Purpose::Repair | Purpose::Handoff))
+                {
+                    self.cx.count_guest_repair(bytes.len());
+                }
                 self.cx.send_guest(to, bytes.into(), gate);
             }
             Effect::Reply { id, response } => {

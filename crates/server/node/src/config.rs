@@ -1,10 +1,12 @@
 //! The settings of a node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::GroupId;
 use quorate_kv::request::{Level, TXN_OPERATIONS_MAX};
 use quorate_kv::store::DELETED_AT_ONCE;
+use quorate_multiraft::repair_rate::RepairRate;
 use quorate_multiraft::{self as multiraft, EventLoop};
 use quorate_raft as raft;
 use quorate_redis::script::Evaluator;
@@ -55,6 +57,8 @@ pub struct Config {
     pub collected_at_once: usize,
     /// How patient the placement of shards is.
     pub placement: PlacementConfig,
+    /// The limit for repairs, which all event loops of the process share.
+    pub repair_rate: Arc<RepairRate>,
     /// What runs the scripts of the hash keyspace. Without one they are refused.
     pub evaluator: Option<&'static dyn Evaluator>,
     /// Runs long Redis reads and scripts. By default they run on the calling thread, which is deterministic.
@@ -94,6 +98,7 @@ impl Config {
             deleted_at_once: DELETED_AT_ONCE,
             collected_at_once: 500,
             placement: PlacementConfig::default(),
+            repair_rate: Arc::default(),
             evaluator: None,
             spawn: |work| work(),
             has_clock_readings: false,

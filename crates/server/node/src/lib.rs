@@ -18,6 +18,7 @@ pub use quorate_duties::{event_loops, service};
 pub use quorate_engine::{Effort, EngineError, Reclaim};
 pub use quorate_etcd_keyspace as ranges;
 pub use quorate_multiraft::host::{drain, readiness};
+pub use quorate_multiraft::repair_rate::RepairRate;
 pub use quorate_multiraft::router::{Forward, Outcome, Relay};
 pub use quorate_multiraft::{
     Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody, Timer,

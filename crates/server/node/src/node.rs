@@ -355,6 +355,7 @@ impl Protocol for Node {
         let (of_root, hosting) = (Arc::new(config.of_root()), Arc::new(config.of_host()));
         let mut host = Host::start(hosting, with_volumes, &logs, out);
         host.expect_clock_readings(config.has_clock_readings);
+        host.repair_rate = config.repair_rate.clone();
         let mut cx = Context::new(&mut host, out);
         let recover = |group: &GroupId| {
             let engine = engines.remove(group).expect("a shard was given no engine");

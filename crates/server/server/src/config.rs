@@ -149,6 +149,8 @@ pub struct Config {
     pub learners_max: usize,
     /// How many calls one connection may have under way.
     pub calls_per_connection_max: u32,
+    /// The limit for repairs and backups together; 0 for none.
+    pub repair_bytes_per_second: u64,
     /// How often a client that is silent is asked whether it is still there; none for never.
     pub keep_alive_interval: Option<Duration>,
     /// How long it may take to answer that.
@@ -294,6 +296,7 @@ impl Config {
             txn_operations_max,
             learners_max: settings.max_learners,
             calls_per_connection_max: settings.max_concurrent_streams.max(1),
+            repair_bytes_per_second: u64::from(settings.repair_mib_per_second) << 20,
             keep_alive_interval: Some(keep_alive_interval).filter(|it| !it.is_zero()),
             keep_alive_timeout,
             auto_compaction,

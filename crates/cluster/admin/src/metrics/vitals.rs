@@ -1,4 +1,4 @@
-//! The metrics of a node's votes, and of the members' clocks.
+//! The metrics of a node's votes and repairs, and of the members' clocks.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use super::encode::gauge;
+use super::encode::{counter, gauge};
 use crate::endpoints::Endpoints;
 use crate::keyspace::MetricsSection;
 
@@ -27,6 +27,9 @@ impl Collector for VitalsMetrics {
         for keyspace in &self.0.keyspaces {
             keyspace.encode_metrics(&self.0, MetricsSection::Readiness, &mut encoder)?;
         }
+
+        let help = "Bytes of repairs and backups that have counted against their rate limit";
+        counter(&mut encoder, "quorate_repair_bytes", help, self.0.node.repair_bytes())?;
 
         let clocks = self.0.vitals.clocks.borrow();
         let help = "Whether the clocks of a majority agree with cluster time";

@@ -56,6 +56,7 @@ async fn check(
         let bytes = *read.as_ref().unwrap_or(&0);
         local.vitals.integrity.send_modify(|it| it.scrubbed_bytes += bytes);
         local.node.sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND as f64)).await;
+        local.node.pace_repair(bytes as usize).await;
         if bytes < STEP_BYTES {
             return Ok((file, read.map(drop)));
         }

@@ -177,6 +177,9 @@ impl Context<'_> {
                     self.host.leaders.forget_led_by(stopped);
                 }
                 self.host.expire_excuses();
+                if self.host.config.event_loop == crate::EventLoop::FIRST {
+                    self.host.repair_rate.grant(self.host.config.tick_interval);
+                }
                 self.signal(owners, &Signal::Tick);
                 self.arm_once(Timer::Tick, self.host.config.tick_interval);
                 self.shorten_log(owners);

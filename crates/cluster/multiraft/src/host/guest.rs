@@ -29,6 +29,16 @@ impl Context<'_> {
         self.host.outbox.push_guest(to, gate, message);
     }
 
+    /// Counts a message of the machine against the node's [limit for repairs](crate::repair_rate).
+    pub fn count_guest_repair(&mut self, bytes: usize) {
+        self.host.guest_repair_turn = self.host.repair_rate.spend(bytes);
+    }
+
+    /// Whether that limit lets the machine send more repairs now.
+    pub fn may_guest_repair(&self) -> bool {
+        self.host.repair_rate.is_due(self.host.guest_repair_turn)
+    }
+
     /// The machine needs the log only from this record on.
     pub fn release_guest(&mut self, before: u64) {
         if let Some(before) = self.host.releases.needs_from(GUEST, before, &self.host.groups) {

@@ -18,8 +18,9 @@ use quorate_raft::{Chunk, ChunkWanted, Incoming, Snapshot};
 
 use super::Replica;
 use crate::model::{Export, Import, StateMachine};
+use crate::repair_rate::RepairTurn;
 use crate::wire::decode_snapshot;
-use crate::{Context, Notice};
+use crate::{Context, Notice, ROOT};
 
 /// The size of a chunk. Reading one must not hold up anything else for long.
 const CHUNK_BYTES: usize = 128 << 10;
@@ -73,6 +74,8 @@ struct Sending<S: StateMachine> {
     reader: S::Export,
     /// The number of the next chunk.
     next: u64,
+    /// When that chunk may leave. Root's chunks never wait: a node without root's state serves nothing.
+    turn: RepairTurn,
     /// The positions before the last chunks.
     positions: VecDeque<<S::Export as Export>::Position>,
 }
@@ -187,6 +190,11 @@ impl<S: StateMachine> Replica<S> {
         if snapshot.is_none() {
             return self.offer(peer, cx);
         }
+        if self.transfers.outgoing.get(&peer).is_some_and(|it| !cx.host.repair_rate.is_due(it.turn))
+        {
+            cx.arm_transfers(self.group);
+            return false;
+        }
         let going = self.transfers.outgoing.get_mut(&peer);
         match going.map_or(Ok(Poll::Ready(None)), |going| going.chunk(number)) {
             Ok(Poll::Pending) => {
@@ -194,6 +202,11 @@ impl<S: StateMachine> Replica<S> {
                 false
             }
             Ok(Poll::Ready(Some(chunk))) => {
+                if self.group != ROOT
+                    && let Some(going) = self.transfers.outgoing.get_mut(&peer)
+                {
+                    going.turn = cx.host.repair_rate.spend(chunk.bytes.len());
+                }
                 self.with_raft(cx, |raft, _, out| raft.send_chunk(peer, chunk, out));
                 true
             }
@@ -224,6 +237,7 @@ impl<S: StateMachine> Replica<S> {
                     snapshot: snapshot.clone(),
                     reader,
                     next: 0,
+                    turn: RepairTurn::default(),
                     positions: VecDeque::new(),
                 };
                 self.transfers.outgoing.insert(peer, going);

@@ -145,6 +145,10 @@ pub struct Settings {
     #[arg(default_value_t = 1 << 16)]
     pub max_concurrent_streams: u32,
 
+    /// How many MiB a second this node spends on repairs of replicas and on backups, together; 0: no limit
+    #[arg(long, value_name = "MIB", env = "QUORATE_REPAIR_MIB_PER_SECOND", default_value_t = 256)]
+    pub repair_mib_per_second: u32,
+
     /// How often a silent client is asked whether it is still there; 0 for never
     #[arg(long, value_name = "TIME", env = "QUORATE_GRPC_KEEPALIVE_INTERVAL")]
     #[arg(default_value = "60s")]

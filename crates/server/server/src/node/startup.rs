@@ -150,6 +150,7 @@ pub(super) fn start(
         .with_spans(spans)
         .with_mutants(config.mutants)
         .with_peers(Peering { me, cluster_id: cluster, routes, addresses: peer_addresses });
+    client.set_repair_rate(driver.node().host().repair_rate.clone());
     let started = StartedNode {
         client,
         metrics,
@@ -186,6 +187,7 @@ fn node_config(
     (node.tick_catch_up, node.ends_leases_on_time) = (crate::codec::TICK_CATCH_UP, true);
     node.flush_entries = config.snapshot_count;
     node.quota_bytes = config.quota_bytes;
+    node.repair_rate = Arc::new(node::RepairRate::new(config.repair_bytes_per_second));
     // As in etcd: long enough for another leader to be found before it is over.
     let longest_without_leader = config.election_timeout.mul_f64(1.5);
     node.lease_ttl_seconds_min = longest_without_leader.as_secs_f64().ceil().max(2.0) as i64;
