@@ -100,7 +100,6 @@ def test_the_runbook_for_a_full_disk(cluster, has_feed):
     assert error.startswith(refusal)
     cluster.until("the alarm is raised", lambda: "NOSPACE" in node.command("alarm", "list"))
     check_that_only_growth_is_refused(connection, keys, refusal)
-    assert node.command("put", "new", "v") is None
 
     free_space_as_documented(cluster, node)
 

@@ -83,6 +83,13 @@ impl Raft {
         }
     }
 
+    /// Follower: the host has dropped a message of the present leader. It counts only as a sign of life.
+    pub fn keep_to_leader(&mut self, config: &Config, out: &mut Out<'_, Self>) {
+        if self.has_heard_leader {
+            self.await_leader(config, out);
+        }
+    }
+
     /// The leader of a term that is not over has spoken.
     pub(super) fn hear_leader(
         &mut self,

@@ -217,6 +217,7 @@ where
             observed: Observed::new(None),
             codec: std::marker::PhantomData,
         };
+        world.journal.is_first = event_loop == 0;
         let last = world.journal.last();
         let host = Host::boot(&config, durable, last, &mut world);
         let driver = Driver {

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -53,6 +54,8 @@ pub(crate) struct Journal<V: Vfs> {
     /// When to try again to write what there was no room for.
     retry_at: Option<Instant>,
     is_full: bool,
+    /// Whether this is the first event loop's log.
+    pub(crate) is_first: bool,
 }
 
 impl<V: Vfs> Journal<V> {
@@ -97,6 +100,7 @@ impl<V: Vfs> Journal<V> {
             last_slow_sync: None,
             retry_at: None,
             is_full: false,
+            is_first: false,
         };
         Ok((journal, durable))
     }
@@ -265,6 +269,9 @@ impl<V: Vfs> Journal<V> {
     fn note_room(&mut self, was_refused: bool) {
         let is_full = was_refused || self.log.as_ref().is_some_and(|log| log.is_full());
         if std::mem::replace(&mut self.is_full, is_full) != is_full {
+            if self.is_first {
+                self.metrics.is_first_log_full.store(is_full, Ordering::Relaxed);
+            }
             self.metrics.note_disk_full(is_full);
             if is_full {
                 warn!(

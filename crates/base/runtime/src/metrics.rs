@@ -1,7 +1,7 @@
 //! The runtime's counters, which any thread can read.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -116,6 +116,8 @@ pub struct Metrics {
     peers: Mutex<BTreeMap<NodeId, Arc<PeerBytes>>>,
     /// How many logs have no room. The stores count as one more.
     full_logs: AtomicU32,
+    /// Whether the first event loop's log is among them.
+    pub is_first_log_full: AtomicBool,
     /// The syncs of the log.
     pub syncs: Durations,
     /// The flushes of the stores to the disk.

@@ -10,6 +10,7 @@
 //! | [`service`] | the messages between a process and its event loops |
 //! | [`event_loops`] | the calls that every event loop takes, and the duty that tells the loops about root |
 //! | [`busy_loops`] | the duty that speaks for a loop during a long turn |
+//! | [`disk_pressure`] | what a node with a full disk still writes |
 //! | [`peers`] | typed calls to the processes of other members |
 //! | [`tickets`] | the proof that such a call comes from a member |
 //! | [`replicas`] | this node's replicas, for duties that look after their disk |
@@ -20,6 +21,7 @@
 
 pub mod busy_loops;
 pub mod call;
+pub mod disk_pressure;
 pub mod event_loops;
 mod local_node;
 pub mod peers;

@@ -31,6 +31,7 @@ use quorate_raft::{self as raft, Membership};
 
 use crate::activity::{Activity, Observer};
 use crate::directory::{Directory, Kind};
+use crate::disk_pressure::DiskPressure;
 use crate::repair_rate::{RepairRate, RepairTurn};
 use crate::router::sessions::KeptBytes;
 use crate::{Config, LEVEL, Notice};
@@ -153,6 +154,8 @@ pub struct Host {
     /// The node's limit for repairs. A new host has none.
     pub repair_rate: Arc<RepairRate>,
     guest_repair_turn: RepairTurn,
+    /// What the process last said about the disk.
+    pub disk_pressure: DiskPressure,
     releases: Releases,
     backlogs: Backlogs,
     sleepers: Sleepers,
@@ -215,6 +218,7 @@ impl Host {
             busy: busy::BusyNodes::default(),
             repair_rate: Arc::default(),
             guest_repair_turn: RepairTurn::default(),
+            disk_pressure: DiskPressure::default(),
             releases: Releases::new(logs),
             backlogs: Backlogs::default(),
             sleepers: Sleepers::default(),

@@ -23,6 +23,7 @@ pub mod care;
 pub mod clock;
 mod config;
 pub mod directory;
+pub mod disk_pressure;
 mod envelope;
 mod failure;
 pub mod health;

@@ -273,6 +273,12 @@ impl<S: StateMachine> Replica<S> {
         cx.note_sleep(self.group, Some(&self.raft));
     }
 
+    /// See [`Raft::keep_to_leader`].
+    pub(crate) fn keep_to_leader(&mut self, cx: &mut Context<'_>) {
+        self.with_raft(cx, |raft, config, out| raft.keep_to_leader(config, out));
+        cx.note_sleep(self.group, Some(&self.raft));
+    }
+
     /// Proposes an entry. The ids of proposals must rise.
     pub fn propose(&mut self, id: RequestId, payload: Bytes, cx: &mut Context<'_>) {
         if cx.host.is_observed() {

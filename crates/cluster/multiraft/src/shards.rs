@@ -254,7 +254,10 @@ impl<M: Model> Groups for Shards<M> {
     }
 
     fn step(&mut self, group: GroupId, input: Input<Raft>, cx: &mut Context<'_>) {
-        if !(self.replaced.contains(&group) && matches!(input, Input::Deliver { .. })) {
+        let is_stopped = cx.host.disk_pressure.stops_followers && M::KIND != Kind::RANGES;
+        if is_stopped && self.get(group).is_some_and(|it| it.brings_data(&input)) {
+            self.with(group, cx, Replica::keep_to_leader);
+        } else if !(self.replaced.contains(&group) && matches!(input, Input::Deliver { .. })) {
             self.with(group, cx, |replica, cx| replica.step(input, cx));
         }
     }

@@ -126,7 +126,9 @@ impl Ranges {
         let id = self.shards.accept(group, origin);
         let failure = match self.shards.get(group).zip(question.kind) {
             None => Failure::Unavailable,
-            Some((replica, kind)) if replica.is_full() && kind.stages_a_put() => Failure::NoSpace,
+            Some((replica, kind)) if replica.is_full_for_root(cx.host) && kind.stages_a_put() => {
+                Failure::NoSpace
+            }
             Some((_, Kind::Stage(stage))) => {
                 let entry = Entry::Stage(stage).into_bytes();
                 return self.shards.propose(group, id, entry, Replies::Applied, cx);

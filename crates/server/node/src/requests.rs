@@ -3,6 +3,7 @@
 use quorate_core::{GroupId, RequestId};
 use quorate_duties::busy_loops::{AnnounceBusy, AwaitBusyMembers, ExcuseMembers};
 use quorate_duties::call::{CallPayload, Dispatch};
+use quorate_duties::disk_pressure::SetDiskPressure;
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kafka_keyspace::hosting as kafka;
 use quorate_kafka_keyspace::{AskCoordinator, groups};
@@ -276,6 +277,10 @@ pub fn is_urgent(body: &RequestBody) -> bool {
 
 /// Takes the calls that concern no replica.
 fn call_host(id: RequestId, call: &mut Dispatch, host: &mut Host) {
+    call.on(|SetDiskPressure(pressure)| {
+        host.disk_pressure = pressure;
+        Some(())
+    });
     call.on(|AnnounceBusy| {
         host.announce_busy();
         Some(())

@@ -2,18 +2,55 @@
 //!
 //! To free space takes space: tombstones are flushed, and files are rewritten before the old ones go. So the disk counts as full
 //! while some is left, and deletions can still make room.
+//!
+//! The *data keyspaces*, which are all but etcd's, stop first. Root and etcd's shards may then borrow up to half of the reserve,
+//! but no more than the data keyspaces occupy. So a disk that etcd's keys have filled keeps its whole reserve.
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use quorate_duties::disk_pressure::DiskPressure;
+use quorate_duties::replicas::LocalReplica;
 use quorate_engine::DiskSpace;
 use quorate_members::LocalMember;
 use quorate_members::vitals::DiskCapacity;
+use quorate_node::directory::Kind;
 use quorate_node::error::Error;
 use quorate_runtime::Metrics;
 
 const CHECK_DISK_EVERY: Duration = Duration::from_millis(200);
+/// The interval while the disk fills up near its reserve. The writes of one interval still get in.
+const CHECK_FILLING_DISK_EVERY: Duration = Duration::from_millis(40);
+/// How long a check waits for a busy event loop, until it uses the last sizes.
+const SIZES_WITHIN: Duration = Duration::from_millis(500);
+
+/// What the replicas of a node say about their space.
+#[derive(Clone, Copy, Default)]
+struct ReplicaSpace {
+    unflushed_bytes: u64,
+    /// The size of the data keyspaces.
+    data_bytes: u64,
+    /// Whether the system has refused a write of any replica, and of root or an etcd shard.
+    is_refused: bool,
+    is_root_refused: bool,
+}
+
+/// The state of the reserve after a check.
+#[derive(Clone, Copy, Default)]
+struct Reserve {
+    is_touched: bool,
+    is_short_for_root: bool,
+    stops_followers: bool,
+    is_filling: bool,
+    /// The free space once all is flushed.
+    left_bytes: u64,
+    /// The most of that since the reserve was touched.
+    left_bytes_max: u64,
+    /// What root may borrow. It does not fall while the reserve is touched: deleted data keeps its files for a moment.
+    loan_bytes: u64,
+}
 
 /// Ends when the node has stopped.
 pub(crate) async fn keep(
@@ -21,18 +58,31 @@ pub(crate) async fn keep(
     data_dir: PathBuf,
     metrics: Arc<Metrics>,
 ) -> Result<(), Error> {
-    let mut was_full = false;
+    let (mut space, mut reserve) = (ReplicaSpace::default(), Reserve::default());
+    let (mut was_full, mut told) = (false, None);
     loop {
-        let replicas = local.node.replicas().await?;
-        let unflushed_bytes = replicas.iter().map(|it| it.info.size.unflushed_bytes).sum();
+        if let Some(replicas) = local.node.timeout(SIZES_WITHIN, local.node.replicas()).await {
+            space = ReplicaSpace::of(&replicas?);
+        }
         let dir = data_dir.clone();
         // A disk that hangs must not stop the event loop.
         let disk = tokio::task::spawn_blocking(move || DiskSpace::at(&dir)).await;
         let disk = disk.ok().flatten();
-        let is_full = replicas.iter().any(|replica| replica.info.is_disk_full)
-            || disk.is_some_and(|it| is_short(it, unflushed_bytes, was_full));
+        reserve = disk.map(|it| reserve.next(it, space)).unwrap_or_default();
+        let is_full = space.is_refused || reserve.is_touched;
         if std::mem::replace(&mut was_full, is_full) != is_full {
             metrics.note_disk_full(is_full);
+        }
+        let is_root_full = reserve.is_short_for_root
+            || space.is_root_refused
+            || metrics.is_first_log_full.load(Relaxed);
+        let pressure = DiskPressure {
+            spares_root: metrics.is_disk_full() && !is_root_full,
+            stops_followers: reserve.stops_followers,
+        };
+        let news = (pressure, local.node.loop_count());
+        if told.replace(news) != Some(news) {
+            local.node.set_disk_pressure(pressure);
         }
         let (free_bytes, size_bytes) = disk.map_or((0, 0), |it| (it.free_bytes, it.total_bytes));
         local.vitals.disk.send_replace(DiskCapacity {
@@ -40,30 +90,85 @@ pub(crate) async fn keep(
             size_bytes,
             is_full: metrics.is_disk_full(),
         });
-        tokio::time::sleep(CHECK_DISK_EVERY).await;
+        let pause = if reserve.is_filling { CHECK_FILLING_DISK_EVERY } else { CHECK_DISK_EVERY };
+        tokio::time::sleep(pause).await;
     }
 }
 
-/// Whether the reserve would be touched once all is flushed. A full disk must gain a little more, so that the alarm
-/// does not flap.
-fn is_short(disk: DiskSpace, unflushed_bytes: u64, was_full: bool) -> bool {
-    let reserve = disk.reserve_bytes();
-    disk.free_bytes < unflushed_bytes + reserve + if was_full { reserve / 16 } else { 0 }
+impl ReplicaSpace {
+    fn of(replicas: &[LocalReplica]) -> Self {
+        let mut space = ReplicaSpace::default();
+        for LocalReplica { info, .. } in replicas {
+            space.unflushed_bytes += info.size.unflushed_bytes;
+            space.is_refused |= info.is_disk_full;
+            match info.kind {
+                None | Some(Kind::RANGES) => space.is_root_refused |= info.is_disk_full,
+                Some(_) => space.data_bytes += info.size.disk_bytes + info.size.unflushed_bytes,
+            }
+        }
+        space
+    }
+}
+
+impl Reserve {
+    fn next(self, disk: DiskSpace, space: ReplicaSpace) -> Self {
+        let (reserve, left_bytes) =
+            (disk.reserve_bytes(), disk.free_bytes.saturating_sub(space.unflushed_bytes));
+        let margin = reserve / 16;
+        // A disk that was below a mark must gain a little more, so that the state does not flap.
+        let is_below =
+            |mark: u64, was_below| left_bytes < mark + if was_below { margin } else { 0 };
+        let is_filling = left_bytes < self.left_bytes.min(2 * reserve);
+        if !is_below(reserve, self.is_touched) {
+            return Reserve { is_filling, left_bytes, ..Reserve::default() };
+        }
+        let loan_bytes = space.data_bytes.max(self.loan_bytes).min(reserve / 2);
+        let left_bytes_max = self.left_bytes_max.max(left_bytes);
+        // Deletions reach a follower through its log. So it gets some room, also if another program has filled the disk.
+        let followers_mark = (reserve / 4 * 3).min(left_bytes_max.saturating_sub(margin));
+        Reserve {
+            is_touched: true,
+            is_short_for_root: is_below(reserve - loan_bytes, self.is_short_for_root),
+            stops_followers: left_bytes < followers_mark,
+            is_filling,
+            left_bytes,
+            left_bytes_max,
+            loan_bytes,
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Whether data, followers and root are stopped after some checks. Sizes are in MiB, and 5 MiB are unflushed.
+    fn stopped(total: u64, data: u64, free: &[u64]) -> [bool; 3] {
+        let space = ReplicaSpace {
+            unflushed_bytes: 5 << 20,
+            data_bytes: data << 20,
+            ..ReplicaSpace::default()
+        };
+        let disks =
+            free.iter().map(|free| DiskSpace { free_bytes: free << 20, total_bytes: total << 20 });
+        let reserve = disks.fold(Reserve::default(), |reserve, disk| reserve.next(disk, space));
+        [reserve.is_touched, reserve.stops_followers, reserve.is_short_for_root]
+    }
+
     #[test]
     fn a_disk_is_full_when_what_is_unflushed_would_touch_its_reserve() {
-        let is_short = |free: u64, total: u64, unflushed: u64, was_full| {
-            let disk = DiskSpace { free_bytes: free << 20, total_bytes: total << 20 };
-            is_short(disk, unflushed << 20, was_full)
-        };
-        assert!(!is_short(260, 10_000, 0, false));
-        assert!(is_short(260, 10_000, 5, false));
-        assert!(is_short(260, 10_000, 0, true));
-        assert!(!is_short(100, 400, 0, false), "a small disk has a smaller reserve");
+        assert_eq!(stopped(10_000, 0, &[265]), [false; 3]);
+        assert_eq!(stopped(10_000, 0, &[260]), [true, false, true]);
+        assert_eq!(stopped(10_000, 0, &[260, 265]), [true, false, true]);
+        assert_eq!(stopped(400, 0, &[105]), [false; 3], "a small disk has a smaller reserve");
+    }
+
+    #[test]
+    fn data_keyspaces_stop_before_their_followers_and_those_before_root() {
+        assert_eq!(stopped(10_000, 9_000, &[260]), [true, false, false]);
+        assert_eq!(stopped(10_000, 9_000, &[260, 190]), [true, true, false]);
+        assert_eq!(stopped(10_000, 9_000, &[260, 130]), [true; 3]);
+        assert_eq!(stopped(10_000, 9_000, &[900, 130]), [true, false, true]);
+        assert_eq!(stopped(10_000, 9_000, &[260, 130, 280]), [false; 3]);
     }
 }

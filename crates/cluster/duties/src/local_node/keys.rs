@@ -51,7 +51,7 @@ impl LocalNode {
     /// # Errors
     /// Also [`Error::NoSpace`] if the command grows data and the disk is full. The event loop does not see the log's disk.
     pub async fn command(&self, command: Command) -> Result<(u64, Response), Error> {
-        if quorate_root::takes_room(&command) && self.is_disk_full() {
+        if quorate_root::takes_room(&command) && self.is_disk_full_for_root() {
             // The rest of the log's disk is for requests in flight, and for commands that make room.
             return Err(Error::NoSpace);
         }

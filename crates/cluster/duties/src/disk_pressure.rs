@@ -1,0 +1,28 @@
+//! Tells the event loops and the APIs what a node with a full disk [still writes](quorate_multiraft::disk_pressure).
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+pub use quorate_multiraft::disk_pressure::DiskPressure;
+
+use crate::{LocalNode, calls};
+
+calls! {
+    /// Tells a loop the state of the disk.
+    SetDiskPressure(DiskPressure) -> ();
+}
+
+#[derive(Default)]
+struct SparesRoot(AtomicBool);
+
+impl LocalNode {
+    /// Tells all running loops, and waits for none of them.
+    pub fn set_disk_pressure(&self, pressure: DiskPressure) {
+        self.state::<SparesRoot>().0.store(pressure.spares_root, Relaxed);
+        self.loops().for_each(|it| drop(self.call_loop(it, SetDiskPressure(pressure))));
+    }
+
+    pub(crate) fn is_disk_full_for_root(&self) -> bool {
+        self.is_disk_full() && !self.state::<SparesRoot>().0.load(Relaxed)
+    }
+}
