@@ -7,6 +7,7 @@
 //! handle their events, and calls [`Context::end_step`].
 
 mod backlogs;
+pub mod busy;
 mod dispatch;
 pub mod drain;
 mod effects;
@@ -30,6 +31,8 @@ use quorate_raft::{self as raft, Membership};
 
 use crate::activity::{Activity, Observer};
 use crate::directory::{Directory, Kind};
+use crate::disk_pressure::DiskPressure;
+use crate::repair_rate::{RepairRate, RepairTurn};
 use crate::router::sessions::KeptBytes;
 use crate::{Config, LEVEL, Notice};
 use backlogs::Backlogs;
@@ -147,6 +150,12 @@ pub struct Host {
     pub(crate) leaders: Leaders,
     pub(crate) kept_replies: KeptBytes,
     peers: Peers,
+    busy: busy::BusyNodes,
+    /// The node's limit for repairs. A new host has none.
+    pub repair_rate: Arc<RepairRate>,
+    guest_repair_turn: RepairTurn,
+    /// What the process last said about the disk.
+    pub disk_pressure: DiskPressure,
     releases: Releases,
     backlogs: Backlogs,
     sleepers: Sleepers,
@@ -206,6 +215,10 @@ impl Host {
             leaders: Leaders::default(),
             kept_replies: KeptBytes::default(),
             peers: Peers::default(),
+            busy: busy::BusyNodes::default(),
+            repair_rate: Arc::default(),
+            guest_repair_turn: RepairTurn::default(),
+            disk_pressure: DiskPressure::default(),
             releases: Releases::new(logs),
             backlogs: Backlogs::default(),
             sleepers: Sleepers::default(),

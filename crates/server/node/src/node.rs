@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId, UnixMillis};
 use quorate_duties::Call;
+use quorate_duties::busy_loops::AwaitBusyMembers;
 use quorate_duties::event_loops::{Care, GetRoot};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_etcd_keyspace::client::AwaitParcel;
@@ -50,6 +51,7 @@ pub const MUTANTS: &[&str] = &[
     "raises_level_after_it_was_judged",
     "quiet_groups_keep_the_log",
     "misses_no_peer",
+    "deposes_a_busy_leader",
 ];
 
 /// The checks of all keyspaces before a member is removed.
@@ -325,6 +327,9 @@ impl Models {
         }
         kafka::run(&mut self.partitions, &mut self.coordinators, &mut self.answers, cx);
         self.guest.run(&self.roots, &mut self.answers, cx);
+        if let Some((id, members)) = cx.host.take_busy_news() {
+            self.answers.push((id, AwaitBusyMembers::answer(members)));
+        }
     }
 }
 
@@ -348,15 +353,22 @@ impl Protocol for Node {
         let (with_volumes, synced) = (durable.groups(), out.persisted());
         let Durable { mut logs, mut engines, factory, partitions, partition_factory } = durable;
         let (of_root, hosting) = (Arc::new(config.of_root()), Arc::new(config.of_host()));
-        let mut host = Host::start(hosting.clone(), with_volumes, &logs, out);
+        let mut host = Host::start(hosting, with_volumes, &logs, out);
         host.expect_clock_readings(config.has_clock_readings);
+        host.repair_rate = config.repair_rate.clone();
         let mut cx = Context::new(&mut host, out);
         let recover = |group: &GroupId| {
             let engine = engines.remove(group).expect("a shard was given no engine");
             let log = logs.groups.remove(group).unwrap_or_default();
             (
                 *group,
-                Root::recover(*group, (of_root.clone(), hosting.clone()), log, engine, &mut cx),
+                Root::recover(
+                    *group,
+                    (of_root.clone(), Arc::new(config.of_root_replica())),
+                    log,
+                    engine,
+                    &mut cx,
+                ),
             )
         };
         let roots = Roots(config.groups.iter().map(recover).collect());
