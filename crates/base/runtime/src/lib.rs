@@ -12,9 +12,11 @@
 pub mod codec;
 pub mod driver;
 pub mod handle;
+pub mod intake;
 pub mod memory;
 pub mod metrics;
 pub mod open_files;
+pub mod pulse;
 pub mod tasks;
 pub mod trace;
 

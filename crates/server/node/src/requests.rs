@@ -1,10 +1,13 @@
 //! Gives each request to the part of the node that it is for, and passes root's answers on.
 
 use quorate_core::{GroupId, RequestId};
+use quorate_duties::busy_loops::{AnnounceBusy, AwaitBusyMembers, ExcuseMembers};
 use quorate_duties::call::{CallPayload, Dispatch};
+use quorate_duties::disk_pressure::SetDiskPressure;
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kafka_keyspace::hosting as kafka;
-use quorate_kv::request::Command;
+use quorate_kafka_keyspace::{AskCoordinator, groups};
+use quorate_kv::request::{Command, Query};
 use quorate_multiraft::GUEST;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{Context, Host, ROOT};
@@ -134,6 +137,7 @@ impl Models {
         self.guest.call(id, &mut call, &mut self.roots, cx);
         self.call_ranges(id, &mut call, cx);
         self.call_loop(id, &mut call, cx);
+        call_host(id, &mut call, cx.host);
         self.call_for_backup(&mut call, cx.host);
         match call {
             Dispatch::Taken(answer) => answer,
@@ -246,4 +250,47 @@ impl Models {
             Status { messages_unread, messages_nonsense, ..self.roots.0.get(&group)?.status() };
         Some(self.ranges.add_to(status, host.directory()))
     }
+}
+
+/// Whether a request goes first under overload, because a lease, a session, a probe or the cluster itself depends on it.
+pub fn is_urgent(body: &RequestBody) -> bool {
+    match body {
+        RequestBody::Command(Command::LeaseRenew(_))
+        | RequestBody::Query { query: Query::Auth(_), .. }
+        | RequestBody::Status
+        | RequestBody::Tick
+        | RequestBody::Members { .. }
+        | RequestBody::ChangeMembers(_) => true,
+        RequestBody::Call(call) => {
+            call.get::<AnnounceBusy>().is_some()
+                || call.get::<AwaitBusyMembers>().is_some()
+                || call.get::<ExcuseMembers>().is_some()
+                || call.get::<SetClocks>().is_some()
+                || call.get::<GetRoot>().is_some()
+                || call.get::<Follow>().is_some()
+                || call.get::<GetReplicas>().is_some()
+                || matches!(call.get(), Some(AskCoordinator(it)) if matches!(it.command, groups::Command::Heartbeat(_)))
+        }
+        _ => false,
+    }
+}
+
+/// Takes the calls that concern no replica.
+fn call_host(id: RequestId, call: &mut Dispatch, host: &mut Host) {
+    call.on(|SetDiskPressure(pressure)| {
+        host.disk_pressure = pressure;
+        Some(())
+    });
+    call.on(|AnnounceBusy| {
+        host.announce_busy();
+        Some(())
+    });
+    call.on(|AwaitBusyMembers| {
+        host.await_busy_news(id);
+        None
+    });
+    call.on(|ExcuseMembers(members)| {
+        members.into_iter().for_each(|member| host.excuse(member));
+        Some(())
+    });
 }
