@@ -20,8 +20,8 @@ use crate::metrics::Metrics;
 
 /// How long after its last sync a log counts as resting.
 const REST_AFTER: Duration = Duration::from_millis(500);
-/// How often a resting log does a step of its work, at most.
-const REST_STEP_EVERY: Duration = Duration::from_millis(20);
+/// How often a resting log does a step of its work, at most. A log that fills up prepares its next segment at its own pace.
+const REST_STEP_EVERY: Duration = Duration::from_millis(250);
 /// How long after it found no room on the disk the log tries again.
 const ROOM_AFTER: Duration = Duration::from_millis(100);
 /// A sync that takes so long is remembered, for the traces of the messages that arrive meanwhile.
