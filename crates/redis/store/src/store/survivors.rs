@@ -4,6 +4,11 @@
 //! each one up, and uses the hint if it finds as many live fields as the hash has. So no rollback, fork or snapshot can make a
 //! reply wrong, and nothing here is charged.
 
+#![expect(
+    clippy::disallowed_types,
+    reason = "long reads find the hints on forks, and no reply depends on a hint"
+)]
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
