@@ -16,7 +16,7 @@ use crate::{SlotShard, Slots, eviction, glances, machine};
 /// The origin of an entry whose answer changes nothing.
 pub(crate) const BACKGROUND: Origin<Purpose> = Origin::Own(Purpose::Background);
 
-/// A blocked client may keep a poll open at each of its shards, so polls have their own limit: this multiple of that for requests.
+/// A blocked client may have a poll at each of its shards, so polls have their own limit: this multiple of that for requests.
 const POLLS_PER_REQUEST: usize = 8;
 
 /// A client's request, as its node keeps it.

@@ -1,4 +1,4 @@
-//! Idle workers on each machine pop two lists with a timeout. They wait with the server's code, so they form crowds and share polls.
+//! Idle workers pop two lists with a timeout. They wait with the server's code, so they form crowds and share polls.
 //!
 //! A command must not pass over an element that was there from its start to its end: neither by timing out, nor by taking from
 //! a later key. Once all is well, offers must reach the workers.
@@ -223,7 +223,7 @@ impl Workload<Node> for Workers {
         lock(&self.0).violation.take().map_or(Ok(()), Err)
     }
 
-    /// The replicas are compared once all tasks have ended. Only this part and the code that boots a machine have the ledger then.
+    /// The replicas are compared once all tasks have ended. Only this part and the boot code have the ledger then.
     fn is_done(&self) -> bool {
         self.has_served_enough() && Arc::strong_count(&self.0) == 2
     }
