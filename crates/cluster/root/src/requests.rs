@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::RequestId;
-use quorate_kv::auth::{AuthCommand, AuthQuery, Principal, acl};
+use quorate_kv::auth::{AuthCommand, AuthQuery, Principal, acl, quota};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyValue, Query, Response, Revision, TxnRequest,
 };
@@ -178,6 +178,12 @@ impl Root {
                 "a compaction of the registry before all members are upgraded",
             ));
         }
+        if let Command::Auth(AuthCommand::Access(access)) = command
+            && matches!(access.change, Some(acl::AccessChange::Quotas(_)))
+            && self.store().level() < quota::LEVEL
+        {
+            return Err(Error::Unsupported(quota::BEFORE_LEVEL));
+        }
         if matches!(
             command,
             Command::Auth(AuthCommand::SetPassword { .. } | AuthCommand::Access(_))
@@ -189,6 +195,12 @@ impl Root {
             && self.store().level() < REDIS_USERS
         {
             return Err(Error::Unsupported("Redis users before the cluster has feature level 11"));
+        }
+        // The replica itself has higher limits, so a flood of writes leaves room for renewals, probes and root's own entries.
+        if !matches!(command, Command::LeaseRenew(_))
+            && !self.raft().has_room_for_proposal(&self.config.raft)
+        {
+            return Err(Error::TooManyRequests);
         }
         let alarms = self.membership_requests.alarms();
         match alarms.objection(command, self.replica.is_full()) {

@@ -125,7 +125,10 @@ impl RedisPlugin {
                 // Clients wait in the backlog until it is known whether they must log in: they take NOAUTH for final.
                 let is_open = async {
                     opened.changed().await.ok();
-                    client.await_threads().await;
+                    // After a restart, commands would fail while the data loops read their logs.
+                    if client.cluster(false).await.is_ok_and(|it| it.needs_loops) {
+                        client.loops_started().await;
+                    }
                 };
                 tokio::select! {
                     () = is_open => {}

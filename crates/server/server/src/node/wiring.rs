@@ -6,9 +6,11 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use quorate_access::quotas::NodeQuotas;
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::address_check;
 use quorate_admin::service_manager::{self, ServiceManager};
+use quorate_duties::busy_loops;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_http::{HttpConfig, HttpPort};
@@ -49,6 +51,9 @@ pub(super) fn start(
     let (node, stop) = host(config, &mut keyspaces, identity, &started, ports, &mut parts);
     let PluginHost { client, member, metrics, .. } = &node;
     quorate_duties::event_loops::start(client);
+    let runtime = metrics.clone();
+    let sample_busy = move || runtime.pulses.sample_busy(busy_loops::EXCUSED_MAX);
+    busy_loops::start(client, config.election_timeout, Box::new(sample_busy));
     tasks::spawn("clock", clocks::run(client.local(), member.vitals.clone()));
     quorate_duties::tickets::serve(client, &mut parts.peer_services);
     member.start(config.corrupt_check_time, &mut parts.peer_services);
@@ -102,6 +107,7 @@ fn host(
     parts: &mut NodeParts,
 ) -> (PluginHost, watch::Sender<()>) {
     let users = AuthCache::new(started.client.local(), config.election_timeout);
+    NodeQuotas::start(&started.client);
     let keeps_lease = keyspaces.needs().iter().any(|it| it.keeps_users_lease);
     let admits_alone = AdmitsAlone::default();
     let registered = admits_alone.clone();
