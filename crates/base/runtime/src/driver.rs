@@ -326,7 +326,7 @@ where
         Ok(self.host.into_state())
     }
 
-    /// Queues a batch and the requests behind it. Their order changes only if they need more than one turn.
+    /// Queues a batch and the requests behind it. Their order changes only if they may need more than one turn.
     fn queue_questions(
         &mut self,
         batch: &mut Vec<Question<P::Request, P::Response>>,
@@ -334,10 +334,10 @@ where
     ) {
         take_waiting(&mut self.questions, batch);
         let behind = if batch.len() == BATCH_MAX { self.questions.len() } else { 0 };
-        let is_overloaded = behind > 0 || !intake.is_empty();
+        let may_wait = !intake.fits_one_turn(batch.len());
         let rest = std::iter::from_fn(|| self.questions.try_recv().ok()).take(behind);
         for question in batch.drain(..).chain(rest) {
-            let is_urgent = is_overloaded && C::is_urgent(&question.request);
+            let is_urgent = may_wait && C::is_urgent(&question.request);
             intake.push(question, is_urgent);
         }
     }

@@ -41,6 +41,11 @@ impl<T> Intake<T> {
         self.urgent.is_empty() && self.ordinary.is_empty()
     }
 
+    /// Whether the next turn would certainly take so many further requests.
+    pub(crate) fn fits_one_turn(&self, requests: usize) -> bool {
+        self.is_empty() && requests <= REQUESTS_PER_READING
+    }
+
     pub(crate) fn push(&mut self, request: T, is_urgent: bool) {
         if is_urgent { &mut self.urgent } else { &mut self.ordinary }.push_back(request);
     }

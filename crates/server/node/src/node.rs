@@ -299,7 +299,10 @@ impl Models {
     /// Takes an input that another loop of this node has passed on, as a step of its own.
     pub(crate) fn on_handover(&mut self, input: Handover, cx: &mut Context<'_>) {
         match input {
-            Handover::Envelope(from, envelope) => self.deliver(from, envelope, cx),
+            Handover::Envelope(from, envelope) => {
+                cx.host.note_handed_over(from, &envelope);
+                self.deliver(from, envelope, cx);
+            }
             Handover::Lost(peer) => self.on_lost(peer, cx),
             Handover::News(peer, news) => {
                 if let Some(envelope) = cx.on_sibling_news(&self.owners(), peer, news) {

@@ -7,6 +7,9 @@
 //! - A leader does not step down if excused followers would complete its majority.
 //! - Sleeping groups are not woken.
 //!
+//! Between nodes with different layouts, the busy loop may also hold up messages for its [siblings](super::handover). So while
+//! its own node is busy, a loop excuses the peers that it hears through a sibling too.
+//!
 //! These rules only fire timers late, and Raft's safety depends on none of those timers. A node that is dead, paused or cut
 //! off sends no notice, and neither does a node whose loop waits for its disk.
 
@@ -17,7 +20,7 @@ use quorate_core::{GroupId, Input, NodeId, RequestId};
 use quorate_raft::{self as raft, Message, Raft};
 
 use super::{Context, Host, Timer};
-use crate::{Notice, ROOT};
+use crate::{Envelope, Notice, ROOT};
 
 /// The longest silence that is excused.
 pub const EXCUSED_MAX: Duration = Duration::from_secs(60);
@@ -35,6 +38,8 @@ pub(super) struct BusyNodes {
     /// The nodes that the other loops have yet to excuse, and the call that carries them there.
     news: BTreeSet<NodeId>,
     carrier: Option<RequestId>,
+    /// The peers whose Raft messages a sibling has handed over since their connections last broke.
+    pub(super) behind_siblings: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Default)]
@@ -59,6 +64,16 @@ impl Host {
         excuse.until = self.peers.now() + self.config.raft.election_timeout;
         excuse.notices = excuse.notices.saturating_add(1);
         self.sleepers.heard(node);
+        if node == self.config.raft.me {
+            self.busy.behind_siblings.clone().into_iter().for_each(|peer| self.excuse(peer));
+        }
+    }
+
+    /// Notes that a sibling has handed over a peer's envelope.
+    pub fn note_handed_over(&mut self, from: NodeId, envelope: &Envelope) {
+        if !envelope.messages.is_empty() && from != self.config.raft.me {
+            self.busy.behind_siblings.insert(from);
+        }
     }
 
     /// Whether some member has a busy loop, in which the heartbeats of clients may be waiting.

@@ -202,6 +202,7 @@ impl Context<'_> {
     /// The connection with a peer has broken.
     pub fn on_lost(&mut self, owners: &mut Owners<'_>, peer: NodeId) {
         self.host.peers.on_lost(peer);
+        self.host.busy.behind_siblings.remove(&peer);
         self.host.leaders.forget_led_by(peer);
         for group in self.host.groups.clone() {
             if (group == crate::ROOT || !self.host.has_neglected_connections())
