@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -19,8 +20,8 @@ use crate::metrics::Metrics;
 
 /// How long after its last sync a log counts as resting.
 const REST_AFTER: Duration = Duration::from_millis(500);
-/// How often a resting log does a step of its work, at most.
-const REST_STEP_EVERY: Duration = Duration::from_millis(20);
+/// How often a resting log does a step of its work, at most. A log that fills up prepares its next segment at its own pace.
+const REST_STEP_EVERY: Duration = Duration::from_millis(250);
 /// How long after it found no room on the disk the log tries again.
 const ROOM_AFTER: Duration = Duration::from_millis(100);
 /// A sync that takes so long is remembered, for the traces of the messages that arrive meanwhile.
@@ -53,6 +54,8 @@ pub(crate) struct Journal<V: Vfs> {
     /// When to try again to write what there was no room for.
     retry_at: Option<Instant>,
     is_full: bool,
+    /// Whether this is the first event loop's log.
+    pub(crate) is_first: bool,
 }
 
 impl<V: Vfs> Journal<V> {
@@ -97,6 +100,7 @@ impl<V: Vfs> Journal<V> {
             last_slow_sync: None,
             retry_at: None,
             is_full: false,
+            is_first: false,
         };
         Ok((journal, durable))
     }
@@ -265,6 +269,9 @@ impl<V: Vfs> Journal<V> {
     fn note_room(&mut self, was_refused: bool) {
         let is_full = was_refused || self.log.as_ref().is_some_and(|log| log.is_full());
         if std::mem::replace(&mut self.is_full, is_full) != is_full {
+            if self.is_first {
+                self.metrics.is_first_log_full.store(is_full, Ordering::Relaxed);
+            }
             self.metrics.note_disk_full(is_full);
             if is_full {
                 warn!(

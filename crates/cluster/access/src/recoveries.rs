@@ -18,7 +18,7 @@ impl KnownRecoveries {
     pub(crate) async fn refresh(&self, node: &LocalNode) -> Result<(), Error> {
         let directory = node.root_state().await?.directory;
         let last = directory.last_raised_token();
-        if last > self.last.load(Ordering::Acquire) && directory.event_loops() != 1 {
+        if last > self.last.load(Ordering::Acquire) && node.cluster(false).await?.needs_loops {
             await_directory(node, directory.version).await?;
         }
         self.last.fetch_max(last, Ordering::Release);

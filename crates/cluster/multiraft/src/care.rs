@@ -114,11 +114,12 @@ pub struct ReplicaInfo {
 /// The sum of some replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
-    pub(crate) bytes: BTreeMap<Option<Kind>, u64>,
+    /// The space that the replicas of each [kind](ReplicaInfo::kind) occupy.
+    pub bytes: BTreeMap<Option<Kind>, u64>,
     /// The bytes that are yet to be written.
     pub unflushed_bytes: u64,
-    /// Whether some replica's last flush or merge has failed for lack of space.
-    pub is_disk_full: bool,
+    /// The kind of each replica whose last flush or merge has failed for lack of space.
+    pub refused: Vec<Option<Kind>>,
     /// The last damage of each replica that has had any.
     pub damage: Vec<(GroupId, Damage)>,
 }
@@ -134,7 +135,7 @@ impl DiskUsage {
         *self.bytes.entry(info.kind).or_default() +=
             info.size.disk_bytes + info.size.unflushed_bytes;
         self.unflushed_bytes += info.size.unflushed_bytes;
-        self.is_disk_full |= info.is_disk_full;
+        self.refused.extend(info.is_disk_full.then_some(info.kind));
         self.damage.extend(info.damage.map(|damage| (info.group, damage)));
     }
 
@@ -144,7 +145,7 @@ impl DiskUsage {
             *self.bytes.entry(kind).or_default() += bytes;
         }
         self.unflushed_bytes += other.unflushed_bytes;
-        self.is_disk_full |= other.is_disk_full;
+        self.refused.extend(other.refused);
         self.damage.extend(other.damage);
     }
 }

@@ -1,10 +1,13 @@
 //! Gives each request to the part of the node that it is for, and passes root's answers on.
 
 use quorate_core::{GroupId, RequestId};
+use quorate_duties::busy_loops::{AnnounceBusy, AwaitBusyMembers, ExcuseMembers};
 use quorate_duties::call::{CallPayload, Dispatch};
+use quorate_duties::disk_pressure::SetDiskPressure;
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
 use quorate_kafka_keyspace::hosting as kafka;
-use quorate_kv::request::Command;
+use quorate_kafka_keyspace::{AskCoordinator, groups};
+use quorate_kv::request::{Command, Query};
 use quorate_multiraft::GUEST;
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{Context, Host, ROOT};
@@ -17,8 +20,9 @@ use quorate_root::error::Error;
 use quorate_root::{Admitted, Answer, OWN_REQUESTS, Root, Status};
 
 use crate::event_loops::{
-    Care, ClusterView, Drain, Follow, GetCluster, GetReplicas, GetRoot, GetVotes, Propose,
-    SetClocks,
+    AwaitHandovers, AwaitRoot, Care, ClusterView, CountUnusable, Drain, Follow, FollowNewest,
+    GetCluster, GetDueDirectory, GetReplicas, GetRoot, GetVotes, HandOver, Propose, SetClocks,
+    SetLayout,
 };
 use crate::node::Models;
 use crate::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
@@ -120,7 +124,7 @@ impl Models {
         cx: &mut Context<'_>,
     ) -> Option<NodeResponse> {
         if let Some(SlotCommand { slot, .. }) = call.get()
-            && !self.slots.is_here(*slot, cx.host.directory())
+            && !self.slots.is_here(*slot, cx.host)
         {
             return Some(NodeResponse::OtherLoop(Box::new(RequestBody::Call(call))));
         }
@@ -133,7 +137,9 @@ impl Models {
         kafka::call(&mut self.partitions, &mut self.coordinators, id, &mut call, cx);
         self.guest.call(id, &mut call, &mut self.roots, cx);
         self.call_ranges(id, &mut call, cx);
+        self.call_between_loops(id, &mut call, cx);
         self.call_loop(id, &mut call, cx);
+        call_host(id, &mut call, cx.host);
         self.call_for_backup(&mut call, cx.host);
         match call {
             Dispatch::Taken(answer) => answer,
@@ -180,16 +186,48 @@ impl Models {
         });
     }
 
-    fn call_loop(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
+    fn call_between_loops(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
+        call.on(|AwaitHandovers(to)| {
+            cx.host.await_handovers(id, to);
+            None
+        });
+        call.on(|HandOver(batch)| {
+            batch.take().into_iter().flatten().for_each(|input| self.on_handover(input, cx));
+            Some(())
+        });
+        call.on(|SetLayout(layout)| {
+            cx.set_layout(&mut self.owners(), layout);
+            self.guest.on_layout(cx.host);
+            Some(())
+        });
         call.on(|GetRoot| Some(cx.host.root().clone()));
+        call.on(|AwaitRoot(known)| {
+            self.root_poll = Some((id, known));
+            None
+        });
         call.on(|Follow(root)| {
             cx.follow(&mut self.owners(), root);
-            Some(self.due_directory(cx.host))
+            Some(())
         });
+        call.on(|FollowNewest(root)| {
+            cx.follow(&mut self.owners(), root.get());
+            Some(())
+        });
+        call.on(|GetDueDirectory| Some(self.due_directory(cx.host)));
+        call.on(|CountUnusable| Some([cx.host.unread(), self.invalid_messages(cx.host)]));
+    }
+
+    fn call_loop(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {
         call.on(|Propose(directory)| self.submit(id, cx, |root| root.plan(Ok(directory))));
         call.on(|GetCluster| {
             let (root, directory) = (cx.host.root(), cx.host.directory().clone());
-            Some(ClusterView { directory, members: root.members.clone(), level: root.level })
+            Some(ClusterView {
+                directory,
+                members: root.members.clone(),
+                level: root.level,
+                layout: cx.host.layout().cloned(),
+                needs_loops: cx.host.needs_loops(),
+            })
         });
         call.on(|SetClocks(reading)| {
             cx.host.note_data_times(self.partitions.append_times());
@@ -246,4 +284,51 @@ impl Models {
             Status { messages_unread, messages_nonsense, ..self.roots.0.get(&group)?.status() };
         Some(self.ranges.add_to(status, host.directory()))
     }
+}
+
+/// Whether a request goes first under overload, because a lease, a session, a probe or the cluster itself depends on it.
+pub fn is_urgent(body: &RequestBody) -> bool {
+    match body {
+        RequestBody::Command(Command::LeaseRenew(_))
+        | RequestBody::Query { query: Query::Auth(_), .. }
+        | RequestBody::Status
+        | RequestBody::Tick
+        | RequestBody::Members { .. }
+        | RequestBody::ChangeMembers(_) => true,
+        RequestBody::Call(call) => {
+            call.get::<AnnounceBusy>().is_some()
+                || call.get::<AwaitBusyMembers>().is_some()
+                || call.get::<ExcuseMembers>().is_some()
+                || call.get::<SetClocks>().is_some()
+                || call.get::<GetRoot>().is_some()
+                || call.get::<Follow>().is_some()
+                || call.get::<AwaitRoot>().is_some()
+                || call.get::<FollowNewest>().is_some()
+                || call.get::<AwaitHandovers>().is_some()
+                || call.get::<HandOver>().is_some()
+                || call.get::<GetReplicas>().is_some()
+                || matches!(call.get(), Some(AskCoordinator(it)) if matches!(it.command, groups::Command::Heartbeat(_)))
+        }
+        _ => false,
+    }
+}
+
+/// Takes the calls that concern no replica.
+fn call_host(id: RequestId, call: &mut Dispatch, host: &mut Host) {
+    call.on(|SetDiskPressure(pressure)| {
+        host.disk_pressure = pressure;
+        Some(())
+    });
+    call.on(|AnnounceBusy| {
+        host.announce_busy();
+        Some(())
+    });
+    call.on(|AwaitBusyMembers| {
+        host.await_busy_news(id);
+        None
+    });
+    call.on(|ExcuseMembers(members)| {
+        members.into_iter().for_each(|member| host.excuse(member));
+        Some(())
+    });
 }

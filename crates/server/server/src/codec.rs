@@ -58,6 +58,17 @@ impl Roster<Node> for NodeCodec {
         (*timer == Timer::Tick).then_some(TICK_CATCH_UP)
     }
 
+    fn is_urgent(request: &quorate_node::service::NodeRequest) -> bool {
+        quorate_node::is_urgent(&request.body)
+    }
+
+    fn judges_silence(timer: &Timer) -> bool {
+        matches!(
+            timer,
+            Timer::Group(_, quorate_raft::Timer::Election | quorate_raft::Timer::Quorum)
+        )
+    }
+
     fn load(state: &Node, durable: u64) -> Load {
         let (host, raft) = (state.host(), |group| state.raft(group));
         Load {
@@ -83,6 +94,10 @@ impl Roster<Node> for NodeCodec {
 
     fn level(state: &Node) -> u32 {
         state.level().0
+    }
+
+    fn loops(state: &Node) -> Option<u32> {
+        state.host().loops()
     }
 
     fn version(state: &Node) -> u64 {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_core::{GroupId, Input, NodeId};
 use quorate_raft::{self as raft, Raft};
 
+use super::handover::StopRound;
 use super::readiness::Vote;
 use super::{Context, RootState, Timer};
 use crate::directory::Kind;
@@ -174,6 +175,10 @@ impl Context<'_> {
                 for stopped in self.host.peers.on_tick(&self.host.config) {
                     self.host.leaders.forget_led_by(stopped);
                 }
+                self.host.expire_excuses();
+                if self.host.config.event_loop == crate::EventLoop::FIRST {
+                    self.host.repair_rate.grant(self.host.config.tick_interval);
+                }
                 self.signal(owners, &Signal::Tick);
                 self.arm_once(Timer::Tick, self.host.config.tick_interval);
                 self.shorten_log(owners);
@@ -195,9 +200,12 @@ impl Context<'_> {
     /// The connection with a peer has broken.
     pub fn on_lost(&mut self, owners: &mut Owners<'_>, peer: NodeId) {
         self.host.peers.on_lost(peer);
+        self.host.busy.behind_siblings.remove(&peer);
         self.host.leaders.forget_led_by(peer);
         for group in self.host.releases.groups() {
-            if let Some(owner) = owner_of(owners, group) {
+            if (group == crate::ROOT || !self.host.has_neglected_connections())
+                && let Some(owner) = owner_of(owners, group)
+            {
                 owner.step(group, Input::Lost { peer }, self);
             }
         }
@@ -205,12 +213,15 @@ impl Context<'_> {
 
     pub(super) fn step(&mut self, owners: &mut Owners<'_>, group: GroupId, input: Input<Raft>) {
         match owner_of(owners, group) {
+            Some(owner)
+                if self.host.has_busy_member()
+                    && owner.raft(group).is_some_and(|it| self.postpone(group, it, &input)) => {}
             Some(owner) => owner.step(group, input, self),
             None => self.host.invalid_inputs += 1,
         }
     }
 
-    fn signal(&mut self, owners: &mut Owners<'_>, signal: &Signal) {
+    pub(super) fn signal(&mut self, owners: &mut Owners<'_>, signal: &Signal) {
         owners.iter_mut().for_each(|owner| owner.signal(signal.clone(), self));
     }
 
@@ -220,19 +231,15 @@ impl Context<'_> {
         if matches!(
             notice,
             Notice::ClockProbe { .. } | Notice::StopReply { is_stopping: false, .. }
-        ) && host.peers.on_back(from)
-        {
-            host.leaders.forget_led_by(from);
+        ) {
+            host.on_back(from);
         }
         match notice {
             Notice::Stopping { run } => {
-                host.peers.on_stopping(&host.config, from, run);
-                let is_finished = !owners.iter().any(|owner| owner.has_write_in_flight_to(from));
-                host.notify(
-                    from,
-                    Notice::StopReply { is_finished, is_stopping: host.drain.is_some() },
-                );
+                let round = StopRound { first: host.config.event_loop, run, is_finished: true };
+                self.on_stopping(owners, from, round);
             }
+            Notice::Busy => host.on_busy(from),
             Notice::StopReply { is_finished, .. } => {
                 if let Some(drain) = &mut host.drain {
                     drain.on_reply(from, is_finished);

@@ -86,7 +86,10 @@ impl<M: Model> Shards<M> {
         let turn = self.survey.rounds.wrapping_add(self.config.raft.me.0) as usize;
         let peer = members.members.keys().nth(turn % members.members.len().max(1));
         for &group in groups {
-            let Some(shard) = self.shard_here(&directory, group) else { continue };
+            let Some(shard) = directory.shard(group).filter(|it| host.is_home_of(M::KIND, it))
+            else {
+                continue;
+            };
             if self.leader_of(group, host).is_none() {
                 self.survey.due.insert(group);
             }

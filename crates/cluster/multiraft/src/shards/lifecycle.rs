@@ -192,10 +192,13 @@ impl<M: Model> Shards<M> {
             }
         }
         let (me, mut may_work) = (self.config.raft.me, true);
+        // Also replicas that are to leave: their shards may need their votes for that.
+        let wanted = |group, host: &Host| {
+            directory.shard(group).filter(|it| it.is_at(me) && host.is_home_of(M::KIND, it))
+        };
         let mut groups = std::mem::take(&mut self.unsettled);
         for &group in &groups {
-            // Also replicas that are to leave: their shards may need their votes for that.
-            let Some(shard) = self.shard_here(&directory, group).filter(|it| it.is_at(me)) else {
+            let Some(shard) = wanted(group, cx.host) else {
                 continue;
             };
             if let Some(recovery) = shard.recovery().filter(|_| self.get(group).is_none()) {
@@ -213,21 +216,16 @@ impl<M: Model> Shards<M> {
         }
         self.remove_former(&directory, &groups, cx);
         groups.retain(|group| {
-            match self.shard_here(&directory, *group).filter(|it| it.is_at(me)) {
-                Some(wanted) => !wanted.is_idle() || !self.replicas.contains_key(group),
-                None => self.replicas.contains_key(group),
+            match wanted(*group, cx.host) {
+                Some(shard) => !shard.is_idle() || !self.replicas.contains_key(group),
+                // Without a layout, the shard may yet turn out to belong here.
+                None => {
+                    self.replicas.contains_key(group)
+                        || (cx.host.layout().is_none() && directory.shard(*group).is_some())
+                }
             }
         });
         self.unsettled.extend(groups);
-    }
-
-    /// The shard that is a group, if it belongs to this event loop.
-    pub(super) fn shard_here<'a>(
-        &self,
-        directory: &'a Directory,
-        group: GroupId,
-    ) -> Option<&'a ShardEntry> {
-        directory.shard(group).filter(|it| directory.event_loop_of(it) == self.config.event_loop)
     }
 
     /// Starts a replica from before the node's start, if there is one.

@@ -29,7 +29,7 @@ pub struct TopicCatalog {
     /// The coordinator shards; none until they are created.
     pub coordinators: Vec<KafkaShard>,
     by_id: TopicIndex,
-    pub(super) cluster: ClusterView,
+    pub(crate) cluster: ClusterView,
 }
 
 /// A member that serves Kafka clients.
@@ -107,11 +107,14 @@ impl TopicCatalog {
             by_id.remove(&old.id[..]);
         }
         let counts = |it: &Directory| (it.own_replicas(), it.catalog().chooses_replicas());
-        let changed = match counts(directory) == counts(previous.directory()) {
+        let is_alike = counts(directory) == counts(previous.directory())
+            && cluster.layout == previous.cluster.layout;
+        let changed = match is_alike {
             true => directory.partitioned_unlike(previous.directory()),
             false => directory.partitioned().collect(),
         };
-        for topic in changed.into_iter().filter_map(|it| CatalogTopic::of(it, directory)) {
+        for topic in changed.into_iter().filter_map(|it| CatalogTopic::of(it, directory, &cluster))
+        {
             by_id.insert(topic.id[..].into(), topic.clone());
             topics.insert(topic.name.as_bytes().into(), topic);
         }
@@ -130,7 +133,7 @@ impl TopicCatalog {
             coordinators: directory
                 .coordinators()
                 .iter()
-                .map(|it| KafkaShard::of(it, directory))
+                .map(|it| KafkaShard::of(it, &cluster))
                 .collect(),
             by_id,
             topics,
@@ -182,11 +185,16 @@ impl TopicCatalog {
         Arc::ptr_eq(&self.cluster.directory, &cluster.directory)
             && Arc::ptr_eq(&self.cluster.members, &cluster.members)
             && self.cluster.level == cluster.level
+            && self.cluster.layout == cluster.layout
     }
 }
 
 impl CatalogTopic {
-    pub(super) fn of(keyspace: &Keyspace, directory: &Directory) -> Option<Arc<Self>> {
+    pub(super) fn of(
+        keyspace: &Keyspace,
+        directory: &Directory,
+        cluster: &ClusterView,
+    ) -> Option<Arc<Self>> {
         Some(Arc::new(CatalogTopic {
             name: keyspace.topic_name()?.to_owned(),
             id: keyspace.topic_id(),
@@ -195,7 +203,7 @@ impl CatalogTopic {
             replicas: keyspace.replicas,
             has_spare_replicas: directory.wanted_replicas(keyspace) > keyspace.replicas,
             settings: keyspace.settings.clone(),
-            partitions: keyspace.shards.iter().map(|it| KafkaShard::of(it, directory)).collect(),
+            partitions: keyspace.shards.iter().map(|it| KafkaShard::of(it, cluster)).collect(),
         }))
     }
 
@@ -206,10 +214,10 @@ impl CatalogTopic {
 }
 
 impl KafkaShard {
-    fn of(entry: &ShardEntry, directory: &Directory) -> Self {
+    fn of(entry: &ShardEntry, cluster: &ClusterView) -> Self {
         KafkaShard {
             group: entry.group(),
-            event_loop: directory.event_loop_of(entry),
+            event_loop: cluster.loop_of_partition(entry),
             replicas: entry.nodes().chain(entry.leaving()).collect(),
             preferred_leader: entry.preferred_leader(),
             joining: entry.joining(),
