@@ -37,7 +37,7 @@ mod zones;
 
 use quorate_core::NodeId;
 
-pub use loads::{Loads, NodeLoad};
+pub use loads::{NodeLoad, NodeLoads};
 use round::Round;
 pub use zones::{critical_zones, replica_count};
 
@@ -219,7 +219,7 @@ pub fn next_steps(members: &[Member], shards: &[Shard], rules: &Rules) -> Vec<(u
 /// fewer than `replicas` if fewer members are up, or if only fewer survive the loss of any zone. See [`Shard::servers`].
 pub fn place_new(
     members: &[Member],
-    loads: &Loads,
+    loads: &NodeLoads,
     count: usize,
     replicas: usize,
     servers: &[NodeId],

@@ -8,7 +8,7 @@ use super::Shard;
 
 /// What some shards assign to each node.
 #[derive(Clone, Debug, Default)]
-pub struct Loads(BTreeMap<NodeId, NodeLoad>);
+pub struct NodeLoads(BTreeMap<NodeId, NodeLoad>);
 
 /// What some shards assign to one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct NodeLoad {
     pub(super) bytes: i128,
 }
 
-impl Loads {
+impl NodeLoads {
     /// The load of a node.
     pub fn at(&self, node: NodeId) -> NodeLoad {
         self.0.get(&node).copied().unwrap_or_default()
@@ -50,9 +50,9 @@ impl Loads {
     }
 }
 
-impl<'a> FromIterator<&'a Shard> for Loads {
+impl<'a> FromIterator<&'a Shard> for NodeLoads {
     fn from_iter<I: IntoIterator<Item = &'a Shard>>(shards: I) -> Self {
-        let mut loads = Loads::default();
+        let mut loads = NodeLoads::default();
         shards.into_iter().for_each(|shard| loads.count(shard, 1));
         loads
     }

@@ -1,4 +1,4 @@
-//! The keyspaces of partitions, with their indexes and sums. Versions of the directory share the keyspaces that they have in common.
+//! The keyspaces of partitions, with their indexes and sums. Versions of the directory share their unchanged keyspaces.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{DecodeContext, WireType, message};
 use prost::{DecodeError, Message as _};
 use quorate_core::GroupId;
-use quorate_placement::balancer::Loads;
+use quorate_placement::balancer::NodeLoads;
 
 use super::{Directory, Keyspace, Kind, ShardEntry, SharedMap};
 
@@ -32,7 +32,7 @@ pub(super) struct KeyspaceTable {
     /// The first partitions of the keyspaces that have a source.
     with_source: SharedMap<u32, Place>,
     counts: BTreeMap<Kind, usize>,
-    loads: Loads,
+    loads: NodeLoads,
     encoded_bytes: usize,
     /// The decoded records that are no whole keyspaces, until they are [joined](Directory::join_records).
     pub(super) parts: Vec<Keyspace>,
@@ -98,7 +98,7 @@ impl Directory {
     }
 
     /// What the placed shards assign to each node.
-    pub fn loads(&self) -> Loads {
+    pub fn loads(&self) -> NodeLoads {
         let mut loads = self.table().loads.clone();
         self.shards.iter().chain(&self.ranges).for_each(|it| loads.count(&it.for_balancer(), 1));
         loads
