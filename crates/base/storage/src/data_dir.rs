@@ -15,6 +15,8 @@
 //! crc32c 5d2a91f3
 //! ```
 //!
+//! Format 3 has one more line: the [layout](DataDir::layout) of the event loops.
+//!
 //! `IDENTITY` is written to a temporary name, synced, and renamed, so that it is there whole or not
 //! at all. A directory that has other files and no `IDENTITY` is refused and left as it is.
 //!
@@ -40,6 +42,7 @@
 //! [`Restoring`] fills a directory from a backup. Until the backup is complete, the directory is
 //! refused.
 
+mod layout;
 mod memory_lost;
 mod restoring;
 
@@ -50,10 +53,13 @@ use crate::log::LogId;
 use crate::mutant::Mutant;
 use crate::vfs::{Vfs, VfsFile};
 
+use self::layout::LayoutLine;
+pub use self::layout::PlannedMove;
 pub use self::memory_lost::MemoryLost;
 pub use self::restoring::Restoring;
 
-const LOG_NAME: &str = "log";
+/// The name of the log's folder.
+pub const LOG_NAME: &str = "log";
 const LOCK_NAME: &str = "LOCK";
 const IDENTITY_NAME: &str = "IDENTITY";
 const IDENTITY_TEMPORARY_NAME: &str = "IDENTITY.tmp";
@@ -66,8 +72,10 @@ const HARMLESS_NAMES: [&str; 4] = [LOCK_NAME, IDENTITY_TEMPORARY_NAME, "lost+fou
 const TITLE: &str = "quorate data directory";
 /// The latest format that this code writes and reads. Any later one keeps the first two lines and
 /// the checksum in the last.
-const FORMAT: u32 = 2;
-/// No file of this module's is longer, in any format; a longer one is something else.
+const FORMAT: u32 = 3;
+/// The format of an identity without a layout, which earlier versions can read.
+const PLAIN_FORMAT: u32 = 2;
+/// No identity or mark is longer, in any format; a longer one is something else.
 const FILE_BYTES_MAX: u64 = 4096;
 
 /// How a node came to be of its cluster, and so where the ids of both come from.
@@ -198,6 +206,7 @@ pub struct DataDir<V: Vfs> {
     path: PathBuf,
     identity: Identity,
     log_id: LogId,
+    layout: Option<LayoutLine>,
     is_new: bool,
     memory_lost: Option<MemoryLost>,
     #[cfg(feature = "mutants")]
@@ -215,9 +224,9 @@ impl<V: Vfs> DataDir<V> {
         let _ = has_identity(vfs, path)?;
         let lock = take_lock(vfs, path)?;
         let is_new = !has_identity(vfs, path)?;
-        let log_id = if is_new {
-            write_identity(vfs, path, identity, new_log_id)?;
-            new_log_id
+        let (log_id, layout) = if is_new {
+            write_identity(vfs, path, identity, new_log_id, None)?;
+            (new_log_id, None)
         } else {
             check_identity(vfs, path, identity)?
         };
@@ -225,6 +234,7 @@ impl<V: Vfs> DataDir<V> {
             path: path.to_owned(),
             identity: *identity,
             log_id,
+            layout,
             is_new,
             memory_lost: None,
             #[cfg(feature = "mutants")]
@@ -238,6 +248,11 @@ impl<V: Vfs> DataDir<V> {
     /// The directory.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// The node that the directory belongs to.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
     }
 
     /// Where the log lives.
@@ -324,9 +339,15 @@ fn holder(file: &impl VfsFile) -> String {
     }
 }
 
-fn write_identity(vfs: &impl Vfs, dir: &Path, identity: &Identity, log_id: LogId) -> Result<()> {
+fn write_identity(
+    vfs: &impl Vfs,
+    dir: &Path,
+    identity: &Identity,
+    log_id: LogId,
+    layout: Option<&LayoutLine>,
+) -> Result<()> {
     let names = (IDENTITY_TEMPORARY_NAME, IDENTITY_NAME);
-    write_whole(vfs, dir, names, &encode(identity, log_id))
+    write_whole(vfs, dir, names, &encode(identity, log_id, layout))
 }
 
 /// Writes a file that is durable and whole when this returns, and whole or not there until then.
@@ -350,7 +371,7 @@ fn write_whole(
     vfs.sync_dir(dir).attempt("sync directory", dir)
 }
 
-fn read_identity(vfs: &impl Vfs, dir: &Path) -> Result<(Identity, LogId)> {
+fn read_identity(vfs: &impl Vfs, dir: &Path) -> Result<(Identity, LogId, Option<LayoutLine>)> {
     let path = dir.join(IDENTITY_NAME);
     let Some(bytes) = read_small(vfs, &path)? else {
         return Err(DataDirError::Corrupt { path, what: "it is too long" });
@@ -363,8 +384,12 @@ fn read_identity(vfs: &impl Vfs, dir: &Path) -> Result<(Identity, LogId)> {
     })
 }
 
-fn check_identity(vfs: &impl Vfs, dir: &Path, expected: &Identity) -> Result<LogId> {
-    let (found, log_id) = read_identity(vfs, dir)?;
+fn check_identity(
+    vfs: &impl Vfs,
+    dir: &Path,
+    expected: &Identity,
+) -> Result<(LogId, Option<LayoutLine>)> {
+    let (found, log_id, layout) = read_identity(vfs, dir)?;
     let path = dir.to_owned();
     if found.cluster_id != expected.cluster_id {
         let (found, expected) = (found.cluster_id, expected.cluster_id);
@@ -376,7 +401,7 @@ fn check_identity(vfs: &impl Vfs, dir: &Path, expected: &Identity) -> Result<Log
     }
     // The process that wrote it may have been killed before the name was durable.
     vfs.sync_dir(dir).attempt("sync directory", dir)?;
-    Ok(log_id)
+    Ok((log_id, layout))
 }
 
 /// The content of a file; none if it is longer than any of this module's. A failed read is tried
@@ -395,12 +420,13 @@ fn read_small(vfs: &impl Vfs, path: &Path) -> Result<Option<Vec<u8>>> {
     read().or_else(|_| read()).attempt("read", path)
 }
 
-fn encode(identity: &Identity, log_id: LogId) -> String {
+fn encode(identity: &Identity, log_id: LogId, layout: Option<&LayoutLine>) -> String {
+    let (format, layout) = layout.map_or((PLAIN_FORMAT, String::new()), |it| (FORMAT, it.encode()));
     let Identity { cluster_id, node_id, origin } = identity;
     let origin = origin.name();
     with_checksum(format!(
-        "{TITLE}\nformat {FORMAT}\ncluster {cluster_id:016x}\nnode {node_id:016x}\nlog {log_id}\n\
-         origin {origin}\n"
+        "{TITLE}\nformat {format}\ncluster {cluster_id:016x}\nnode {node_id:016x}\nlog {log_id}\n\
+         origin {origin}\n{layout}"
     ))
 }
 
@@ -430,7 +456,7 @@ enum Undecodable {
     Newer(u32),
 }
 
-fn decode(bytes: &[u8]) -> std::result::Result<(Identity, LogId), Undecodable> {
+fn decode(bytes: &[u8]) -> std::result::Result<(Identity, LogId, Option<LayoutLine>), Undecodable> {
     use Undecodable::Corrupt;
     let mut lines = checked_lines(bytes, TITLE).map_err(Corrupt)?;
     let mut field = |name| {
@@ -449,7 +475,11 @@ fn decode(bytes: &[u8]) -> std::result::Result<(Identity, LogId), Undecodable> {
     let origin = if format < 2 { Origin::Founded.name() } else { field("origin ")? };
     let origin = Origin::ALL.into_iter().find(|known| known.name() == origin);
     let origin = origin.ok_or(Corrupt("its origin is none"))?;
-    Ok((Identity { cluster_id, node_id, origin }, LogId(log_id)))
+    let layout = match format > PLAIN_FORMAT {
+        true => Some(LayoutLine::decode(field("")?).ok_or(Corrupt("its layout is invalid"))?),
+        false => None,
+    };
+    Ok((Identity { cluster_id, node_id, origin }, LogId(log_id), layout))
 }
 
 /// Names the path and the attempt in an error of the operating system.
@@ -471,12 +501,15 @@ mod tests {
 
     #[test]
     fn an_identity_is_read_as_it_was_written() {
-        assert_eq!(decode(encode(&IDENTITY, LogId(77)).as_bytes()), Ok((IDENTITY, LogId(77))));
+        assert_eq!(
+            decode(encode(&IDENTITY, LogId(77), None).as_bytes()),
+            Ok((IDENTITY, LogId(77), None))
+        );
     }
 
     #[test]
     fn no_spoilt_byte_of_an_identity_goes_unnoticed() {
-        let bytes = encode(&IDENTITY, LogId(77)).into_bytes();
+        let bytes = encode(&IDENTITY, LogId(77), None).into_bytes();
         for at in 0..bytes.len() {
             let mut spoilt = bytes.clone();
             spoilt[at] ^= 1;
@@ -489,7 +522,7 @@ mod tests {
     fn an_identity_of_the_first_format_is_that_of_a_founder() {
         let text = with_checksum(format!("{TITLE}\nformat 1\ncluster ab\nnode 3\nlog 4d\n"));
         let founder = Identity { origin: Origin::Founded, ..IDENTITY };
-        assert_eq!(decode(text.as_bytes()), Ok((founder, LogId(77))));
+        assert_eq!(decode(text.as_bytes()), Ok((founder, LogId(77), None)));
     }
 
     #[test]

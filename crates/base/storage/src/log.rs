@@ -11,7 +11,8 @@
 //!
 //! # Segments
 //!
-//! Segments are files of a fixed length, named by their index. The next one is filled with zeros in
+//! Segments are files of a fixed length, unless a long record [stretches](LogOptions::stretches_segments) one.
+//! They are named by their index. The next one is filled with zeros in
 //! advance, in small steps ([`Log::prepare_step`], and automatically during `sync` once the current
 //! segment is half full). The first one is filled when the log is created. [`Log::release_before`]
 //! releases segments; a few of them are kept and reused without being cleared. Each use of a file
@@ -154,6 +155,8 @@ struct Retained {
 struct Cut {
     at: usize,
     first: Sequence,
+    /// The length of the segment that begins here.
+    capacity: u64,
 }
 
 impl<V: Vfs> Log<V> {
@@ -375,10 +378,10 @@ impl<V: Vfs> Log<V> {
     }
 
     /// The longest record that can be appended: a segment without its own and the record's header,
-    /// and never more than [`RECORD_BYTES_MAX`].
+    /// unless segments stretch. It is never more than [`RECORD_BYTES_MAX`].
     pub fn record_bytes_max(&self) -> u64 {
         let room = self.options.segment_bytes - HEADER_BYTES - record::HEADER_BYTES as u64;
-        room.min(RECORD_BYTES_MAX)
+        if self.options.stretches_segments { RECORD_BYTES_MAX } else { room.min(RECORD_BYTES_MAX) }
     }
 
     fn push(&mut self, kind: Kind, sequence: Sequence, parts: &[&[u8]]) {
@@ -386,7 +389,9 @@ impl<V: Vfs> Log<V> {
         let framed = record::framed_bytes(payload) as u64;
         let (start, capacity) = self.last_piece();
         if start + framed > capacity {
-            self.cuts.push(Cut { at: self.buffer.len(), first: self.next });
+            let needed = (HEADER_BYTES + framed).next_multiple_of(SECTOR_BYTES);
+            let capacity = self.options.segment_bytes.max(needed);
+            self.cuts.push(Cut { at: self.buffer.len(), first: self.next, capacity });
         }
         let stamp = Stamp { epoch: self.epoch(), kind, sequence, synced: self.synced_bytes() };
         record::frame(&mut self.buffer, self.options.log_id, stamp, parts);
@@ -396,9 +401,7 @@ impl<V: Vfs> Log<V> {
     fn last_piece(&self) -> (u64, u64) {
         match self.cuts.last() {
             None => (self.active.end + self.buffer.len() as u64, self.active.header.capacity),
-            Some(cut) => {
-                (HEADER_BYTES + (self.buffer.len() - cut.at) as u64, self.options.segment_bytes)
-            }
+            Some(cut) => (HEADER_BYTES + (self.buffer.len() - cut.at) as u64, cut.capacity),
         }
     }
 
@@ -418,13 +421,13 @@ impl<V: Vfs> Log<V> {
         self.pool.reserve(&self.vfs, self.cuts.len())?;
         // Some file systems take room even for what is overwritten, and may have it for a part of the
         // batch only. So written records leave the buffer immediately.
-        while let Some(&Cut { at, first }) = self.cuts.first() {
+        while let Some(&Cut { at, first, capacity }) = self.cuts.first() {
             if at > 0 {
                 self.write_piece(at)?;
                 self.buffer.drain(..at);
                 self.cuts.iter_mut().for_each(|cut| cut.at -= at);
             }
-            self.rotate(first)?;
+            self.rotate(first, capacity)?;
             self.cuts.remove(0);
         }
         let length = self.buffer.len();
@@ -458,16 +461,22 @@ impl<V: Vfs> Log<V> {
     }
 
     /// Goes on to the next segment, which will begin with `first`. The one in use must be synced.
-    fn rotate(&mut self, first: Sequence) -> Result<()> {
+    fn rotate(&mut self, first: Sequence, capacity: u64) -> Result<()> {
         let (file, path) = self.pool.take(&self.vfs)?;
         let header = Header {
             log_id: self.options.log_id,
             index: self.active.header.index.next(),
             first,
             epoch: self.active.header.epoch.next(),
-            capacity: self.options.segment_bytes,
+            capacity,
         };
-        let path = match segment::activate(&self.vfs, &self.dir, &file, &path, &header) {
+        let stretched = match capacity > self.options.segment_bytes {
+            true => file.allocate(capacity).attempt_in_room("reserve space for", &path),
+            false => Ok(()),
+        };
+        let path = match stretched
+            .and_then(|()| segment::activate(&self.vfs, &self.dir, &file, &path, &header))
+        {
             Err(full @ LogError::Full { .. }) => {
                 self.pool.take_back(file, path);
                 return Err(full);
@@ -530,6 +539,11 @@ impl Retained {
     fn of(header: &Header) -> Self {
         Self { index: header.index, first: header.first, capacity: header.capacity }
     }
+}
+
+/// Whether a name in a log's directory belongs to the log. The log leaves other names alone.
+pub fn is_log_file(name: &str) -> bool {
+    segment::Name::parse(name) != segment::Name::Foreign
 }
 
 /// Creates the first segment of a log.

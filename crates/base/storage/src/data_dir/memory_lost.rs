@@ -102,7 +102,7 @@ impl<V: Vfs> DataDir<V> {
     /// Moves the log out of the way, and has the next one carry its own id.
     fn begin_anew(&mut self, vfs: &V, new_log_id: LogId) -> Result<Option<PathBuf>> {
         let aside = self.move_log(vfs)?;
-        write_identity(vfs, &self.path, &self.identity, new_log_id)?;
+        write_identity(vfs, &self.path, &self.identity, new_log_id, self.layout.as_ref())?;
         self.log_id = new_log_id;
         if self.has(Mutant::ClearsMarkEarly) {
             let path = self.path.join(MARK_NAME);

@@ -8,6 +8,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::layout::LayoutLine;
 use super::{
     Attempt, DataDirError, HARMLESS_NAMES, IDENTITY_NAME, Identity, Result, read_identity,
     take_lock, write_identity,
@@ -25,6 +26,7 @@ pub struct Restoring<V: Vfs> {
     path: PathBuf,
     identity: Identity,
     log_id: LogId,
+    layout: Option<LayoutLine>,
     #[cfg(feature = "mutants")]
     mutant: Option<Mutant>,
     /// Never read: dropping it gives up the lock.
@@ -71,12 +73,13 @@ impl<V: Vfs> Restoring<V> {
         }
         vfs.sync_dir(path).attempt("sync directory", path)?;
         if mutant == Some(Mutant::IdentityBeforeRestored) {
-            write_identity(vfs, path, &identity, log_id)?;
+            write_identity(vfs, path, &identity, log_id, None)?;
         }
         Ok(Self {
             path: path.to_owned(),
             identity,
             log_id,
+            layout: None,
             #[cfg(feature = "mutants")]
             mutant,
             _lock: lock,
@@ -88,13 +91,18 @@ impl<V: Vfs> Restoring<V> {
         &self.path
     }
 
+    /// Sets the [layout](super::DataDir::layout) that the finished directory has.
+    pub fn set_layout(&mut self, loops: &[u16]) {
+        self.layout = Some(LayoutLine { loops: loops.to_vec(), is_moving: false });
+    }
+
     /// All that is restored is there, and durable: it is a data directory from now on.
     pub fn finish(self, vfs: &V) -> Result<()> {
         #[cfg(feature = "mutants")]
         if self.mutant == Some(Mutant::IdentityBeforeRestored) {
             return Ok(());
         }
-        write_identity(vfs, &self.path, &self.identity, self.log_id)?;
+        write_identity(vfs, &self.path, &self.identity, self.log_id, self.layout.as_ref())?;
         let mark = self.path.join(MARK_NAME);
         vfs.remove(&mark).attempt("remove", &mark)?;
         vfs.sync_dir(&self.path).attempt("sync directory", &self.path)
@@ -105,7 +113,7 @@ fn check_is_free(vfs: &impl Vfs, path: &Path) -> Result<()> {
     let names = vfs.list(path).attempt("list", path)?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     if has(IDENTITY_NAME) {
-        let (Identity { cluster_id, node_id, .. }, _) = read_identity(vfs, path)?;
+        let (Identity { cluster_id, node_id, .. }, ..) = read_identity(vfs, path)?;
         return Err(DataDirError::Taken { path: path.to_owned(), cluster_id, node_id });
     }
     // The mark is there only if the directory was empty.

@@ -11,6 +11,8 @@ pub struct LogOptions {
     pub log_id: LogId,
     /// The length of each new segment: a multiple of 512, at least 1024. 64 MiB unless changed.
     pub segment_bytes: u64,
+    /// Whether a record that fits no such segment gets a longer one. Unless this is set, the record is refused.
+    pub stretches_segments: bool,
     /// How many released segments are kept for use again. 2 unless changed.
     pub free_segments_max: usize,
     /// A deliberate bug, for tests of the tests.
@@ -24,6 +26,7 @@ impl LogOptions {
         Self {
             log_id,
             segment_bytes: 64 << 20,
+            stretches_segments: false,
             free_segments_max: 2,
             #[cfg(feature = "mutants")]
             mutant: None,

@@ -244,3 +244,22 @@ fn a_log_that_answers_without_room_is_caught() {
     vfs.crash(&mut |_| 1);
     assert_eq!(open(&vfs, None).1, [0; 0], "what was answered is gone");
 }
+
+#[test]
+fn a_long_record_stretches_its_segment_once_there_is_room() -> Result<(), LogError> {
+    let (vfs, mut options) = (MemoryVfs::new(), LogOptions::new(LogId(0xfeed)));
+    (options.segment_bytes, options.stretches_segments) = (SEGMENT_BYTES, true);
+    let (mut log, _) = Log::open(vfs.clone(), DIR, options.clone(), |_, _| ())?;
+    let records = [50_000, 10, 5000, 1000].map(|length| vec![7; length]);
+    for record in &records {
+        log.append(record)?;
+    }
+    vfs.set_capacity(Some(vfs.used_bytes() + 5 * SEGMENT_BYTES));
+    assert_full(log.sync());
+    vfs.set_capacity(None);
+    log.close()?;
+    let mut found = Vec::new();
+    Log::open(vfs, DIR, options, |_, bytes| found.push(bytes.to_vec()))?;
+    assert_eq!(found, records);
+    Ok(())
+}
