@@ -67,6 +67,7 @@ impl Node {
             .args(arguments(layout, member, cluster))
             .args(shards.map(|shards| format!("--shards={shards}")))
             .args(redis::shards_argument())
+            .arg(format!("--nodes-on-host={}", layout.members.len()))
             // What a file or a variable says about one node cannot hold for all of them.
             .env_remove("QUORATE_CONFIG")
             .env_remove("QUORATE_CONFIG_FILE")

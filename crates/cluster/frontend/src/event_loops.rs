@@ -19,6 +19,8 @@ pub struct EventLoops(Arc<Shared>);
 struct Shared {
     /// The second loop is the first of these.
     running: SetOnce<(LoopLayout, Vec<RunningLoop>)>,
+    /// The threads that the data loops are expected to run on.
+    expected: Vec<runtime::Handle>,
     /// How many connections were given a thread.
     connections: AtomicUsize,
 }
@@ -33,6 +35,11 @@ pub struct RunningLoop {
 }
 
 impl EventLoops {
+    /// Loops that do not run yet. Until they do, connections go to these threads, because a connection never changes its thread.
+    pub fn expected_on(threads: Vec<runtime::Handle>) -> Self {
+        EventLoops(Arc::new(Shared { expected: threads, ..Shared::default() }))
+    }
+
     /// Makes the loops known, in their order, beginning with the second. Only the first call counts.
     pub fn set(&self, layout: LoopLayout, running: Vec<RunningLoop>) {
         // The number of loops never changes in a run, so a second call has nothing new.
@@ -41,10 +48,12 @@ impl EventLoops {
 
     /// The thread for a new connection; none for that of the first loop. The loops with shards take turns.
     pub fn next_thread(&self) -> Option<&runtime::Handle> {
-        let (layout, running) = self.0.running.get()?;
+        let turn = self.0.connections.fetch_add(1, Ordering::Relaxed);
+        let Some((layout, running)) = self.0.running.get() else {
+            return self.0.expected.get(turn.checked_rem(self.0.expected.len())?);
+        };
         let threads = running.len() + usize::from(*layout == LoopLayout::Uniform);
-        let turn = self.0.connections.fetch_add(1, Ordering::Relaxed) % threads.max(1);
-        running.get(turn).map(|running| &running.thread)
+        running.get(turn.checked_rem(threads)?).map(|running| &running.thread)
     }
 
     /// The loops that run, beginning with the second.

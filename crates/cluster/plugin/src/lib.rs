@@ -95,7 +95,7 @@ pub struct PluginHost {
     pub data_dir: PathBuf,
     /// Whether the node has a `--zone`.
     pub has_zone: bool,
-    /// `--event-loops`
+    /// `--event-loops`, or 1 without that flag.
     pub event_loops: u32,
     /// `--max-request-bytes`
     pub request_bytes_max: usize,

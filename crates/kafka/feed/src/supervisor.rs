@@ -67,13 +67,18 @@ async fn run(node: KafkaClient, redis_check: RedisCheck, runs_here: Chooser) {
     }
 }
 
-/// Starts a task that ends when the result is dropped.
+/// Starts a task that ends when the result is dropped. It runs on the last loop's thread, so that it does not delay root.
 fn spawn(
     node: &LocalNode,
     name: &'static str,
     task: impl Future<Output = ()> + Send + 'static,
 ) -> oneshot::Sender<()> {
     let (handle, dropped) = oneshot::channel();
-    node.spawn(name, until(dropped, Box::pin(task)));
+    let task = until(dropped, Box::pin(task));
+    node.spawn_on(
+        node.loops().last().unwrap_or_default(),
+        name,
+        Box::pin(async { _ = task.await }),
+    );
     handle
 }

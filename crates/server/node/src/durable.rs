@@ -1,6 +1,7 @@
 //! What a node starts from: its log and its engines.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use quorate_core::GroupId;
@@ -83,4 +84,15 @@ impl Durable {
 pub fn membership_in(engine: &AnyEngine) -> Result<Option<Arc<raft::Membership>>, EngineError> {
     let applied = applied_in(engine)?.and_then(|applied| wire::decode_snapshot(applied).ok());
     Ok(applied.map(|applied| applied.membership))
+}
+
+/// The slots that the durable state of a Redis shard owns; none if the engine has no state.
+///
+/// # Errors
+/// If the engine cannot be read.
+pub fn slots_in(engine: AnyEngine) -> Result<Option<RangeInclusive<u16>>, EngineError> {
+    let store = quorate_redis::Store::open(engine)?;
+    let ends =
+        store.slots().first().zip(store.slots().last()).filter(|_| !store.applied().is_empty());
+    Ok(ends.map(|(lowest, highest)| lowest.first.number()..=highest.last.number()))
 }

@@ -18,6 +18,7 @@ pub use quorate_duties::{event_loops, service};
 pub use quorate_engine::{Effort, EngineError, Reclaim};
 pub use quorate_etcd_keyspace as ranges;
 pub use quorate_multiraft::host::{drain, handover, readiness};
+pub use quorate_multiraft::layout::LEVEL as LAYOUT_LEVEL;
 pub use quorate_multiraft::router::{Forward, Outcome, Relay};
 pub use quorate_multiraft::{
     Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody, Timer,
@@ -33,5 +34,5 @@ pub use quorate_root::{
 };
 
 pub use config::Config;
-pub use durable::{Durable, membership_in};
+pub use durable::{Durable, membership_in, slots_in};
 pub use node::{MUTANTS, Node, REMOVAL_CHECKS};

@@ -125,8 +125,10 @@ pub struct Config {
     pub listen_metrics: Vec<Listener>,
     /// The keyspaces' configurations.
     pub keyspaces: KeyspaceConfigs,
-    /// How many event loops the cluster gets if this node creates the first shards.
+    /// The number of loops that the directory notes if this node creates the first shards: `--event-loops`, or else 1.
     pub event_loops: u32,
+    /// How many event loops this node should have beside root's, from feature level 17 on.
+    pub data_loops: u32,
     /// What clients are told to connect to.
     pub advertise_client_urls: Vec<String>,
     /// How often a leader lets its followers know that it lives.
@@ -264,6 +266,7 @@ impl Config {
         let Founders { members, node, peer_url } = members::founders(&settings, &peer_urls)?;
         let txn_operations_max = check_range("max-txn-ops", settings.max_txn_ops, 1, 1 << 20)?;
         Ok(Config {
+            data_loops: count("event-loops", settings.data_loops(), EVENT_LOOPS_MAX)?,
             election_timeout: Duration::from_millis(settings.election_timeout_ms()),
             node,
             peer_url,
@@ -283,7 +286,7 @@ impl Config {
             listen_peer: peer,
             listen_metrics: metrics,
             keyspaces,
-            event_loops: count("event-loops", settings.event_loops, EVENT_LOOPS_MAX)?,
+            event_loops: count("event-loops", settings.event_loops.unwrap_or(1), EVENT_LOOPS_MAX)?,
             advertise_client_urls,
             heartbeat_interval: Duration::from_millis(settings.heartbeat_interval_ms),
             max_request_bytes,

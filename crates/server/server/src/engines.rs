@@ -34,7 +34,7 @@ const SHARD_MEMTABLE_BYTES: u64 = 32 << 20;
 const BIRTHS_MAX: usize = 8;
 const SET_ASIDE: &str = "corrupt-engine";
 /// What the name of an engine ends with whose replica has left this node.
-const REMOVED: &str = ".removed";
+pub(crate) const REMOVED: &str = ".removed";
 /// The file with the version of the directory that replicas have last come and gone by.
 const FOLLOWED: &str = "directory-version";
 
@@ -265,10 +265,7 @@ impl VolumeFactory<AnyEngine> for NewEngines {
     }
 
     fn kind(&self, group: GroupId) -> Option<Kind> {
-        let text =
-            fs::read_to_string(self.data_dir.join(DIRECTORY).join(KINDS).join(group.0.to_string()))
-                .ok()?;
-        text.strip_suffix('\n')?.parse().ok().map(Kind)
+        noted_kind(&self.data_dir, group)
     }
 
     fn note_kind(&mut self, group: GroupId, kind: Kind) {
@@ -314,6 +311,13 @@ impl VolumeFactory<AnyEngine> for NewEngines {
     }
 }
 
+/// The kind that is noted for a group's engine.
+pub(crate) fn noted_kind(data_dir: &Path, group: GroupId) -> Option<Kind> {
+    let text =
+        fs::read_to_string(data_dir.join(DIRECTORY).join(KINDS).join(group.0.to_string())).ok()?;
+    text.strip_suffix('\n')?.parse().ok().map(Kind)
+}
+
 /// Opens the engine of a group, and makes durable that it is there.
 fn create(
     data_dir: &Path,
@@ -342,7 +346,7 @@ fn sync_list(data_dir: &Path) -> io::Result<()> {
     fs::File::open(data_dir.join(DIRECTORY))?.sync_all()
 }
 
-fn open_one(
+pub(crate) fn open_one(
     data_dir: &Path,
     group: GroupId,
     resources: &EngineResources,

@@ -1,28 +1,26 @@
-//! The event loops beside the first: their directories and their threads.
+//! The threads of the event loops beside the first.
 //!
-//! [`quorate_node::event_loops`] says what the loops are. They start once the node's replica of root shows a keyspace that
-//! has several. Loop N keeps its log and engines in `loop-N` in the data directory, which is laid out as a data directory itself.
-//!
-//! A loop whose directory was removed would begin its shards again, and vote as if it had never voted. So a mark says that the
-//! directories were made, and a node that has the mark and lacks one of them does not run.
+//! [`quorate_node::event_loops`] says what the loops are, and `layout.rs` where their data is. A node without a layout chooses one
+//! when its replica of root first shows shards that need it.
 
-use std::fs::File;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use quorate_admin::spans::observer;
 use quorate_frontend::event_loops::RunningLoop;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::spans::Spans;
-use quorate_node::event_loops::{EventLoop, Follow, RootState, TELL_EVERY};
+use quorate_node::event_loops::{
+    ClusterView, EventLoop, Follow, GetCluster, LoopLayout, RootState, SetLayout, TELL_EVERY,
+};
 use quorate_node::service::NodeRequest;
-use quorate_node::{self as node, DEFAULT_GROUP, Envelope, Node};
-
+use quorate_node::{self as node, DEFAULT_GROUP, Envelope, LAYOUT_LEVEL, Node};
 use quorate_runtime::{Driver, Metrics, PeerPort};
-use quorate_storage::data_dir::{self, DataDir, Identity};
+use quorate_storage::data_dir::DataDir;
 use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
 use tokio::runtime;
@@ -32,11 +30,10 @@ use tracing::info;
 use crate::codec::NodeCodec;
 use crate::engines::{self, EngineResources};
 use crate::node::ServerError;
-use crate::recovery::{self, draw_log_id};
-use crate::wal_dir;
+use crate::{layout, recovery};
 
-/// The file that says that the directories of all loops were made.
-pub(crate) const MARK: &str = "event-loops";
+/// How often a node with the uniform layout checks the feature level.
+const CHECK_LEVEL_EVERY: Duration = Duration::from_secs(1);
 
 /// Why an event loop cannot run.
 #[derive(Debug, Error)]
@@ -53,7 +50,19 @@ pub enum EventLoopError {
         "event loop {0} has failed with the panic above, which is a bug; start the node again, and report it"
     )]
     Panicked(u32),
-    /// The system has refused a thread, or the mark.
+    /// A migration could not be finished.
+    #[error(
+        "cannot finish moving this node's replicas between its event loops, at {}: {source}; check that the disk is mounted and \
+         has room, and start again",
+        path.display()
+    )]
+    Migration {
+        /// The file or folder.
+        path: PathBuf,
+        /// The system's reason.
+        source: io::Error,
+    },
+    /// The system has refused a thread or a file.
     #[error("cannot start the event loops: {0}")]
     Io(#[from] io::Error),
 }
@@ -61,9 +70,9 @@ pub enum EventLoopError {
 /// What all loops of a node start with.
 #[derive(Clone)]
 pub(crate) struct Setup {
-    pub(crate) data_dir: PathBuf,
+    /// The number of data loops, if the node has yet to choose its layout.
+    pub(crate) data_loops: u32,
     pub(crate) wal_dir: Option<PathBuf>,
-    pub(crate) identity: Identity,
     /// That of the first loop.
     pub(crate) config: node::Config,
     pub(crate) port: PeerPort<Envelope>,
@@ -76,6 +85,8 @@ pub(crate) struct Setup {
 pub(crate) struct Threads {
     setup: Setup,
     threads: Vec<JoinHandle<()>>,
+    /// The threads that have no loop yet, in their order. Such a thread ends when its sender is dropped.
+    waiting: Vec<oneshot::Sender<Assignment>>,
     /// The loops stop when it is dropped.
     stop: watch::Sender<()>,
     /// A loop sends why it cannot go on.
@@ -83,27 +94,55 @@ pub(crate) struct Threads {
     failures: mpsc::UnboundedReceiver<ServerError>,
 }
 
+/// The loop that a thread is to run.
+struct Assignment {
+    layout: LoopLayout,
+    data_dir: DataDir<DiskVfs>,
+    root: RootState,
+    started: oneshot::Sender<RunningLoop>,
+}
+
 impl Threads {
     /// None yet.
     pub(crate) fn new(setup: Setup) -> Self {
         let (failed, failures) = mpsc::unbounded_channel();
-        Threads { setup, threads: Vec::new(), stop: watch::Sender::new(()), failed, failures }
+        Threads {
+            setup,
+            threads: Vec::new(),
+            waiting: Vec::new(),
+            stop: watch::Sender::new(()),
+            failed,
+            failures,
+        }
+    }
+
+    /// Starts the threads of the expected data loops, for the clients that connect before those loops run.
+    pub(crate) fn spawn_early(&mut self) -> Result<Vec<runtime::Handle>, EventLoopError> {
+        let expected = match &self.setup.config.layout {
+            Some(stored) => layout::first_slots(stored).map_or(0, <[u16]>::len),
+            None => self.setup.data_loops as usize,
+        };
+        (0..expected).map(|_| self.spawn()).collect()
     }
 
     /// Starts the loops when a keyspace needs them. Ends only if one of them cannot go on.
-    pub(crate) async fn run(&mut self, node: NodeClient) -> ServerError {
-        let running = match self.start(&node).await {
-            Ok(running) => running,
+    pub(crate) async fn run(
+        &mut self,
+        node: NodeClient,
+        data_dir: &mut DataDir<DiskVfs>,
+    ) -> ServerError {
+        match self.start(&node, data_dir).await {
+            Ok(LoopLayout::Uniform) => node.spawn("layout advice", advise_restart(node.clone())),
+            Ok(LoopLayout::Own { .. }) => {}
             Err(error) => return error,
-        };
-        node.event_loops().set(running);
+        }
         self.failure().await
     }
 
     /// Stops the loops, and waits until their logs and engines are closed.
     pub(crate) fn stop(self) -> Result<(), ServerError> {
-        let Threads { threads, stop, mut failures, .. } = self;
-        drop(stop);
+        let Threads { threads, waiting, stop, mut failures, .. } = self;
+        drop((waiting, stop));
         for thread in threads {
             thread.join().expect("a loop catches its panics");
         }
@@ -114,34 +153,40 @@ impl Threads {
         self.failures.recv().await.expect("this holds a sender itself")
     }
 
-    /// Waits for a keyspace that fixes their number, and starts the loops. They read their logs at the same time.
-    async fn start(&mut self, node: &NodeClient) -> Result<Vec<RunningLoop>, ServerError> {
-        let (root, count) = loop {
-            let root = node.root_state().await.ok();
-            match root.and_then(|root| root.event_loops().map(|count| (root, count))) {
-                Some(found) => break found,
-                None => tokio::time::sleep(TELL_EVERY).await,
+    /// Waits until the layout is known, and starts the loops. They read their logs at the same time.
+    async fn start(
+        &mut self,
+        node: &NodeClient,
+        data_dir: &mut DataDir<DiskVfs>,
+    ) -> Result<LoopLayout, ServerError> {
+        let (layout, count, root) = loop {
+            if let Ok(cluster) = node.call(GetCluster).await
+                && let Some(layout) = self.layout_in(&cluster)
+                && let Ok(root) = node.root_state().await
+            {
+                let count = layout.loops(&cluster.directory);
+                break (layout, count, root);
             }
+            tokio::time::sleep(TELL_EVERY).await;
         };
-        if count == 1 {
-            return Ok(Vec::new());
+        let directories = layout::open(data_dir, self.setup.wal_dir.as_deref(), &layout, count)?;
+        if self.setup.config.layout.is_none() {
+            // The call fails only if the node is stopping.
+            node.call(SetLayout(layout.clone())).await.ok();
+        }
+        while self.threads.len() < directories.len() {
+            self.spawn()?;
         }
         let mut starting = Vec::new();
-        for (data_dir, number) in open_directories(&self.setup, count)?.into_iter().zip(1..) {
+        for (thread, data_dir) in self.waiting.drain(..directories.len()).zip(directories) {
             let (started, running) = oneshot::channel();
-            let (setup, root) = (self.setup.clone(), root.clone());
-            let (stopped, failed) = (self.stop.subscribe(), self.failed.clone());
-            let run = move || {
-                let serve = || serve(setup, EventLoop(number), data_dir, root, started, stopped);
-                // A panic ends the process, as one in the first loop does.
-                let served = catch_unwind(AssertUnwindSafe(serve));
-                if let Err(error) = served.unwrap_or(Err(EventLoopError::Panicked(number).into())) {
-                    // If the receiver is gone, the process ends anyway.
-                    let _ = failed.send(error);
-                }
-            };
-            let thread = thread::Builder::new().name(format!("loop-{number}")).spawn(run);
-            self.threads.push(thread.map_err(EventLoopError::Io)?);
+            // A thread that has ended has reported its failure.
+            let _ = thread.send(Assignment {
+                layout: layout.clone(),
+                data_dir,
+                root: root.clone(),
+                started,
+            });
             starting.push(running);
         }
         let mut running = Vec::new();
@@ -151,65 +196,83 @@ impl Threads {
                 Err(_) => return Err(self.failure().await),
             }
         }
-        info!(event_loops = count, "the event loops of the hash keyspace run");
-        Ok(running)
-    }
-}
-
-/// Takes the directories of all loops but the first. They are made if this is the first time.
-fn open_directories(setup: &Setup, count: u32) -> Result<Vec<DataDir<DiskVfs>>, ServerError> {
-    let mark = setup.data_dir.join(MARK);
-    let were_made = mark.try_exists().map_err(EventLoopError::Io)?;
-    let mut directories = Vec::new();
-    for number in 1..count {
-        let path = loop_dir(&setup.data_dir, number);
-        if were_made && data_dir::identity_at(&DiskVfs, &path)?.is_none() {
-            return Err(EventLoopError::Missing(path).into());
+        if count > 1 {
+            info!(beside_root = count - 1, "the event loops of the shards run");
         }
-        let directory = DataDir::open(&DiskVfs, &path, &setup.identity, draw_log_id())?;
-        wal_dir::prepare(&directory, setup.wal_dir.as_deref())?;
-        directories.push(directory);
+        node.event_loops().set(layout.clone(), running);
+        Ok(layout)
     }
-    if !were_made {
-        write_mark(&setup.data_dir, &mark).map_err(EventLoopError::Io)?;
+
+    /// The node's layout, once the number of its loops is known.
+    fn layout_in(&self, ClusterView { directory, level, .. }: &ClusterView) -> Option<LoopLayout> {
+        match &self.setup.config.layout {
+            None => LoopLayout::choose(*level, directory, self.setup.data_loops),
+            Some(LoopLayout::Uniform) if !directory.has_event_loops() => None,
+            stored => stored.clone(),
+        }
     }
-    Ok(directories)
+
+    /// Starts the thread of the next loop. It runs tasks while it waits for its assignment.
+    fn spawn(&mut self) -> Result<runtime::Handle, EventLoopError> {
+        let (number, setup) = (self.threads.len() as u32 + 1, self.setup.clone());
+        let (stopped, failed) = (self.stop.subscribe(), self.failed.clone());
+        let ((assign, assigned), (built, handle)) =
+            (oneshot::channel(), std::sync::mpsc::channel());
+        let run = move || {
+            let runtime = match runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime,
+                Err(error) => return drop(built.send(Err(error))),
+            };
+            drop(built.send(Ok(runtime.handle().clone())));
+            let Ok(assignment) = runtime.block_on(assigned) else { return };
+            let serve = || serve(runtime, setup, EventLoop(number), assignment, stopped);
+            // A panic ends the process, as one in the first loop does.
+            let served = catch_unwind(AssertUnwindSafe(serve));
+            if let Err(error) = served.unwrap_or(Err(EventLoopError::Panicked(number).into())) {
+                // If the receiver is gone, the process ends anyway.
+                let _ = failed.send(error);
+            }
+        };
+        self.threads.push(thread::Builder::new().name(format!("loop-{number}")).spawn(run)?);
+        self.waiting.push(assign);
+        Ok(handle.recv().map_err(|_| EventLoopError::Panicked(number))??)
+    }
 }
 
-/// The directory of a loop other than the first.
-pub(crate) fn loop_dir(data_dir: &Path, number: u32) -> PathBuf {
-    data_dir.join(format!("loop-{number}"))
-}
-
-/// Makes the loops' directories durable, and then the mark.
-pub(crate) fn write_mark(data_dir: &Path, mark: &Path) -> io::Result<()> {
-    let data_dir = File::open(data_dir)?;
-    data_dir.sync_all()?;
-    File::create(mark)?.sync_all()?;
-    data_dir.sync_all()
+/// Tells the operator of a node with the uniform layout when a restart would migrate it.
+async fn advise_restart(node: NodeClient) {
+    while let Ok(cluster) = node.call(GetCluster).await {
+        if cluster.level >= LAYOUT_LEVEL {
+            info!(
+                "root shares its event loop with shards; the next restart of this node gives root a loop of its own"
+            );
+            return;
+        }
+        tokio::time::sleep(CHECK_LEVEL_EVERY).await;
+    }
 }
 
 /// Runs one loop on this thread, until the sender of `stopped` is gone.
 fn serve(
+    runtime: runtime::Runtime,
     setup: Setup,
     event_loop: EventLoop,
-    mut data_dir: DataDir<DiskVfs>,
-    root: RootState,
-    started: oneshot::Sender<RunningLoop>,
+    Assignment { layout, mut data_dir, root, started }: Assignment,
     mut stopped: watch::Receiver<()>,
 ) -> Result<(), ServerError> {
     let Setup { config, port, metrics, resources, spans, .. } = setup;
     let observer =
         spans.map(|spans| observer(&spans, config.raft.me, Node::set_observer, Node::raft));
-    let config = node::Config { groups: Vec::new(), event_loop, ..config };
-    let is_alone = |_: &DataDir<DiskVfs>| Ok(root.has_only_copy(config.raft.me, event_loop));
+    let config =
+        node::Config { groups: Vec::new(), event_loop, layout: Some(layout.clone()), ..config };
+    let is_alone =
+        |_: &DataDir<DiskVfs>| Ok(root.has_only_copy(config.raft.me, &layout, event_loop));
     let recovered =
         recovery::recover(&mut data_dir, &DiskVfs, &config, &metrics, &resources, is_alone)?;
-    let runtime = runtime::Builder::new_current_thread().enable_all().build();
-    let node = runtime.map_err(EventLoopError::Io)?.block_on(async {
+    let node = runtime.block_on(async {
         let (driver, node) =
             Driver::<_, NodeCodec, _>::start_beside(config, recovered, &port, event_loop.0);
-        // It is taken before any request of a client. The answer is of no use: the next one says the same.
+        // It is taken before any request of a client.
         drop(node.post(NodeRequest::new(DEFAULT_GROUP, Follow(root).into())));
         // If the receiver is gone, the node stops already.
         let _ = started.send(RunningLoop { node, thread: runtime::Handle::current() });
@@ -220,6 +283,8 @@ fn serve(
             })
             .await
     })?;
+    // Its tasks may hold views of the engines.
+    drop(runtime);
     engines::close(node);
     Ok(())
 }

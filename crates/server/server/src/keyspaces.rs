@@ -118,6 +118,11 @@ impl Keyspaces {
         vec![&mut self.redis, &mut self.etcd, &mut self.kafka, &mut self.registry]
     }
 
+    /// Whether the node serves an API whose connections belong on the threads of the data loops.
+    pub(crate) fn has_data_clients(&self) -> bool {
+        self.redis.is_served() || self.kafka.needs().has_connections
+    }
+
     pub(crate) fn needs(&mut self) -> Vec<PluginNeeds> {
         self.all().iter().map(|it| it.needs()).collect()
     }

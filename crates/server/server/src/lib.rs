@@ -9,7 +9,8 @@
 //! 2. Bind the ports. So a second start fails before it touches any data.
 //! 3. Find the node's identity ([`node_identity`]). A node that joins a cluster asks the members.
 //! 4. Lock the data directory, and compare it with that identity.
-//! 5. Read the log, and recover the database from it.
+//! 5. Move the replicas to other event loops, if that is due (`layout.rs`). Read the log,
+//!    and recover the database from it.
 //! 6. Serve peers and clients until a shutdown is requested, or the node was removed from its cluster. If the log fails, the
 //!    process must end, because the state of the disk is unknown.
 //!
@@ -32,6 +33,7 @@ mod disk_reserve;
 mod engines;
 mod event_loops;
 mod founders;
+mod layout;
 mod mutant;
 mod ports;
 mod private_dir;

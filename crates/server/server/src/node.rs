@@ -97,7 +97,8 @@ async fn run(
         spans,
         files_max,
     )?;
-    let (local, loop_failed) = (started.client.local(), threads.run(started.client.clone()));
+    let (local, loop_failed) =
+        (started.client.local(), threads.run(started.client.clone(), &mut data_dir));
     let NodeTasks { mut listeners, stop, maintenance, manager } =
         wiring::start(&config, keyspaces, &node_identity, started, &mut ports);
     let removed = maintenance.run();

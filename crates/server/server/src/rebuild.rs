@@ -24,6 +24,7 @@ use crate::node::ServerError;
 use crate::recovery::draw_log_id;
 use crate::restore::{RestoreError, Restored, ShardStates, TOKEN_MARGIN, restore_contents};
 use remains::Survivors;
+pub(crate) use replay::replay_root;
 use replay::{Entries, Replayed};
 pub use swap::{OLD_DATA, is_superseded, is_unfinished};
 

@@ -18,6 +18,20 @@ use crate::codec::NodeCodec;
 use crate::engines::{self, EngineResources, EnginesError, NewEngines};
 use crate::node::ServerError;
 
+/// The length of a segment in the logs beside root's. A log at rest occupies two segments.
+pub(crate) const DATA_SEGMENT_BYTES: u64 = 16 << 20;
+
+/// The options for the log of an event loop.
+pub(crate) fn log_options(log_id: LogId, event_loop: u32) -> LogOptions {
+    let mut options = LogOptions::new(log_id);
+    if event_loop > 0 {
+        // A busy log reuses as many bytes as with long segments, because a new segment must first be filled with zeros.
+        options.free_segments_max *= options.segment_bytes.div_ceil(DATA_SEGMENT_BYTES) as usize;
+        (options.segment_bytes, options.stretches_segments) = (DATA_SEGMENT_BYTES, true);
+    }
+    options
+}
+
 /// Reads the log of an event loop and opens its engines. `is_alone` says whether no other node has a copy of them.
 pub(crate) fn recover<V: Vfs + Clone>(
     data_dir: &mut DataDir<V>,
@@ -56,7 +70,7 @@ fn open<V: Vfs + Clone>(
     resources: &EngineResources,
 ) -> Result<Recovered<Node, V>, ServerError> {
     let engines = engines::open(data_dir.path(), &config.groups, resources)?;
-    let options = LogOptions::new(data_dir.log_id());
+    let options = log_options(data_dir.log_id(), config.event_loop.0);
     let base = Durable::new(engines).with_factory(NewEngines::new(data_dir.path(), resources)?);
     let (folders, partitions) =
         engines::open_partitions(data_dir.path()).map_err(EnginesError::from)?;

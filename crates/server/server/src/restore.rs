@@ -24,7 +24,7 @@ use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo};
 use quorate_node::DEFAULT_GROUP;
 use quorate_node::backup::Backup;
 use quorate_node::directory::{Directory, Kind, RestoredShard, ShardEntry};
-use quorate_node::event_loops::{EVENT_LOOPS_MAX, EventLoop};
+use quorate_node::event_loops::{EVENT_LOOPS_MAX, EventLoop, LoopLayout};
 use quorate_node::exports::{ChunkStream, restore_partition, restore_shard, restored_members};
 use quorate_node::ranges::KeyMap;
 use quorate_node::restore::{
@@ -37,7 +37,7 @@ use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
 
 use crate::config::{Beginning, Config, ConfigError};
-use crate::event_loops::{self, loop_dir};
+use crate::layout::{self, loop_dir};
 use crate::recovery::draw_log_id;
 use crate::{engines, node_identity, private_dir};
 
@@ -130,6 +130,12 @@ pub struct ShardStates<'a> {
     pub chunks: &'a dyn Fn(usize) -> ChunkStream<'a>,
     /// By how much new fencing tokens exceed the highest of any shard. It must be the same on all nodes.
     pub token_margin: u64,
+}
+
+/// The first state of root, and the layout of the shards beside it.
+struct Filled {
+    root: (SnapshotInfo, AnyEngine),
+    layout: Option<LoopLayout>,
 }
 
 /// Opens the engines of a restore. They share one memory budget, however many they are.
@@ -241,16 +247,17 @@ pub(crate) fn restore_contents(
     })
 }
 
-/// Makes the data directory, and has `fill` write the backup into its engines. That returns root's.
+/// Makes the data directory, and has `fill` write the backup into its engines.
 fn fill(
     config: Config,
     beginning: &Beginning,
-    fill: impl FnOnce(&Engines, &Config) -> Result<(SnapshotInfo, AnyEngine), RestoreError>,
+    fill: impl FnOnce(&Engines, &Config) -> Result<Filled, RestoreError>,
 ) -> Result<Restored, RestoreError> {
     let config = beginning.of(config)?;
     let vfs = DiskVfs;
     let was_there = config.data_dir.exists();
-    let restoring = Restoring::begin(&vfs, &config.data_dir, identity_of(&config), draw_log_id())?;
+    let mut restoring =
+        Restoring::begin(&vfs, &config.data_dir, identity_of(&config), draw_log_id())?;
     if !was_there {
         private_dir::restrict(&config.data_dir);
     }
@@ -258,18 +265,21 @@ fn fill(
         let dir = restoring.path().join(engines::DIRECTORY);
         clear(&dir)?;
         clear(&restoring.path().join(engines::PARTITIONS))?;
-        (1..EVENT_LOOPS_MAX).try_for_each(|number| clear(&loop_dir(restoring.path(), number)))?;
-        let (info, engine) = fill(&Engines::in_dir(dir.clone()), &config)?;
+        (1..=EVENT_LOOPS_MAX).try_for_each(|number| clear(&loop_dir(restoring.path(), number)))?;
+        let Filled { root: (info, engine), layout } = fill(&Engines::in_dir(dir.clone()), &config)?;
         engine.close()?;
         for made in [&dir, restoring.path()] {
             fs::File::open(made)?.sync_all()?;
         }
-        Ok(info)
+        Ok((info, layout))
     };
-    let info = fill().inspect_err(|_: &RestoreError| {
+    let (info, layout) = fill().inspect_err(|_: &RestoreError| {
         // If this fails, the directory is still marked as unfinished.
         let _ = if was_there { Ok(()) } else { fs::remove_dir_all(&config.data_dir) };
     })?;
+    if let Some(first_slots) = layout.as_ref().and_then(layout::first_slots) {
+        restoring.set_layout(first_slots);
+    }
     restoring.finish(&vfs)?;
     Ok(Restored { config, info })
 }
@@ -279,7 +289,7 @@ fn take_in(
     config: &Config,
     beginning: &Beginning,
     mut chunks: impl Iterator<Item = io::Result<Bytes>>,
-) -> Result<(SnapshotInfo, AnyEngine), RestoreError> {
+) -> Result<Filled, RestoreError> {
     let mut restore = Restore::begin(engines.open(DEFAULT_GROUP)?)?;
     let mut taken = 0;
     while !restore.is_whole() {
@@ -288,7 +298,8 @@ fn take_in(
         restore.add(&chunk.ok_or(missing).map_err(FoundingError::from)?)?;
         taken += 1;
     }
-    Ok(restore.finish(node_identity::founders(config), beginning.raised_by)?)
+    let root = restore.finish(node_identity::founders(config), beginning.raised_by)?;
+    Ok(Filled { root, layout: None })
 }
 
 /// Makes the first states of root and of this node's replicas. `read` gives the etcd keys, leases and users to a load.
@@ -299,25 +310,26 @@ fn found(
     shards: Option<&ShardStates<'_>>,
     compacted: Revision,
     read: impl FnOnce(&mut Load) -> Result<(), RestoreError>,
-) -> Result<(SnapshotInfo, AnyEngine), RestoreError> {
+) -> Result<Filled, RestoreError> {
     let founders = node_identity::founders(config);
     let mut load = Load::begin(engines.open(DEFAULT_GROUP)?, compacted)?;
     let Some(shards) = shards.filter(|it| it.manifest.directory.version > 0) else {
         read(&mut load)?;
-        return Ok(found_cluster(load.into_store(), founders, beginning.raised_by)?);
+        let root = found_cluster(load.into_store(), founders, beginning.raised_by)?;
+        return Ok(Filled { root, layout: None });
     };
     let manifest = shards.manifest;
     let (directory, restored) = manifest.directory.restored(&manifest.states, &founders);
-    write_replicas(config, &directory, &restored, shards)?;
+    let layout = LoopLayout::choose(manifest.level().0, &directory, config.data_loops)
+        .unwrap_or(LoopLayout::Uniform);
+    write_replicas(config, &directory, &layout, &restored, shards)?;
     let all = KeyRange::all();
     let ranges = directory.ranges().iter().zip(directory.ranges_over(&all));
     let (own, keys): (Vec<&ShardEntry>, Vec<_>) =
         ranges.filter(|(shard, _)| shard.is_at(config.node)).unzip();
-    let engines_of = |shard: &ShardEntry| match directory.event_loop_of(shard) {
-        EventLoop::FIRST => engines.beside(engines.dir.clone()),
-        EventLoop(number) => {
-            engines.beside(loop_dir(&config.data_dir, number).join(engines::DIRECTORY))
-        }
+    let engines_of = |shard: &ShardEntry| {
+        let EventLoop(number) = layout.of_shard(&directory, Kind::RANGES, shard);
+        engines.beside(loop_dir(&config.data_dir, number).join(engines::DIRECTORY))
     };
     if !directory.ranges().is_empty() {
         let open = |(shard, (group, keys))| Ok((keys, engines_of(shard).open(group)?));
@@ -335,13 +347,14 @@ fn found(
             .and_then(|dir| dir.sync_all())
             .map_err(not_written)?;
     }
-    Ok(found_cluster(root, founders, None)?)
+    Ok(Filled { root: found_cluster(root, founders, None)?, layout: Some(layout) })
 }
 
 /// Writes this node's replicas of the shards that have states in the backup.
 fn write_replicas(
     config: &Config,
     directory: &Directory,
+    layout: &LoopLayout,
     restored: &[RestoredShard],
     ShardStates { manifest, chunks, token_margin }: &ShardStates<'_>,
 ) -> Result<(), RestoreError> {
@@ -353,16 +366,16 @@ fn write_replicas(
     if last_token > LAST_TOKEN_MAX {
         return Err(RestoreError::NoTokens(*token_margin));
     }
-    for number in 0..directory.event_loops() {
-        let mut path = config.data_dir.clone();
+    for number in 0..layout.loops(directory) {
+        let path = loop_dir(&config.data_dir, number);
         if number > 0 {
-            path = loop_dir(&path, number);
             DataDir::open(&DiskVfs, &path, &identity_of(config), draw_log_id())?;
         }
         let engines = Engines::in_dir(path.join(engines::DIRECTORY));
         fs::create_dir_all(&engines.dir).map_err(not_written)?;
-        let is_here = |RestoredShard { entry, .. }: &&RestoredShard| {
-            entry.is_at(config.node) && directory.event_loop_of(entry) == EventLoop(number)
+        let is_here = |RestoredShard { kind, entry, .. }: &&RestoredShard| {
+            entry.is_at(config.node)
+                && layout.of_shard(directory, *kind, entry) == EventLoop(number)
         };
         let (mut folders, _) = engines::open_partitions(&path)?;
         for shard in restored.iter().filter(is_here) {
@@ -374,7 +387,7 @@ fn write_replicas(
             let engine = engines.open(shard.entry.group())?;
             restore_shard(engine, shard, shard.state.map(chunks), last_token)?.close()?;
         }
-        if let Some(keys) = directory.eventual().filter(|_| number == 0) {
+        if let Some(keys) = directory.eventual().filter(|_| number == layout.of_guest().0) {
             let states = EventualBackup::states(manifest).map(chunks);
             eventual::restore(
                 engines.open(eventual::EVENTUAL)?,
@@ -388,9 +401,8 @@ fn write_replicas(
             fs::File::open(made).and_then(|dir| dir.sync_all()).map_err(not_written)?;
         }
     }
-    if directory.event_loops() > 1 {
-        let mark = config.data_dir.join(event_loops::MARK);
-        event_loops::write_mark(&config.data_dir, &mark).map_err(not_written)?;
+    if *layout == LoopLayout::Uniform && directory.event_loops() > 1 {
+        layout::write_uniform_mark(&config.data_dir).map_err(not_written)?;
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use quorate_storage::data_dir::DataDir;
-use quorate_storage::vfs::Vfs;
+use quorate_storage::vfs::{DiskVfs, Vfs};
 use thiserror::Error;
 use tracing::warn;
 
@@ -57,7 +57,7 @@ fn link_at(log_dir: &Path, home: &Path) -> io::Result<()> {
         return Ok(());
     }
     let home = std::path::absolute(home)?;
-    fs::create_dir_all(&home)?;
+    DiskVfs.create_dir_all(&home)?;
     private_dir::restrict(&home);
     symlink(&home, log_dir)?;
     log_dir.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())

@@ -61,6 +61,8 @@ impl Node {
             ["listen-peer-urls", "initial-cluster"].iter().any(|it| args.sources.has(it));
         let data_dir = Some(options.dir.join(DATA_DIR));
         let mut settings = Settings { data_dir, ..args.settings.clone() };
+        // As in Redis, one thread executes the commands. Further loops would cost memory and disk space.
+        settings.event_loops.get_or_insert(1);
         let flags = &mut settings.keyspaces.redis;
         (flags.redis, flags.redis_socket) = (false, None);
         let sentinel_names = flags.redis_sentinel_names.clone();

@@ -79,7 +79,7 @@ impl ShardEntry {
     }
 
     /// The groups whose replicas may have its data: [all](ShardEntry::all_groups) of its own, and those that a range comes from.
-    pub(crate) fn ancestry(&self) -> impl Iterator<Item = GroupId> + '_ {
+    pub fn ancestry(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.all_groups()
             .chain(self.parent().filter(|parent| *parent != ROOT))
             .chain(self.origins())

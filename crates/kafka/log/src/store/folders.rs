@@ -133,7 +133,11 @@ impl Folders {
         Volume::new(self.root.child(&group.0.to_string()), self.cleaner.clone())
     }
 
-    fn make_root(&mut self) -> Result<(), EngineError> {
+    /// Creates the folder of all partitions if it is missing, and notes the followed version in it.
+    ///
+    /// # Errors
+    /// If the folder cannot be written.
+    pub fn make_root(&mut self) -> Result<(), EngineError> {
         if self.noted.is_none() {
             self.root.make()?;
             self.root.create(&followed_name(self.followed))?;

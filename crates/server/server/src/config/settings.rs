@@ -12,6 +12,9 @@ use quorate_frontend::port_tls::TlsFlags;
 use super::HEARTBEATS_PER_ELECTION_TIMEOUT_MIN;
 use crate::keyspaces::KeyspaceFlags;
 
+/// Each loop has its own log and peer connections, and makes the batches of the others smaller.
+const DEFAULT_DATA_LOOPS_MAX: usize = 8;
+
 /// A node's flags, not yet checked. The default is a cluster of one node on this machine.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Settings {
@@ -125,10 +128,13 @@ pub struct Settings {
     #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_LISTEN_METRICS_URLS")]
     pub listen_metrics_urls: Vec<String>,
 
-    /// How many threads of each node run shards, each with a log of its own, up to 16; it counts only when the first shards begin
+    /// How many threads run shards beside root's thread, each with its own log, up to 16 [default: the cores less one, 1 to 8]
     #[arg(long, value_name = "N", env = "QUORATE_EVENT_LOOPS")]
-    #[arg(default_value_t = 1)]
-    pub event_loops: usize,
+    pub event_loops: Option<usize>,
+
+    /// How many nodes share this machine's cores; `quorate up` sets it
+    #[arg(long, value_name = "N", hide = true, default_value_t = 1)]
+    pub nodes_on_host: usize,
 
     /// How many operations a block of a transaction may have
     #[arg(long, value_name = "N", env = "QUORATE_MAX_TXN_OPS")]
@@ -223,6 +229,13 @@ impl Settings {
         let least_ms =
             self.heartbeat_interval_ms.saturating_mul(HEARTBEATS_PER_ELECTION_TIMEOUT_MIN);
         self.election_timeout.unwrap_or(least_ms.max(500))
+    }
+
+    /// The value of `--event-loops`, or its default. The count of cores heeds a container's quota.
+    pub(super) fn data_loops(&self) -> usize {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let spare = (cores / self.nodes_on_host.max(1)).saturating_sub(1);
+        self.event_loops.unwrap_or(spare.clamp(1, DEFAULT_DATA_LOOPS_MAX))
     }
 
     pub(super) fn data_dir(&self) -> PathBuf {

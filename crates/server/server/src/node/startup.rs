@@ -35,7 +35,7 @@ use crate::event_loops::{Setup, Threads};
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
 use crate::recovery::{self, draw_log_id};
-use crate::{founders, private_dir, wal_dir};
+use crate::{founders, layout, private_dir, wal_dir};
 
 /// How long a removed member may still be told of its removal.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
@@ -95,6 +95,8 @@ pub(super) fn start(
     let metrics = Arc::new(Metrics::default());
     let mut node_config = node_config(config, &needs, node_identity);
     let resources = EngineResources::new(&metrics, keyspaces.redis.choose_cache_bytes());
+    layout::migrate(data_dir, config, &node_config, &resources)?;
+    node_config.layout = layout::stored(data_dir)?;
     let is_alone = |data_dir: &_| recovery::is_alone(data_dir, &node_config, &resources);
     let recovered =
         recovery::recover(data_dir, &DiskVfs, &node_config, &metrics, &resources, is_alone)?;
@@ -131,22 +133,23 @@ pub(super) fn start(
     check_state(config, driver.node())?;
     log_start(config, node_identity);
     let peers = driver.node().peer_urls().len().max(node_identity.addresses.len());
-    let loops = config.event_loops.max(driver.node().directory().event_loops()) as usize;
+    let stored_loops = node_config.layout.as_ref().map(|it| it.loops(driver.node().directory()));
+    let loops = stored_loops.unwrap_or(0).max(1 + config.data_loops) as usize;
     let apis = needs.iter().filter(|it| it.has_connections).count();
     let connections_max = open_files::for_clients(files_max, peers * loops) / apis;
 
-    let threads = Threads::new(Setup {
-        data_dir: data_dir.path().to_owned(),
+    let mut threads = Threads::new(Setup {
+        data_loops: config.data_loops,
         wal_dir: config.wal_dir.clone(),
-        identity: node_identity.identity,
         config: node_config,
         port: driver.peer_port(),
         metrics: metrics.clone(),
         resources,
         spans: spans.clone(),
     });
+    let early = if keyspaces.has_data_clients() { threads.spawn_early()? } else { Vec::new() };
     let client = NodeClient::new(handle, DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
-        .with_event_loops(EventLoops::default())
+        .with_event_loops(EventLoops::expected_on(early))
         .with_spans(spans)
         .with_mutants(config.mutants)
         .with_peers(Peering { me, cluster_id: cluster, routes, addresses: peer_addresses });

@@ -16,15 +16,16 @@ use quorate_node::members::MemberInfo;
 use quorate_node::ranges::backup::{GetSources, Salvage};
 use quorate_node::ranges::salvage::Source;
 use quorate_node::service::{NodeRequest, NodeResponse};
-use quorate_node::{self as node, DEFAULT_GROUP, Node, Record, Timer};
+use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, Record, Timer};
 use quorate_raft as raft;
-use quorate_runtime::DriverError;
+use quorate_runtime::{DriverError, Recovered};
 use quorate_storage::data_dir::{self, DataDir};
 use quorate_storage::vfs::DiskVfs;
 
 use super::{RebuildError, swap};
-use crate::engines::{EngineResources, EnginesError};
-use crate::event_loops::loop_dir;
+use crate::codec::NodeCodec;
+use crate::engines::{self, EngineResources, EnginesError};
+use crate::layout::{self, loop_dir};
 use crate::node::ServerError;
 use crate::recovery::{self, draw_log_id};
 use crate::{founders, wal_dir};
@@ -55,18 +56,40 @@ pub(super) struct Replayed {
     pub(super) cluster: u64,
     /// Whether a log has been set aside.
     pub(super) has_lost_log: bool,
+    /// They are unlocked after the engines are closed.
+    _data_dirs: Vec<DataDir<DiskVfs>>,
 }
 
 struct Loop {
     config: node::Config,
     host: Host<Node>,
-    /// It is unlocked after the engines are closed.
-    data_dir: DataDir<DiskVfs>,
 }
 
 /// Keeps the last answer, and drops all other effects.
 #[derive(Default)]
 struct Isolation(Option<NodeResponse>);
+
+/// The state of root after the entries that its log knows to be committed. No shard runs, and a damaged log stays where it is.
+pub(crate) fn replay_root(
+    data_dir: &DataDir<DiskVfs>,
+    config: node::Config,
+    resources: &EngineResources,
+) -> Result<RootState, RebuildError> {
+    let engine = engines::open_one(data_dir.path(), DEFAULT_GROUP, resources);
+    let base = Durable::new([(DEFAULT_GROUP, engine.map_err(ServerError::from)?)].into());
+    let options = recovery::log_options(data_dir.log_id(), 0);
+    let recovered = Recovered::<Node, _>::open::<NodeCodec>(
+        DiskVfs,
+        data_dir.log_dir(),
+        options,
+        base,
+        Arc::default(),
+    );
+    let config = node::Config { is_offline: true, layout: None, ..config };
+    let mut first = Loop::boot(config, recovered.map_err(ServerError::from)?.durable)?;
+    first.catch_up()?;
+    Ok(first.ask(GetRoot))
+}
 
 impl Replayed {
     /// Applies the logs of the node that is rebuilt.
@@ -87,33 +110,46 @@ impl Replayed {
     ) -> Result<Self, RebuildError> {
         let identity = data_dir::identity_at(&DiskVfs, path)?;
         let identity = identity.ok_or_else(|| RebuildError::Empty(path.into()))?;
-        let data_dir = DataDir::open(&DiskVfs, path, &identity, draw_log_id())?;
+        let mut data_dir = DataDir::open(&DiskVfs, path, &identity, draw_log_id())?;
+        layout::finish_migration(&mut data_dir)?;
+        let layout = layout::stored(&data_dir).map_err(ServerError::from)?;
         if entries == Entries::All {
             mark(path)?;
         }
         let raft = raft::Config::new(NodeId(identity.node_id), Vec::new());
-        let config =
-            node::Config { is_offline: true, ..node::Config::new(vec![DEFAULT_GROUP], raft) };
+        let config = node::Config {
+            is_offline: true,
+            layout,
+            ..node::Config::new(vec![DEFAULT_GROUP], raft)
+        };
         let resources = EngineResources::new(&Arc::default(), 0);
-        let mut first = Loop::open(data_dir, config.clone(), &resources, entries)?;
+        let mut first = Loop::open(&mut data_dir, config.clone(), &resources, entries)?;
         first.catch_up()?;
         let root = first.ask(GetRoot);
-        let mut loops = vec![first];
-        for number in 1..root.event_loops().unwrap_or(1) {
+        let count = config.layout.as_ref().map_or(1, |it| it.loops(first.host.state().directory()));
+        let (mut loops, mut data_dirs) = (vec![first], vec![data_dir]);
+        for number in 1..count {
             let path = loop_dir(path, number);
             // The shards of a loop without a directory are reported as lost.
             if data_dir::identity_at(&DiskVfs, &path)?.is_some() {
-                let data_dir = DataDir::open(&DiskVfs, &path, &identity, draw_log_id())?;
+                let mut data_dir = DataDir::open(&DiskVfs, &path, &identity, draw_log_id())?;
                 let event_loop = EventLoop(number);
                 let config = node::Config { groups: Vec::new(), event_loop, ..config.clone() };
-                let mut other = Loop::open(data_dir, config, &resources, entries)?;
+                let mut other = Loop::open(&mut data_dir, config, &resources, entries)?;
                 other.ask(Follow(root.clone()));
                 other.catch_up()?;
                 loops.push(other);
+                data_dirs.push(data_dir);
             }
         }
-        let has_lost_log = loops.iter().any(|it| it.data_dir.memory_lost().is_some());
-        Ok(Replayed { loops, root, cluster: identity.cluster_id, has_lost_log })
+        let has_lost_log = data_dirs.iter().any(|it| it.memory_lost().is_some());
+        Ok(Replayed {
+            loops,
+            root,
+            cluster: identity.cluster_id,
+            has_lost_log,
+            _data_dirs: data_dirs,
+        })
     }
 
     /// Views of the replicas of etcd's shards.
@@ -132,7 +168,7 @@ impl Replayed {
 
     /// Views of the data that is in no shard.
     pub(super) fn export_unsharded(&mut self) -> Vec<Exported> {
-        self.loops[0].ask(ExportUnsharded)
+        self.loops.iter_mut().flat_map(|it| it.ask(ExportUnsharded)).collect()
     }
 
     /// A view of root, with etcd's keys from these sources.
@@ -168,39 +204,38 @@ impl Replayed {
 
 impl Loop {
     fn open(
-        mut data_dir: DataDir<DiskVfs>,
-        mut config: node::Config,
+        data_dir: &mut DataDir<DiskVfs>,
+        config: node::Config,
         resources: &EngineResources,
         entries: Entries,
     ) -> Result<Self, RebuildError> {
-        wal_dir::prepare(&data_dir, None).map_err(ServerError::from)?;
+        wal_dir::prepare(data_dir, None).map_err(ServerError::from)?;
         let (metrics, keeps_log) = (Arc::default(), |_: &_| Ok(entries == Entries::Committed));
-        let mut durable = match recovery::recover(
-            &mut data_dir,
-            &DiskVfs,
-            &config,
-            &metrics,
-            resources,
-            keeps_log,
-        ) {
-            Err(ServerError::Driver(DriverError::Log(damage))) if damage.is_damage() => {
-                return Err(RebuildError::DamagedLog {
-                    dir: data_dir.path().into(),
-                    why: damage.to_string(),
-                });
-            }
-            recovered => recovered?.durable,
-        };
-        let founders =
-            founders::first_in(&durable).map_err(|it| ServerError::from(EnginesError::from(it)))?;
-        config.raft.bootstrap = founders.unwrap_or_default();
+        let mut durable =
+            match recovery::recover(data_dir, &DiskVfs, &config, &metrics, resources, keeps_log) {
+                Err(ServerError::Driver(DriverError::Log(damage))) if damage.is_damage() => {
+                    return Err(RebuildError::DamagedLog {
+                        dir: data_dir.path().into(),
+                        why: damage.to_string(),
+                    });
+                }
+                recovered => recovered?.durable,
+            };
         if entries == Entries::All {
             for group in durable.logs.groups.values_mut() {
                 group.commit = group.commit.max(group.log.last_index());
             }
         }
+        Loop::boot(config, durable)
+    }
+
+    fn boot(mut config: node::Config, durable: Durable) -> Result<Self, RebuildError> {
+        if config.raft.bootstrap.members.is_empty() {
+            let founders = founders::first_in(&durable).map_err(EnginesError::from);
+            config.raft.bootstrap = founders.map_err(ServerError::from)?.unwrap_or_default();
+        }
         let host = Host::boot(&config, durable, LAST_RECORD, &mut Isolation::default());
-        Ok(Loop { config, host, data_dir })
+        Ok(Loop { config, host })
     }
 
     fn catch_up(&mut self) -> Result<(), RebuildError> {
