@@ -110,7 +110,7 @@ def is_running(node: Node) -> bool:
 
 
 def stored_mb(node: Node) -> float:
-    return occupied(Path(node.flags["--data-dir"]) / "partitions")
+    return sum(map(occupied, Path(node.flags["--data-dir"]).glob("loop-*/partitions")))
 
 
 def is_replicated(node: Node) -> bool:

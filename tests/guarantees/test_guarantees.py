@@ -13,7 +13,7 @@ from functools import partial
 
 import pytest
 from clusters import NO_ELECTIONS
-from disks import data_directory, flip_a_bit, free_space_as_documented, on_a_small_disk, replace_disk
+from disks import data_directory, flip_a_bit, free_space_as_documented, in_loops, on_a_small_disk, replace_disk
 from guarantee_clients import FAILURES
 from guarantee_columns import DAY_S, ROOT, EventualKeys, Feeds, Topics
 from guarantee_table import ALL_APIS, LAYOUTS, Table
@@ -105,8 +105,8 @@ def one_cut_link(table, from_leader=True, to_leader=True):
 
 def one_full_disk(table):
     """The other nodes serve, and the documented steps free the space."""
-    # Each event loop has a log of 128 MiB. A quarter of the disk is the reserve.
-    size_mib, garbage_mib = {"root": 256, "shards": 512}[table.layout], 6
+    # Root's log takes 128 MiB, and that of each data loop 32 MiB. A quarter of the disk is the reserve.
+    size_mib, garbage_mib = {"root": 320, "shards": 512}[table.layout], 6
     on_a_small_disk(table.cluster, size_mib)
     full, *others = nodes = table.start()
 
@@ -349,7 +349,7 @@ def data_files(node, keyspace):
     patterns = [pattern for it in ids for pattern in (f"engine/{it}/*/tables/*", f"partitions/{it}/*.log")]
     data = data_directory(node)
     try:
-        sizes = {file: file.stat().st_size for loop in (data, *data.glob("loop-*")) for it in patterns for file in loop.glob(it)}
+        sizes = {file: file.stat().st_size for it in patterns for file in in_loops(data, it)}
     except FileNotFoundError:
         return []
     return sorted((file for file, size in sizes.items() if size > 2000), key=sizes.get)

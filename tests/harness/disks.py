@@ -1,5 +1,6 @@
 """Disks that are replaced, full or damaged."""
 
+import glob
 import os
 import re
 import shutil
@@ -18,6 +19,11 @@ def data_directory(node):
     return Path(f"/proc/{node.process.pid}/root{node.flags['--data-dir']}")
 
 
+def in_loops(data, pattern):
+    """The paths that match a pattern in the directory of any event loop. It passes over a folder that is renamed meanwhile."""
+    return [Path(it) for loop in ("", "loop-*/") for it in glob.glob(f"{glob.escape(str(data))}/{loop}{pattern}")]
+
+
 def replace_disk(node):
     node.kill()
     shutil.rmtree(node.flags["--data-dir"])
@@ -32,6 +38,8 @@ def on_a_small_disk(cluster, size_mib):
     data.mkdir()
     program.write_text(f"""#!/bin/sh
 case "$*" in serve*" --name n1 "*) ;; *) exec '{cluster.binary}' "$@" ;; esac
+# Each event loop has a log, so their number must not follow the cores.
+export QUORATE_EVENT_LOOPS=${{QUORATE_EVENT_LOOPS:-1}}
 exec unshare -rm sh -c 'mount -t tmpfs -o size={size_mib}m small "$0" && exec "$@"' '{data}' '{cluster.binary}' "$@"
 """)
     program.chmod(0o755)

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import glob
 import json
 import random
 import shutil
 import subprocess
 from contextlib import closing, suppress
-from pathlib import Path
 
 import pytest
+from disks import in_loops
 from kafka_connection import EARLIEST, Connection
 from kafka_protocol import batch
 from oracle_cases import commit, stable_member
@@ -25,8 +24,7 @@ KAFKA_STORAGE_ERROR, NOT_LEADER_OR_FOLLOWER = 56, 6
 def partition_files(node):
     """The size of each file."""
     sizes = {}
-    # Unlike `Path.glob`, this passes over a folder that is renamed meanwhile.
-    for file in map(Path, glob.glob(f"{glob.escape(node.flags['--data-dir'])}/partitions/*/*")):
+    for file in in_loops(node.flags["--data-dir"], "partitions/*/*"):
         with suppress(FileNotFoundError):
             sizes[file] = file.stat().st_size
     return sizes

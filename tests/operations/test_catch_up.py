@@ -3,9 +3,9 @@
 import itertools
 import random
 import signal
-from pathlib import Path
 
 import pytest
+from disks import in_loops
 from nodes import PatientConnection, leader_of
 from wire import Error
 
@@ -32,7 +32,7 @@ class Writer:
 
 def newest_tree(node, shard):
     """An engine numbers its directories, and creates one for each snapshot that begins to arrive."""
-    engine = Path(node.flags["--data-dir"]) / "engine" / str(shard["id"])
+    (engine,) = in_loops(node.flags["--data-dir"], f"engine/{shard['id']}")
     return max(int(path.name) for path in engine.iterdir() if path.name.isdigit())
 
 

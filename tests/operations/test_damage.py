@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 from clusters import FOUR_SHARDS, http
-from disks import data_directory, flip_a_bit
+from disks import data_directory, flip_a_bit, in_loops
 from eventual_keys import await_replies, declare
 from nodes import PatientConnection, ask
 from tracked_orders import Orders
@@ -30,7 +30,7 @@ def write(cluster, values):
 
 
 def damage_the_largest_table(node):
-    flip_a_bit(max(data_directory(node).glob("engine/*/*/tables/*"), key=lambda table: table.stat().st_size), 4999)
+    flip_a_bit(max(in_loops(data_directory(node), "engine/*/*/tables/*"), key=lambda table: table.stat().st_size), 4999)
 
 
 def await_repair(cluster, node):
@@ -105,7 +105,7 @@ def test_a_replica_with_sound_files_and_other_data_is_replaced(cluster):
     """A single node goes through the same entries twice, with other values. Then it gets the files of the wrong history."""
     (first,) = cluster.start(1, ("--redis", *OFTEN))
     data, saved, wrong = (cluster.directory / name for name in (first.name, "saved", "wrong"))
-    engine = data / "engine" / str(first.shards()[0]["id"])
+    engine = data / "loop-1" / "engine" / str(first.shards()[0]["id"])
 
     @contextmanager
     def stopped():

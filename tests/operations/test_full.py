@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 
 import pytest
 from clusters import FOUR_SHARDS, http
-from disks import data_directory, free_space_as_documented, on_a_small_disk
+from disks import data_directory, free_space_as_documented, in_loops, on_a_small_disk
 from kafka_connection import Connection
 from kafka_protocol import batch
 from nodes import WITHIN_S
@@ -15,8 +15,8 @@ from wire import Error, Status
 VALUE_BYTES = 100_000
 QUOTA_BYTES = 2_000_000
 OK = Status("OK")
-# Two files of the log, the reserve, and about 15 MiB of data.
-DISK_MIB = 192
+# Two files of each of the two logs, the reserve, and about 9 MiB of data.
+DISK_MIB = 226
 
 
 def write_until_refused(cluster, connection):
@@ -90,8 +90,7 @@ def test_the_runbook_for_a_full_disk(cluster, has_feed):
     (node,) = (cluster.start_kafka if has_feed else cluster.start)(1, FOUR_SHARDS)
     if has_feed:
         assert node.command("feed", "create", "--keyspace", "etcd", "--prefix", "old/", "--topic", "changes") is not None
-    log = data_directory(node) / "log"
-    cluster.until("the log has its next file", lambda: any(log.glob("next*")))
+    cluster.until("both logs have their next file", lambda: len(in_loops(data_directory(node), "log/next*")) == 2)
     connection = cluster.connect()
     assert connection.ask("MSET", "{a}small", "v", "{b}small", "v", "kept", "v") == OK
     assert node.command("put", "old/key", "v") and node.command("put", "kept", "v")
@@ -115,7 +114,7 @@ def test_the_runbook_for_a_full_disk(cluster, has_feed):
 def test_a_trim_and_a_deleted_topic_free_a_disk_without_any_room(cluster):
     on_a_small_disk(cluster, DISK_MIB)
     (node,) = cluster.start_kafka()
-    data, records = data_directory(node), batch(random.randbytes(VALUE_BYTES))
+    data, records = data_directory(node) / "loop-1", batch(random.randbytes(VALUE_BYTES))
 
     def stored():
         with suppress(FileNotFoundError):

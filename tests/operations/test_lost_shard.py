@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from clusters import http
+from disks import in_loops
 from nodes import WITHIN_S, ask
 from restoring import (
     ACCOUNTS,
@@ -219,8 +220,7 @@ def test_the_runbook_for_a_lost_shard(cluster):
     for node in lost:
         assert balances(cluster, node) == [1] * len(ACCOUNTS)
         assert etcd_keys(cluster, node) == keys | {"last": "new"}
-        engine = Path(node.flags["--data-dir"]) / "engine" / str(old["id"])
-        cluster.until("the old replica is deleted", lambda engine=engine: not engine.exists())
+        cluster.until("the old replica is deleted", lambda node=node: not in_loops(node.flags["--data-dir"], f"engine/{old['id']}"))
 
     await_replicas(cluster, survivor, 3)
     lost[0].kill()

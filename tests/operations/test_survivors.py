@@ -9,6 +9,7 @@ from base64 import b64decode
 from pathlib import Path
 
 from clusters import FOUR_SHARDS, NO_ELECTIONS
+from disks import in_loops
 from nodes import WITHIN_S, ask, leader_of
 from restoring import ACCOUNTS, BALANCE, at, b64, balances, etcd, etcd_keys, redis, restore, run
 from wire import Status
@@ -153,7 +154,7 @@ def test_recovery_names_a_damaged_replica_or_log_and_keeps_the_rest(cluster):
     redis(cluster, node).ask_all([("SET", "a", 1), *(("SET", f"{{b}}{key}", values.randbytes(4000)) for key in range(100))])
     etcd(cluster, node, "kv/put", key=b64("key"), value=b64("value"))
     assert node.command("defrag")
-    flip_a_bit(max(data_dir(node).glob("engine/*/*/tables/*"), key=lambda table: table.stat().st_size), 200_000)
+    flip_a_bit(max(in_loops(data_dir(node), "engine/*/*/tables/*"), key=lambda table: table.stat().st_size), 200_000)
     said = run(cluster, "snapshot", "save", cluster.directory / "backup", "--salvage", *at(node))
     assert "redis: 1 keys" in said.stdout and "that data is missing" in said.stderr
     redis(cluster, node).ask_all([("SET", "c", "to be damaged"), ("SET", "d", 1)])
@@ -161,7 +162,7 @@ def test_recovery_names_a_damaged_replica_or_log_and_keeps_the_rest(cluster):
     recover = ["recover", "--data-dir", data_dir(node)]
     assert "is damaged, and is left out" in run(cluster, *recover).stdout
 
-    [log] = [file for file in data_dir(node).glob("log/*") if b"to be damaged" in file.read_bytes()]
+    [log] = [file for file in in_loops(data_dir(node), "log/*") if b"to be damaged" in file.read_bytes()]
     flip_a_bit(log, log.read_bytes().index(b"to be damaged"))
     assert "to go on without its log" in run(cluster, *recover, code=1).stderr
     assert log.exists()

@@ -46,10 +46,10 @@ def splits_in_each_loop(nodes: list[Node]) -> None:
 
 
 def all_are_killed(nodes: list[Node]) -> None:
-    """all nodes are killed, and start without the flag"""
+    """all nodes are killed, and start with fewer loops"""
     for node in nodes:
         node.kill()
-    del os.environ["QUORATE_EVENT_LOOPS"]
+    os.environ["QUORATE_EVENT_LOOPS"] = str(LOOPS - 1)
     for node in nodes:
         node.start()
 

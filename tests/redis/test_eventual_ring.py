@@ -20,7 +20,7 @@ def test_a_flipped_bit_on_each_of_two_homes_loses_no_key(cluster):
     values = fill(cluster, 1000)
     for node, share in zip(nodes, (0.2, 0.5), strict=True):
         assert node.stop() == 0
-        tables = (node.log.parent / node.name).glob("engine/1023/*/tables/*")
+        tables = (node.log.parent / node.name).glob("loop-1/engine/1023/*/tables/*")
         table = max(tables, key=lambda path: path.stat().st_size)
         content = bytearray(table.read_bytes())
         content[int(len(content) * share)] ^= 1

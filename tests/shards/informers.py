@@ -325,7 +325,7 @@ def restore(cluster: Cluster) -> None:
 
 def main() -> None:
     stop_when_terminated()
-    # Both keyspaces share the directory, the balancer and the second event loop.
+    # Both keyspaces share the directory, the balancer and the data loops.
     os.environ |= {"QUORATE_REDIS": "true", "QUORATE_REDIS_PORT_OFFSET": "2", "QUORATE_EVENT_LOOPS": "2"}
     with (
         tempfile.TemporaryDirectory(prefix="quorate-shards-") as folder,
@@ -339,7 +339,7 @@ def main() -> None:
         with_stock_watch(cluster, under_load)
         operate(cluster)
         replicas = (cluster.directory / "cluster" / "n1").rglob("engine/100????")
-        strays = [path for path in replicas if path.parent.parent.name != "loop-1"]
+        strays = [path for path in replicas if not path.parent.parent.name.startswith("loop-")]
         assert not strays, f"root's event loop has replicas: {strays}"
         delete_many(cluster)
         restore(cluster)

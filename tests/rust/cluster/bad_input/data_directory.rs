@@ -48,7 +48,7 @@ async fn a_data_directory_of_another_node_or_of_a_newer_format_is_refused_as_it_
     assert_ne!(newer, body, "the format is stated as expected");
     let newer = format!("{newer}crc32c {:08x}\n", crc32c::crc32c(newer.as_bytes()));
     fs::write(dir.join("IDENTITY"), &newer).expect("it can be written");
-    let words = ["has format 7", "reads up to 2", "run a newer binary"];
+    let words = ["has format 7", "reads up to 3", "run a newer binary"];
     fails(cluster.command(FIRST), FAILED, &words).await;
 
     let damaged = newer.replace("format 7", "format 8");
