@@ -151,6 +151,10 @@ pub struct Size {
     pub unflushed_bytes: u64,
     /// The part of that which no flush has begun to make durable, with what it takes of memory beside.
     pub fresh_bytes: u64,
+    /// The memory that flushes will free, including the flushes that have begun.
+    pub memory_bytes: u64,
+    /// The approximate memory of a merge of long values that runs or is due.
+    pub merge_bytes: u64,
     /// Whether its files were being merged when it was last polled. The old ones stay until a poll finds that done.
     pub is_merging: bool,
 }

@@ -317,6 +317,8 @@ impl Engine for MemoryEngine {
             unflushed_bytes: self.unflushed_bytes,
             is_merging: false,
             fresh_bytes: self.unflushed_bytes,
+            memory_bytes: self.unflushed_bytes,
+            merge_bytes: 0,
         }
     }
 

@@ -381,6 +381,8 @@ impl Storage for Partition {
             disk_bytes: state.log.segments.iter().map(|it| it.extent.disk_bytes()).sum(),
             unflushed_bytes: self.volume.unflushed_bytes(),
             fresh_bytes: *fresh_bytes,
+            memory_bytes: self.volume.unflushed_bytes(),
+            merge_bytes: 0,
             is_merging: state.log.needs_cleaning() || wanted > durable,
         }
     }

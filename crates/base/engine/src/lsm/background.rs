@@ -6,28 +6,25 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::ops::Bound;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Table, ValueType};
 
 use super::fault;
 use super::garbage::{Garbage, TombstoneFilter};
 use super::memtable::Memtable;
+use super::merge_plan::MergePlan;
 use super::ranges::Ranges;
 use super::scan::Merge;
-use super::steps::{Orders, Steps, stopped};
+use super::steps::{Orders, PAUSE_MAX, Steps, stopped};
 use super::tables::Tables;
 use super::tree_dir::{self, TreeDir};
 use super::{FlushObserver, Resources};
 use crate::reclaim::Completion;
 use crate::{BatchNumber, DiskSpace, Effort, EngineError, Reclaim, Result};
-
-/// How large a table becomes before the next is begun.
-pub(super) const TABLE_BYTES: u64 = 64 << 20;
 
 /// How long after an error nothing is tried again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -62,6 +59,7 @@ pub(super) struct Progress {
     pub(super) tables: Arc<Tables>,
     pub(super) durable: BatchNumber,
     pub(super) is_merging: bool,
+    pub(super) merge_bytes: u64,
     pub(super) error: Option<EngineError>,
     /// The reclaims that end once the tables before these are removed.
     pub(super) reclaimed: Vec<Completion>,
@@ -129,6 +127,8 @@ struct State {
     has_strays: bool,
     /// The last estimate. It is renewed whenever the merges have come to rest.
     garbage: Arc<Garbage>,
+    /// The plan of the last merge.
+    plan: Arc<MergePlan>,
     wanted: Vec<Wanted>,
     reclaimed: Vec<Completion>,
 }
@@ -194,6 +194,7 @@ impl Background {
             retired: Retired::default(),
             has_strays: false,
             garbage: Arc::default(),
+            plan: Arc::default(),
             wanted: Vec::new(),
             reclaimed: Vec::new(),
         };
@@ -243,6 +244,7 @@ impl Background {
             tables: state.tables.clone(),
             durable: state.durable,
             is_merging,
+            merge_bytes: if is_merging { state.plan.memory_bytes } else { 0 },
             error,
             reclaimed,
         }
@@ -419,7 +421,7 @@ impl Shared {
                     || orders.is_reclaiming()
                     || state.sealed.len() > sealed.len()
                     || resources.flushers.is_crowded()
-                    || resources.budget.is_exceeded()
+                    || resources.budget.is_tight()
             })?;
             Ok(match value {
                 Some(value) => InternalValue::from_components(key, value, number, ValueType::Value),
@@ -460,11 +462,14 @@ impl Shared {
         let due: Vec<Wanted> = state.wanted.extract_if(.., |it| it.upto <= durable).collect();
         drop(state);
         let is_full = due.iter().any(|wanted| wanted.effort == Effort::Full);
-        let outcome = match due.first() {
-            None => self.merge_or_rewrite(),
-            Some(_) if is_full => self.rewrite(Some(Effort::Full)),
-            Some(wanted) => self.rewrite(Some(wanted.effort)),
-        };
+        let outcome = self.plan_merge().and_then(|plan| {
+            let _turn = plan.has_long_values().then(|| self.await_long_merges());
+            match due.first() {
+                None => self.merge_or_rewrite(&plan),
+                Some(_) if is_full => self.rewrite(Some(Effort::Full), &plan),
+                Some(wanted) => self.rewrite(Some(wanted.effort), &plan),
+            }
+        });
         let mut state = self.state();
         for Wanted { completion, .. } in due {
             // The levels were not looked at.
@@ -482,9 +487,29 @@ impl Shared {
         outcome.map(drop)
     }
 
-    fn merge_or_rewrite(&self) -> Result<Merged> {
+    fn plan_merge(&self) -> Result<Arc<MergePlan>> {
+        let state = self.state();
+        let (last, tables) = (state.plan.clone(), state.tables.clone());
+        drop(state);
+        let plan = Arc::new(last.next(&tables, self.tree.resources.limits.merge_bytes)?);
+        self.tree.orders.set_long(plan.has_long_values());
+        self.state().plan = plan.clone();
+        Ok(plan)
+    }
+
+    /// Waits until no other tree merges long values. An engine that closes does not wait.
+    fn await_long_merges(&self) -> Option<MutexGuard<'_, ()>> {
+        loop {
+            match self.tree.resources.long_merge.try_lock() {
+                Err(TryLockError::WouldBlock) if !self.is_stopped() => thread::sleep(PAUSE_MAX),
+                outcome => return outcome.ok(),
+            }
+        }
+    }
+
+    fn merge_or_rewrite(&self, plan: &MergePlan) -> Result<Merged> {
         let OpenTree { tree, tree_dir, orders, .. } = &self.tree;
-        let strategy = Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES));
+        let strategy = Arc::new(plan.strategy());
         let before = tree.current_version().id();
         orders.merge_from(tree.next_table_id());
         fault::guarded("merge tables of", tree_dir.path(), || {
@@ -493,16 +518,17 @@ impl Shared {
         let version = self.publish().tables.version();
         // If nothing presses: deletions, and what overwrites, sink to the level of what they are about only as more is written
         // above them, which may be never.
-        if version == before { self.rewrite(None) } else { Ok(Merged::Done) }
+        if version == before { self.rewrite(None, plan) } else { Ok(Merged::Done) }
     }
 
     /// Rewrites all tables without their garbage, if that is worth the effort. There is none unless a caller has asked.
-    fn rewrite(&self, effort: Option<Effort>) -> Result<Merged> {
+    fn rewrite(&self, effort: Option<Effort>, plan: &MergePlan) -> Result<Merged> {
         let OpenTree { tree, tree_dir, orders, .. } = &self.tree;
         let tables = self.state().tables.clone();
         let garbage = Arc::new(Garbage::of(&tables)?);
         self.state().garbage = garbage.clone();
         let is_due = tables.is_worth_rewriting()
+            || plan.is_stuck(&tables)
             || garbage.is_worth_rewriting(effort)
             || (effort == Some(Effort::Full) && tables.may_have_garbage());
         drop(tables);
@@ -521,7 +547,7 @@ impl Shared {
         }
         orders.merge_from(tree.next_table_id());
         fault::guarded("rewrite", tree_dir.path(), || {
-            tree.major_compact(TABLE_BYTES, KEEP_NO_OLD_VERSIONS)
+            tree.major_compact(plan.table_bytes, KEEP_NO_OLD_VERSIONS)
         })?;
         drop(self.publish());
         Ok(Merged::Done)

@@ -46,8 +46,10 @@ impl Budget {
         usage.active_bytes + usage.sealed_bytes
     }
 
-    pub(super) fn is_exceeded(&self) -> bool {
-        self.used_bytes() > self.bytes_max
+    /// Whether flushes must hurry: the budget is exceeded, or half of it waits for them.
+    pub(super) fn is_tight(&self) -> bool {
+        let usage = self.usage();
+        usage.active_bytes.max(usage.sealed_bytes) + usage.sealed_bytes > self.bytes_max
     }
 
     fn usage(&self) -> MutexGuard<'_, Usage> {

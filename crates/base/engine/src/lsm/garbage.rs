@@ -61,8 +61,14 @@ impl Garbage {
     /// Samples tables. It reads from the disk.
     pub(super) fn of(tables: &Tables) -> Result<Self> {
         let mut garbage = Garbage { disk_bytes: tables.disk_bytes(), ..Garbage::default() };
+        // A long block is sampled many times in a row, and each lookup may decompress another long block.
+        let (mut looked_up, mut newer) = (None, None);
         for (run, block) in tables.sample(SAMPLES)? {
-            match tables.get_above(run, &block.last_key)? {
+            let sample = Some((run, block.last_key.clone()));
+            if looked_up != sample {
+                (looked_up, newer) = (sample, tables.get_above(run, &block.last_key)?);
+            }
+            match &newer {
                 None => garbage.live.push(block),
                 Some(newer) if frees(&block, newer.as_ref()) => garbage.freed += 1,
                 Some(_) => garbage.replaced += 1,

@@ -8,7 +8,7 @@ use lsm_tree::{InternalValue, Table, ValueType};
 use super::background::{OpenTree, take_up, write_tables};
 use crate::{Import, Result};
 
-/// How much is gathered before it is written. It is what an import takes of memory, and the least size of a table.
+/// The most that is gathered before it is written. It is what an import takes of memory, and the least size of a table.
 const CHUNK_BYTES: usize = 16 << 20;
 
 /// The number of all changes of an import: they are the first of their tree.
@@ -63,8 +63,10 @@ impl Import for LsmImport {
         crate::assert_key(&key);
         assert!(self.last.as_ref().is_none_or(|last| *last < key), "imported keys must rise");
         self.last = Some(key.clone());
-        self.chunk_bytes += key.len() + value.len();
+        self.chunk_bytes += key.len() + value.len() + size_of::<(Bytes, Bytes)>();
         self.chunk.push((key, value));
-        if self.chunk_bytes >= CHUNK_BYTES { self.write_chunk() } else { Ok(()) }
+        // Several shards may receive snapshots at a time.
+        let bytes_max = CHUNK_BYTES.min(self.tree.resources.limits.merge_bytes as usize / 4);
+        if self.chunk_bytes >= bytes_max { self.write_chunk() } else { Ok(()) }
     }
 }

@@ -3,9 +3,9 @@
 use std::fs::File;
 
 use bytes::Bytes;
-use lsm_tree::Table;
 use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
+use lsm_tree::{CompressionType, SeqNo, Table};
 
 use super::fault;
 
@@ -69,6 +69,15 @@ pub(super) fn end_of_block(table: &Table, key: &[u8]) -> lsm_tree::Result<Option
         }
     }
     Ok(Some(Bytes::copy_from_slice(block.end_key())))
+}
+
+/// The size of all data blocks before compression.
+pub(super) fn decompressed_bytes(table: &Table) -> lsm_tree::Result<u64> {
+    let file = File::open(&*table.path)?;
+    let block = Block::from_file(&file, table.regions.metadata, CompressionType::None)?;
+    let found = lsm_tree::table::DataBlock::new(block).point_read(b"user_data_size", SeqNo::MAX);
+    let bytes = found.and_then(|it| it.value.first_chunk().copied());
+    Ok(bytes.map_or(table.metadata.file_size, u64::from_le_bytes))
 }
 
 fn read_index(

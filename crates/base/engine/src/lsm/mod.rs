@@ -39,6 +39,7 @@ mod garbage;
 mod import;
 mod index;
 mod memtable;
+mod merge_plan;
 mod ranges;
 mod resources;
 mod rows;
@@ -86,6 +87,9 @@ const SEALED_MAX: usize = 64;
 
 /// How many keys a poll passes of a range that a view has asked to be cached: some tens of microseconds of work.
 const HINTED_KEYS_MAX: usize = 256;
+
+/// A smaller block cache may have no room for the whole filter of a table, which each read would then load again.
+const WHOLE_FILTERS_FROM_BYTES: u64 = 64 << 20;
 
 /// How values are kept in files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -164,6 +168,7 @@ pub struct LsmEngine {
     written: BatchNumber,
     durable: BatchNumber,
     is_merging: bool,
+    merge_bytes: u64,
     background: Background,
     /// Of trees whose place was taken, until their jobs have ended.
     leaving: Vec<Background>,
@@ -198,6 +203,7 @@ impl LsmEngine {
             written: BatchNumber(0),
             durable: BatchNumber(0),
             is_merging: false,
+            merge_bytes: 0,
             background,
             leaving: Vec::new(),
             doubtful: Vec::new(),
@@ -218,6 +224,7 @@ impl LsmEngine {
         let progress = self.background.progress();
         self.durable = self.durable.max(progress.durable);
         self.is_merging = progress.is_merging;
+        self.merge_bytes = progress.merge_bytes;
         // Of the sealed memtables the oldest is last.
         let flushed = self.sealed_upto.iter().rev().take_while(|upto| **upto <= progress.durable);
         let kept = self.sealed_upto.len() - flushed.count();
@@ -379,6 +386,8 @@ impl Engine for LsmEngine {
             disk_bytes: self.now.tables.disk_bytes(),
             unflushed_bytes: self.now.memtables.iter().map(|memtable| memtable.bytes()).sum(),
             fresh_bytes: self.active().footprint(),
+            memory_bytes: self.now.memtables.iter().map(|memtable| memtable.footprint()).sum(),
+            merge_bytes: self.merge_bytes,
             is_merging: self.is_merging,
         }
     }
@@ -483,6 +492,8 @@ fn open_tree(tree_dir: Arc<TreeDir>, options: &EngineOptions) -> Result<OpenTree
         Compression::None => CompressionType::None,
         Compression::Lz4 => CompressionType::Lz4,
     };
+    let is_small = resources.limits.cache_bytes < WHOLE_FILTERS_FROM_BYTES;
+    let filters = PartitioningPolicy::new([false, is_small, is_small, true]);
     let tree = fault::guarded("open", tree_dir.path(), || {
         // The numbers that the library counts are for trees that keep old versions; ours does not.
         let unused = SequenceNumberCounter::default;
@@ -493,6 +504,7 @@ fn open_tree(tree_dir: Arc<TreeDir>, options: &EngineOptions) -> Result<OpenTree
             // Until a merge writes an index block, each key in it keeps a whole decompressed data block in memory. With one
             // index block for a table, long values that compress well take gigabytes.
             .index_block_partitioning_policy(PartitioningPolicy::new([false, true]))
+            .filter_block_partitioning_policy(filters)
             .with_compaction_filter_factory(Some(Arc::new(merges)))
             .open()
             .map_err(|error| fault::of_opening(error, &tree_dir.tables()))

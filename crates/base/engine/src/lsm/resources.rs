@@ -2,8 +2,8 @@
 
 use std::fmt;
 use std::num::NonZero;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use lsm_tree::{Cache, DescriptorTable};
 
@@ -23,6 +23,8 @@ pub struct Limits {
     pub memtables_bytes: u64,
     /// How much memory keeps blocks that were read.
     pub cache_bytes: u64,
+    /// About how much memory the unwritten part of a table may hold, in a merge or an import.
+    pub merge_bytes: u64,
     /// How many threads flush at most. As many others merge, so no flush waits for a merge.
     pub threads: NonZero<usize>,
 }
@@ -32,6 +34,7 @@ impl Default for Limits {
         Limits {
             memtables_bytes: 256 << 20,
             cache_bytes: 128 << 20,
+            merge_bytes: 256 << 20,
             threads: NonZero::<usize>::MIN,
         }
     }
@@ -50,6 +53,9 @@ pub struct Resources {
     pub(super) budget: Arc<Budget>,
     pub(super) flushers: Arc<Workers>,
     pub(super) mergers: Arc<Workers>,
+    /// Held during a merge of long values.
+    pub(super) long_merge: Arc<Mutex<()>>,
+    pub(super) limits: Limits,
 }
 
 /// What [`Resources::steps`] returns. A clone is a handle on the same number.
@@ -96,6 +102,8 @@ impl Resources {
             budget: Budget::new(limits.memtables_bytes),
             flushers: Workers::new("engine-flush", limits.threads.get()),
             mergers: Workers::new("engine-merge", limits.threads.get()),
+            long_merge: Arc::default(),
+            limits,
         }
     }
 
@@ -112,6 +120,11 @@ impl Resources {
     /// About what the cached rows take of memory, in bytes.
     pub fn rows_bytes(&self) -> u64 {
         self.rows.as_ref().map_or(0, |rows| rows.used_bytes())
+    }
+
+    /// Sets the cache of rows to its full size divided by `divisor`, and evicts the rows that no longer fit.
+    pub fn resize_rows(&self, divisor: u64) {
+        self.rows.iter().for_each(|rows| rows.resize(divisor));
     }
 
     /// About what the cached ranges take of memory, in bytes. Writes count once their engine is polled.

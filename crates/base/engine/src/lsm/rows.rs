@@ -34,6 +34,8 @@ const PARTS_MAX: u64 = 4096;
 /// The rows of all engines that share some [`Resources`](super::Resources).
 pub(super) struct RowCache {
     parts: Vec<Mutex<Part>>,
+    /// The full size of each part.
+    part_bytes: u64,
     /// Random, so that clients can't choose keys that displace each other.
     seed: u64,
     next_owner: AtomicU64,
@@ -80,6 +82,7 @@ impl RowCache {
         };
         Some(Arc::new(RowCache {
             parts: (0..parts).map(part).collect(),
+            part_bytes,
             seed: RandomState::new().hash_one(0),
             next_owner: AtomicU64::new(0),
         }))
@@ -88,6 +91,12 @@ impl RowCache {
     /// Access for a map that has no row yet.
     pub(super) fn open(self: &Arc<Self>) -> Rows {
         Rows { cache: self.clone(), owner: self.next_owner.fetch_add(1, Ordering::Relaxed) }
+    }
+
+    /// Sets the cache to its full size divided by `divisor`.
+    pub(super) fn resize(&self, divisor: u64) {
+        let bytes = self.part_bytes.div_ceil(divisor.max(1));
+        self.parts.iter().for_each(|part| lock(part).set_capacity(bytes));
     }
 
     /// About what the rows take of memory.
@@ -246,6 +255,8 @@ mod tests {
             (0..50_000_u32).for_each(|key| rows.set(&key.to_be_bytes(), Some(value)));
             assert!((900 << 10..=1 << 20).contains(&rows.cache.used_bytes()));
             assert!(rows.part_of(b"").0.len() <= 4096, "tiny rows count too");
+            rows.cache.resize(4);
+            assert!(rows.cache.used_bytes() <= 256 << 10);
         }
     }
 }

@@ -27,6 +27,8 @@ const RATE_MIN: u64 = 8 << 20;
 const FLUSH_SPEED: u64 = 2;
 /// The same for merges, which write a byte several times.
 const MERGE_SPEED: u64 = 4;
+/// The longest sleep of a thread before it checks whether it should go on.
+pub(super) const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// What the jobs of a tree tell each other while they write.
 #[derive(Debug, Default)]
@@ -34,6 +36,8 @@ pub(super) struct Orders {
     is_stopped: AtomicBool,
     /// Whether merges have fallen behind.
     is_late: AtomicBool,
+    /// Whether the tree has long values.
+    is_long: AtomicBool,
     /// Whether a caller waits for a [`Reclaim`](crate::Reclaim).
     is_reclaiming: AtomicBool,
     /// How fast memtables were filled of late, in bytes a second.
@@ -54,6 +58,11 @@ impl Orders {
     /// Says whether merges are to go as fast as they can.
     pub(super) fn hurry_merges(&self, is_late: bool) {
         self.is_late.store(is_late, Ordering::Relaxed);
+    }
+
+    /// Says whether the tree has long values. Their merges hold much memory, so they take no pauses.
+    pub(super) fn set_long(&self, is_long: bool) {
+        self.is_long.store(is_long, Ordering::Relaxed);
     }
 
     /// Says whether a caller waits for space. Then flushes and merges take no pauses.
@@ -105,11 +114,7 @@ impl Steps {
     }
 
     /// Is told of each entry before it is written. Ends a step when it is time, with a pause unless there is a hurry.
-    pub(super) fn take(
-        &mut self,
-        bytes: usize,
-        is_hurried: impl FnOnce() -> bool,
-    ) -> io::Result<()> {
+    pub(super) fn take(&mut self, bytes: usize, is_hurried: impl Fn() -> bool) -> io::Result<()> {
         self.step_bytes += bytes as u64;
         if self.step_bytes < STEP_BYTES {
             return Ok(());
@@ -126,11 +131,18 @@ impl Steps {
             return Ok(());
         }
         self.next_at += Duration::from_secs_f64(written as f64 / self.rate as f64);
-        match self.next_at.checked_duration_since(now) {
-            Some(pause) => std::thread::sleep(pause),
-            // What was missed is not made up for in one go.
-            None => self.next_at = now,
+        // What was missed is not made up for in one go.
+        self.next_at = self.next_at.max(now);
+        // The pause for a long value takes seconds, and a hurry may begin meanwhile.
+        let mut left = self.next_at - now;
+        while left > PAUSE_MAX {
+            std::thread::sleep(PAUSE_MAX);
+            if is_hurried() {
+                self.next_at = Instant::now();
+            }
+            left = self.next_at.saturating_duration_since(Instant::now());
         }
+        std::thread::sleep(left);
         Ok(())
     }
 }
@@ -215,6 +227,7 @@ impl CompactionFilter for Merging {
         let bytes = item.key().len() + item.value()?.len();
         self.steps.take(bytes, || {
             self.orders.is_late.load(Ordering::Relaxed)
+                || self.orders.is_long.load(Ordering::Relaxed)
                 || self.orders.is_reclaiming()
                 || self.mergers.is_crowded()
         })?;

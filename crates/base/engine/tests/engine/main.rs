@@ -3,6 +3,7 @@
 mod conformance;
 mod damage;
 mod history;
+mod long_values;
 mod scrub;
 mod shared;
 mod space;
