@@ -65,7 +65,7 @@ pub use membership::{Member, Membership, Standing};
 pub use memory::{Handshake, KnownIncarnation};
 pub use message::{Append, InstallSnapshot, Message, Outcome, Submission, Ticket, VoteKind};
 pub use request::{Refusal, Request, Response};
-pub use snapshot::{Needed, Snapshot};
+pub use snapshot::{KeptRoom, Needed, Snapshot};
 pub use transfer::{Chunk, ChunkWanted, Incoming};
 
 use changes::Changes;

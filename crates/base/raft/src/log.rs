@@ -85,6 +85,11 @@ pub fn bytes_of(entries: &[Entry]) -> usize {
 }
 
 impl Entry {
+    /// About how many bytes it takes in memory, in a log that has spare capacity.
+    pub fn memory_bytes(&self) -> usize {
+        self.payload.len() + 2 * size_of::<Entry>()
+    }
+
     /// About how many bytes it takes in a record or a message.
     pub(super) fn bytes(&self) -> usize {
         let members = self.membership.as_ref().map_or(0, |it| it.members.len() + it.outgoing.len());

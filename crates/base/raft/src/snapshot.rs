@@ -18,6 +18,15 @@ use super::membership::Membership;
 use super::replication::Progress;
 use super::{Config, Durable, Raft, Record, Role, changes};
 
+/// The memory that a host grants for the entries that compaction keeps.
+#[derive(Clone, Copy, Debug)]
+pub struct KeptRoom {
+    /// The bytes for all kept entries.
+    pub bytes: usize,
+    /// Beyond these bytes, only entries that a follower lacks are kept.
+    pub spare_bytes: usize,
+}
+
 /// What a prefix of the log came to. The state itself is the application's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Snapshot {
@@ -100,17 +109,36 @@ impl Raft {
     ///
     /// A follower that is further behind gets a snapshot, and then its [backlog](super::backlog).
     pub fn compact(&mut self, config: &Config, upto: Index, out: &mut Out<'_, Self>) {
+        let room = KeptRoom { bytes: usize::MAX, spare_bytes: usize::MAX };
+        self.compact_within(config, upto, room, out);
+    }
+
+    /// As [`Raft::compact`], for a host that shares its memory among groups. Returns the memory of the kept entries.
+    pub fn compact_within(
+        &mut self,
+        config: &Config,
+        upto: Index,
+        room: KeptRoom,
+        out: &mut Out<'_, Self>,
+    ) -> usize {
         let mut upto = upto.min(self.commit).min(self.durable);
         if config.mutants.has("compacts_uncommitted") {
             upto = self.log.last_index();
         }
-        let base = self.first_kept(config, upto).previous();
-        if base <= self.log.base().index {
-            return;
+        let (first, kept_bytes) = self.first_kept(config, upto, room);
+        if first > self.log.first_index()
+            && let Some(base) = self.log.snapshot_at(first.previous())
+        {
+            self.compact_log(config, base);
+            self.sum_up(config, true, out);
         }
-        let Some(base) = self.log.snapshot_at(base) else { return };
-        self.compact_log(config, base);
-        self.sum_up(config, true, out);
+        kept_bytes
+    }
+
+    /// The last entry that all followers hold; none if this member has no followers.
+    pub fn held_by_all(&self) -> Option<Index> {
+        let Role::Leader(leader) = &self.role else { return None };
+        leader.progress.values().map(Progress::matched).min()
     }
 
     /// Writes all again that this member needs of its log's records, so that the older ones can go, however little the log
@@ -154,31 +182,31 @@ impl Raft {
         true
     }
 
-    /// The first entry up to `upto` that is kept for followers.
-    fn first_kept(&self, config: &Config, upto: Index) -> Index {
+    /// The first entry up to `upto` that is kept for followers, and the memory of the kept entries.
+    fn first_kept(&self, config: &Config, upto: Index, room: KeptRoom) -> (Index, usize) {
         let first = self.log.first_index();
         if upto < first {
-            return first;
+            return (first, 0);
         }
-        let (mut entries, mut bytes) = (0, 0);
+        let (mut entries, mut bytes, mut memory) = (0, 0, 0);
         let mut first_kept = upto.next();
-        let held_by_all = match &self.role {
-            Role::Leader(leader) => leader.progress.values().map(Progress::matched).min(),
-            _ => None,
-        };
+        let held_by_all = self.held_by_all();
         for entry in self.log.slice(first..=upto).iter().rev() {
             entries += 1;
             bytes += entry.payload.len();
             let is_spare = first_kept.previous() <= held_by_all.unwrap_or(upto);
+            let granted = if is_spare { room.spare_bytes } else { room.bytes };
             if entries > config.entries_kept
                 || bytes > config.bytes_kept
                 || (is_spare && bytes > config.spare_bytes_kept)
+                || memory + entry.memory_bytes() > granted
             {
                 break;
             }
             first_kept = first_kept.previous();
+            memory += entry.memory_bytes();
         }
-        first_kept
+        (first_kept, memory)
     }
 
     /// Writes the record that says where the log begins, and all that older ones said beside.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_core::Mutants;
 use quorate_raft as raft;
 
+use crate::ReplicaMemory;
 use crate::directory::SLOTS;
 
 /// The most event loops of a node.
@@ -37,6 +38,8 @@ pub struct Config {
     pub flush_entries: u64,
     /// After how many new bytes a state is flushed.
     pub flush_bytes: u64,
+    /// The memory that the replicas share with each other, and with those of other event loops.
+    pub memory: ReplicaMemory,
     /// How long the shared log may be, until replicas that need its oldest records write those again.
     pub log_bytes_max: u64,
     /// Above this size a replica [is full](crate::Replica::is_full).

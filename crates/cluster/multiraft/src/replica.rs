@@ -17,6 +17,7 @@ use quorate_engine::EngineError;
 use quorate_raft::{self as raft, Index, Raft, Snapshot};
 
 use crate::activity::Activity;
+use crate::memory::MemoryAccount;
 use crate::model::{StateMachine, Stop};
 use crate::router::sessions::Sessions;
 use crate::wire::{SnapshotEncoder, decode_snapshot};
@@ -74,7 +75,7 @@ pub struct Replica<S: StateMachine> {
     failed: Option<EngineError>,
     /// The transient error because of which nothing is applied until the next tick.
     stalled: Option<EngineError>,
-    /// Whether committed entries wait because the storage was saturated.
+    /// Whether committed entries wait because the storage was saturated, or for memory.
     pub(crate) is_throttled: bool,
     /// Whether the members' alarms say that the shard must not grow.
     pub(crate) has_space_alarm: bool,
@@ -82,6 +83,7 @@ pub struct Replica<S: StateMachine> {
     halted: Option<(Index, String)>,
     transfers: Transfers<S>,
     maintenance: Maintenance,
+    pub(crate) memory: MemoryAccount,
     integrity: Integrity,
     /// Each view for a [backup](crate::backup) holds a clone.
     pub(crate) pins: Arc<()>,
@@ -116,6 +118,7 @@ impl<S: StateMachine> Replica<S> {
                 raft.resume_greetings(&config.raft, out);
                 raft
             });
+        let (memory, reply_bytes_max) = (config.memory.account(), config.memory.reply_bytes_max);
         let mut replica = Replica {
             raft,
             state,
@@ -130,8 +133,9 @@ impl<S: StateMachine> Replica<S> {
             queries: BTreeMap::new(),
             readable: BTreeMap::new(),
             controls: BTreeSet::new(),
-            sessions: encode_reply
-                .map(|encode| Sessions::new(encode, &applied, cx.host.kept_replies.clone())),
+            sessions: encode_reply.map(|encode| {
+                Sessions::new(encode, &applied, cx.host.kept_replies.clone(), reply_bytes_max)
+            }),
             failed: None,
             stalled: None,
             is_throttled: false,
@@ -139,6 +143,7 @@ impl<S: StateMachine> Replica<S> {
             halted: None,
             transfers: Transfers::default(),
             maintenance: Maintenance::beginning(applied.index),
+            memory,
             integrity: Integrity::default(),
             pins: Arc::default(),
             catch_up: None,
@@ -258,6 +263,12 @@ impl<S: StateMachine> Replica<S> {
         if matches!(input, Input::Fire(raft::Timer::Heartbeat)) {
             self.transfers.on_heartbeat();
         }
+        if let Input::Deliver { message: raft::Message::Append(append), .. } = &input
+            && !append.entries.is_empty()
+            && self.memory.is_overrun()
+        {
+            return;
+        }
         let round = self.raft.read_round();
         self.with_raft(cx, |raft, config, out| raft.step(config, input, out));
         cx.host.read_rounds += u64::from(self.raft.read_round() != round);
@@ -326,6 +337,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// Goes on after a transient error or a throttle. Returns whether there was one.
     pub fn retry(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.failed.is_some() || self.state.is_retained() {
+            self.memory.suspend();
+        }
         let is_due = self.stalled.take().is_some() || self.is_throttled;
         if is_due {
             self.apply_committed(cx);
@@ -355,6 +369,7 @@ impl<S: StateMachine> Replica<S> {
         self.with_raft(cx, |raft, config, out| raft.installed(config, snapshot, out));
         (self.failed, self.stalled, self.applied) = (None, None, index);
         self.maintenance = Maintenance::beginning(index);
+        self.memory = self.config.memory.account();
         // Their effects are in the state, but their replies are not.
         self.give_up_committed(index);
     }

@@ -195,7 +195,11 @@ impl<M: Model> Shards<M> {
         let result = act(replica, cx);
         // Only a busy replica tries again what has failed.
         let is_stalled = replica.is_stalled() && !self.config.mutants().has("rests_while_stalled");
-        if replica.applied() != before || is_stalled || replica.is_throttled {
+        if replica.applied() != before
+            || is_stalled
+            || replica.is_throttled
+            || replica.has_entries_to_release()
+        {
             self.busy.insert(group);
         }
         if self.halted.is_none() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_core::GroupId;
 use quorate_kv::request::{Level, TXN_OPERATIONS_MAX};
 use quorate_kv::store::DELETED_AT_ONCE;
-use quorate_multiraft::{self as multiraft, EventLoop};
+use quorate_multiraft::{self as multiraft, EventLoop, ReplicaMemory};
 use quorate_raft as raft;
 use quorate_redis::script::Evaluator;
 use quorate_root::{PlacementConfig, levels};
@@ -33,6 +33,12 @@ pub struct Config {
     pub flush_entries: u64,
     /// How many bytes may be new in a store until they are made durable. The first time, each member begins earlier.
     pub flush_bytes: u64,
+    /// Root's memory for log entries and unflushed writes.
+    pub root_memory: ReplicaMemory,
+    /// The same for etcd's shards, which must not wait for the flushes of other keyspaces.
+    pub range_memory: ReplicaMemory,
+    /// The same for all other shards.
+    pub shard_memory: ReplicaMemory,
     /// How long the log may be, in bytes, until replicas that need its oldest records write those again.
     pub log_bytes_max: u64,
     /// How large a store may be, in bytes, until no more writes are taken; none for as large as its disk.
@@ -84,6 +90,9 @@ impl Config {
             ends_leases_on_time: false,
             flush_entries: 1_000_000,
             flush_bytes: 64 << 20,
+            root_memory: ReplicaMemory::default(),
+            range_memory: ReplicaMemory::default(),
+            shard_memory: ReplicaMemory::default(),
             log_bytes_max: 256 << 20,
             quota_bytes: None,
             lease_ttl_seconds_min: 2,
@@ -100,6 +109,12 @@ impl Config {
         }
     }
 
+    /// Lowers the limits for the requests in flight to `bytes`. They also bound the requests that other nodes forward.
+    pub fn limit_requests(&mut self, bytes: usize) {
+        self.raft.proposal_bytes_max = self.raft.proposal_bytes_max.min(bytes);
+        self.eventual.held_bytes_max = self.eventual.held_bytes_max.min(bytes);
+    }
+
     pub(crate) fn of_host(&self) -> multiraft::Config {
         multiraft::Config {
             raft: self.raft.clone(),
@@ -107,6 +122,7 @@ impl Config {
             event_loop: self.event_loop,
             flush_entries: self.flush_entries,
             flush_bytes: self.flush_bytes,
+            memory: self.root_memory.clone(),
             log_bytes_max: self.log_bytes_max,
             quota_bytes: self.quota_bytes,
         }
@@ -115,7 +131,12 @@ impl Config {
     pub(crate) fn of_shards(&self) -> multiraft::Config {
         let mut config = self.of_host();
         (config.raft.sleeps_after, config.quota_bytes) = (self.slot_shards_sleep_after, None);
+        config.memory = self.shard_memory.clone();
         config
+    }
+
+    pub(crate) fn of_ranges(&self) -> multiraft::Config {
+        multiraft::Config { memory: self.range_memory.clone(), ..self.of_shards() }
     }
 
     /// A node has thousands of partitions, so each gets fewer heartbeats and less memory than another shard.
@@ -124,6 +145,8 @@ impl Config {
         let raft = &mut config.raft;
         raft.heartbeat_interval = raft.heartbeat_interval.max(raft.election_timeout / 5);
         raft.spare_bytes_kept = 1 << 20;
+        // Producers wait in the API, below this size. After a refusal here, a later batch could overtake the refused one.
+        raft.proposal_bytes_max = raft.proposal_bytes_max.max(256 << 20);
         config
     }
 

@@ -20,8 +20,9 @@ pub use quorate_etcd_keyspace as ranges;
 pub use quorate_multiraft::host::{drain, readiness};
 pub use quorate_multiraft::router::{Forward, Outcome, Relay};
 pub use quorate_multiraft::{
-    Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody, Timer,
-    Traced, TracedPart, VolumeFactory, activity, care, clock, directory, health, recovery, wire,
+    Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody,
+    ReplicaMemory, Timer, Traced, TracedPart, VolumeFactory, activity, care, clock, directory,
+    health, recovery, wire,
 };
 pub use quorate_redis_keyspace::{
     CLOCK_MUTANTS, EVENT_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS,

@@ -1,7 +1,7 @@
 //! Applies committed entries in the order of the log, and answers reads once the state has reached their index.
 
 use quorate_core::RequestId;
-use quorate_raft::Index;
+use quorate_raft::{Entry, Index};
 
 use super::Replica;
 use crate::activity::Activity;
@@ -10,7 +10,7 @@ use crate::router::sessions::Header;
 use crate::{Context, Failure};
 
 impl<S: StateMachine> Replica<S> {
-    /// Applies all committed entries. It stops at an entry that fails, and while the storage is saturated.
+    /// Applies all committed entries. It stops at an entry that fails, and while the storage is saturated or memory is short.
     pub(super) fn apply_committed(&mut self, cx: &mut Context<'_>) {
         self.is_throttled = false;
         if self.applied >= self.raft.commit() || self.is_blocked() || self.raft.needs_snapshot() {
@@ -24,9 +24,16 @@ impl<S: StateMachine> Replica<S> {
             }
             let index = self.applied.next();
             let id = self.committed.front().filter(|(at, _)| *at == index).map(|(_, id)| *id);
+            let bytes = self.raft.log().get(index).map_or(0, Entry::memory_bytes);
+            // Only a late answer slows a writer down. Other entries would just pile up in the log.
+            if id.is_some() && !self.memory.admits(bytes) {
+                self.is_throttled = true;
+                break;
+            }
             match self.apply(index, id) {
                 Ok(reply) => {
                     self.applied = index;
+                    self.memory.add(bytes);
                     self.take_wanted_digest();
                     if let Some(id) = id {
                         self.committed.pop_front();

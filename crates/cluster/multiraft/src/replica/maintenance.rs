@@ -25,9 +25,12 @@ const QUIET_TICKS: u32 = 50;
 #[derive(Debug, Default)]
 pub(crate) struct Maintenance {
     /// Which entry each of some batches had come to, oldest first; those that are not durable yet.
-    notes: VecDeque<(BatchNumber, Index)>,
+    /// The last field is the memory of all entries that were applied until then.
+    notes: VecDeque<(BatchNumber, Index, u64)>,
     /// The newest entry whose effect is known to be durable.
     durable: Index,
+    /// The memory of all entries up to that one.
+    durable_bytes: u64,
     /// The newest entry that was told to be made durable.
     flushed: Index,
     /// Whether that was at a time of this member's own: see [`Replica::flush_bytes`].
@@ -60,8 +63,9 @@ impl Maintenance {
     /// Up to `durable`, batches are durable: the newest entry whose effect is.
     fn settle(&mut self, durable: BatchNumber) -> Option<Index> {
         let mut settled = None;
-        while let Some((_, index)) = self.notes.pop_front_if(|(batch, _)| *batch <= durable) {
-            settled = Some(index);
+        while let Some((_, index, bytes)) = self.notes.pop_front_if(|(batch, ..)| *batch <= durable)
+        {
+            (settled, self.durable_bytes) = (Some(index), bytes);
         }
         self.durable = settled.unwrap_or(self.durable);
         settled
@@ -105,12 +109,13 @@ impl<S: StateMachine> Replica<S> {
     fn flush_and_compact(&mut self, cx: &mut Context<'_>) {
         let applied = self.applied();
         let batch = self.state.commit(None);
-        if self.maintenance.notes.back().is_none_or(|(newest, _)| *newest < batch) {
-            self.maintenance.notes.push_back((batch, applied));
+        if self.maintenance.notes.back().is_none_or(|(newest, ..)| *newest < batch) {
+            self.maintenance.notes.push_back((batch, applied, self.memory.applied_bytes()));
         }
         let size = self.state.size();
         let is_due = size.fresh_bytes >= self.flush_bytes()
             || applied.0 - self.maintenance.flushed.0 >= self.config.flush_entries
+|| self.memory.wants_flush(self.maintenance.flushed > self.maintenance.durable)
             // What was removed makes room only once that is durable.
             || (self.maintenance.is_over_quota && size.fresh_bytes > 0);
         if is_due {
@@ -118,15 +123,22 @@ impl<S: StateMachine> Replica<S> {
             self.maintenance.is_staggered = true;
             self.state.flush();
         }
-        match self.state.poll() {
+        let polled = self.state.poll();
+        if polled.is_err() {
+            self.memory.suspend();
+        }
+        match polled {
             Ok(durable) => {
                 self.maintenance.is_full = false;
                 self.maintenance.unwritten = None;
                 if let Some(upto) = self.maintenance.settle(durable) {
-                    self.with_raft(cx, |raft, config, out| {
-                        raft.compact(config, upto, out);
+                    let room = self.memory.kept_room(self.maintenance.quiet_for >= QUIET_TICKS);
+                    let kept = self.with_raft(cx, |raft, config, out| {
+                        raft.compact_within(config, upto, room, out)
                     });
+                    self.memory.set_kept(kept);
                 }
+                self.memory.measure(self.maintenance.durable_bytes, self.state.size());
             }
             // Nothing is lost: the log has it all, and the engine tries again.
             Err(EngineError::Full { .. }) => self.maintenance.is_full = true,
@@ -178,6 +190,13 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Whether this replica is quiet, and keeps entries that no follower lacks in memory that other replicas need.
+    pub(crate) fn has_entries_to_release(&self) -> bool {
+        self.maintenance.quiet_for > 0
+            && self.memory.keeps_too_much()
+            && self.raft.held_by_all().is_none_or(|held| held >= self.maintenance.durable)
+    }
+
     /// Whether there is nothing to maintain until something more is applied. To be asked after [`Replica::tick`]. The store
     /// of a replica that has been quiet for a while is made durable, so that it comes to rest.
     pub(crate) fn is_at_rest(&mut self) -> bool {
@@ -194,6 +213,9 @@ impl<S: StateMachine> Replica<S> {
             && !self.is_stalled()
             && !self.raft.has_follower_catching_up()
             && !self.is_throttled
+            && !self.has_entries_to_release()
+            && (self.failed.is_some()
+                || self.maintenance.durable_bytes == self.memory.applied_bytes())
             && self.maintenance.unwritten.is_none()
     }
 }

@@ -35,7 +35,7 @@ impl<M: Model> Shards<M> {
             // A leader that is removing itself would not learn the outcome.
             Access::Write => {
                 it.raft.is_leader()
-                    && !it.is_throttled
+                    && (!it.is_throttled || it.memory.is_waiting())
                     && it.raft.membership().members.contains_key(&self.config.raft.me)
             }
             Access::Read => it.raft.is_leader(),

@@ -28,9 +28,6 @@ use crate::model::Stop;
 /// The first byte of an entry with a header. A payload that begins with it gets a header in any case.
 const HEADER: u8 = 0xff;
 
-/// How many bytes of replies the replicas of a host keep together. Of further writes they keep only that they happened.
-const KEPT_BYTES_MAX: usize = 64 << 20;
-
 /// How many bytes of replies one entry carries.
 const CARRIED_BYTES_MAX: usize = 1 << 20;
 
@@ -74,6 +71,8 @@ pub(crate) struct Sessions<R> {
     skipped: (Index, Term),
     by_node: BTreeMap<NodeId, Session>,
     bytes: KeptBytes,
+    /// The limit of `bytes`. Of further writes, a replica keeps only that they happened.
+    bytes_max: usize,
 }
 
 /// The size of the replies that all replicas of a host keep.
@@ -183,8 +182,19 @@ impl Session {
 }
 
 impl<R> Sessions<R> {
-    pub(crate) fn new(encode: fn(&R) -> Bytes, state: &Snapshot, bytes: KeptBytes) -> Self {
-        Sessions { encode, skipped: (state.index, state.term), by_node: BTreeMap::new(), bytes }
+    pub(crate) fn new(
+        encode: fn(&R) -> Bytes,
+        state: &Snapshot,
+        bytes: KeptBytes,
+        bytes_max: usize,
+    ) -> Self {
+        Sessions {
+            encode,
+            skipped: (state.index, state.term),
+            by_node: BTreeMap::new(),
+            bytes,
+            bytes_max,
+        }
     }
 
     pub(crate) fn skip_to(&mut self, state: &Snapshot) {
@@ -209,7 +219,7 @@ impl<R> Sessions<R> {
                 true => write.carried.map(Bytes::from),
                 false => Some((self.encode)(reply)),
             };
-            let reply = reply.filter(|reply| self.bytes.get() + reply.len() <= KEPT_BYTES_MAX);
+            let reply = reply.filter(|reply| self.bytes.get() + reply.len() <= self.bytes_max);
             let added = reply.as_ref().map_or(0, Bytes::len);
             let replaced =
                 session.replies.insert(write.id, reply).flatten().map_or(0, |it| it.len());
@@ -259,6 +269,7 @@ impl<R> Drop for Sessions<R> {
 mod tests {
     use super::*;
 
+    const KEPT_BYTES_MAX: usize = 1 << 20;
     const NODE: NodeId = NodeId(7);
 
     fn sender(run: u64, id: u64, settled_below: u64) -> Sender {
@@ -266,7 +277,7 @@ mod tests {
     }
 
     fn sessions() -> Sessions<Bytes> {
-        Sessions::new(Bytes::clone, &Snapshot::default(), KeptBytes::default())
+        Sessions::new(Bytes::clone, &Snapshot::default(), KeptBytes::default(), KEPT_BYTES_MAX)
     }
 
     #[test]

@@ -39,6 +39,7 @@ fn configs(plan: &Plan, mutants: Mutants, outage: &Outage) -> Vec<(Config, Disk,
             tick_interval: Duration::from_millis(100),
             flush_entries: 1 + seed % 7,
             flush_bytes: u64::MAX,
+            memory: Default::default(),
             log_bytes_max: 8 << 10,
             quota_bytes: None,
         };

@@ -4,6 +4,7 @@ mod edges;
 mod leases;
 mod levels;
 mod long_work;
+mod memory;
 mod removed;
 mod restore;
 mod shared_log;

@@ -1,0 +1,251 @@
+//! The memory that replicas share, on any number of event loops.
+//!
+//! An applied write is in memory twice until its flush: in the log and in the state. These *unflushed* bytes have one limit.
+//!
+//! | unflushed bytes | effect |
+//! |---|---|
+//! | half of the limit | The replicas that hold most are flushed. |
+//! | the limit | A replica waits before it applies its own proposals. So their clients wait, and no thread does. |
+//! | three times the limit | Followers drop messages with entries. Their leaders send those again. |
+//!
+//! The limit changes when an entry is applied, but never its effect. A replica that cannot flush neither counts nor waits, so each
+//! wait ends.
+//!
+//! After a flush, a replica *keeps* some entries for followers that are behind. Those have a second limit.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use quorate_engine::Size;
+use quorate_raft::KeptRoom;
+
+/// Between ticks, a replica reports its growth in steps of this size. So event loops rarely write to the same counter.
+const REPORT_BYTES: usize = 32 << 10;
+/// An entry of this size may have a value that makes a merge take more memory.
+const LONG_ENTRY_BYTES: usize = 128 << 10;
+/// After so many ticks, a waiting replica goes before the others.
+const STARVED_TICKS: u32 = 5;
+/// For how many ticks an entry waits for a merge at most. A merge may take longer than a request's timeout.
+const MERGE_TICKS_MAX: u32 = 25;
+
+/// The memory limits of a set of replicas. Clones share them. By default, entries have no limit.
+#[derive(Clone, Debug)]
+pub struct ReplicaMemory {
+    unflushed: Arc<Total>,
+    kept: Arc<Total>,
+    /// How many bytes of replies to forwarded writes each event loop keeps.
+    pub(crate) reply_bytes_max: usize,
+}
+
+/// The sum of some [`Part`]s.
+#[derive(Debug, Default)]
+struct Total {
+    bytes_max: usize,
+    bytes: AtomicUsize,
+    /// The number of parts that are not empty.
+    holders: AtomicUsize,
+}
+
+/// One replica's bytes in a [`Total`], until the part is dropped.
+#[derive(Debug)]
+struct Part {
+    total: Arc<Total>,
+    bytes: usize,
+}
+
+/// One replica's use of a [`ReplicaMemory`].
+#[derive(Debug)]
+pub(crate) struct MemoryAccount {
+    unflushed: Part,
+    kept: Part,
+    /// The memory of all entries that were applied since the start.
+    applied_bytes: u64,
+    /// The growth that `unflushed` does not show yet.
+    unreported_bytes: usize,
+    can_flush: bool,
+    has_large_merge: bool,
+    /// For how many ticks the next entry has waited; none if no entry waits.
+    waited_ticks: Option<u32>,
+}
+
+impl ReplicaMemory {
+    /// Limits for unflushed writes, for kept entries, and for the kept replies of each event loop.
+    pub fn new(unflushed_bytes: usize, kept_bytes: usize, reply_bytes_max: usize) -> Self {
+        let total = |bytes_max| Arc::new(Total { bytes_max, ..Total::default() });
+        ReplicaMemory {
+            unflushed: total(unflushed_bytes),
+            kept: total(kept_bytes),
+            reply_bytes_max,
+        }
+    }
+
+    pub(crate) fn account(&self) -> MemoryAccount {
+        MemoryAccount {
+            unflushed: Part { total: self.unflushed.clone(), bytes: 0 },
+            kept: Part { total: self.kept.clone(), bytes: 0 },
+            applied_bytes: 0,
+            unreported_bytes: 0,
+            can_flush: true,
+            has_large_merge: false,
+            waited_ticks: None,
+        }
+    }
+}
+
+impl Default for ReplicaMemory {
+    fn default() -> Self {
+        ReplicaMemory::new(usize::MAX, usize::MAX, 64 << 20)
+    }
+}
+
+impl Part {
+    fn set(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if bytes != before {
+            // Atomic additions wrap, so they also subtract.
+            self.total.bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
+            let holders = usize::from(bytes > 0).wrapping_sub(usize::from(before > 0));
+            self.total.holders.fetch_add(holders, Relaxed);
+        }
+    }
+
+    /// The bytes of all parts, and their limit.
+    fn usage(&self) -> (usize, usize) {
+        (self.total.bytes.load(Relaxed), self.total.bytes_max)
+    }
+}
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+impl MemoryAccount {
+    /// Whether an own proposal of this size may be applied now. Otherwise it waits.
+    pub(crate) fn admits(&mut self, entry_bytes: usize) -> bool {
+        let ((used, limit), waited) = (self.unflushed.usage(), self.waited_ticks.unwrap_or(0));
+        // A reserve above the limit keeps busy replicas from starving the others.
+        let has_priority =
+            self.unflushed.bytes + entry_bytes <= limit / 32 || waited >= STARVED_TICKS;
+        let has_room = used < limit || (has_priority && used - limit < limit / 4);
+        let awaits_merge =
+            self.has_large_merge && entry_bytes >= LONG_ENTRY_BYTES && waited < MERGE_TICKS_MAX;
+        let is_admitted = !self.can_flush || (has_room && !awaits_merge);
+        self.waited_ticks = (!is_admitted).then_some(waited);
+        is_admitted
+    }
+
+    /// Whether an entry waits to be [admitted](Self::admits).
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.waited_ticks.is_some()
+    }
+
+    /// Counts an applied entry. Until the next tick measures the state, the state is assumed to grow by as much.
+    pub(crate) fn add(&mut self, entry_bytes: usize) {
+        self.waited_ticks = None;
+        self.applied_bytes += entry_bytes as u64;
+        self.unreported_bytes += if self.can_flush { 2 * entry_bytes } else { 0 };
+        if self.unreported_bytes >= REPORT_BYTES {
+            self.unflushed.set(self.unflushed.bytes + std::mem::take(&mut self.unreported_bytes));
+        }
+    }
+
+    /// The memory of all entries that were applied since the start.
+    pub(crate) fn applied_bytes(&self) -> u64 {
+        self.applied_bytes
+    }
+
+    /// Takes the measurements of a tick. `durable_bytes` is the part of the [applied bytes](Self::applied_bytes) that is flushed.
+    pub(crate) fn measure(&mut self, durable_bytes: u64, state: Size) {
+        self.unflushed.set((self.applied_bytes - durable_bytes + state.memory_bytes) as usize);
+        (self.unreported_bytes, self.can_flush) = (0, true);
+        self.has_large_merge = state.merge_bytes > self.unflushed.total.bytes_max as u64;
+        self.waited_ticks = self.waited_ticks.map(|ticks| ticks.saturating_add(1));
+    }
+
+    /// The replica cannot flush. It does not count until it is measured again.
+    pub(crate) fn suspend(&mut self) {
+        self.unflushed.set(0);
+        (self.unreported_bytes, self.can_flush) = (0, false);
+    }
+
+    /// Whether the replica should begin a flush. Above the threshold, at least one replica holds as much as the average.
+    pub(crate) fn wants_flush(&self, is_flushing: bool) -> bool {
+        let (used, limit) = self.unflushed.usage();
+        let holders = self.unflushed.total.holders.load(Relaxed).max(1);
+        let threshold = if is_flushing { limit } else { limit / 2 };
+        used >= threshold && self.unflushed.bytes >= limit / 2 / holders
+    }
+
+    /// Whether a follower must take no entries until its flush has ended.
+    pub(crate) fn is_overrun(&self) -> bool {
+        let (used, limit) = self.unflushed.usage();
+        used / 3 > limit && self.wants_flush(true)
+    }
+
+    /// The room for kept entries. Entries that no follower lacks get a small part, and those of idle replicas a smaller one.
+    pub(crate) fn kept_room(&self, is_idle: bool) -> KeptRoom {
+        let (used, limit) = self.kept.usage();
+        let others = used.saturating_sub(self.kept.bytes);
+        let spare_limit = if is_idle { limit / 16 } else { limit / 4 };
+        KeptRoom {
+            bytes: limit.saturating_sub(others),
+            spare_bytes: spare_limit.saturating_sub(others),
+        }
+    }
+
+    pub(crate) fn set_kept(&mut self, bytes: usize) {
+        self.kept.set(bytes);
+    }
+
+    /// Whether the replica keeps more than an idle one may.
+    pub(crate) fn keeps_too_much(&self) -> bool {
+        self.can_flush && self.kept.bytes > self.kept_room(true).spare_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn two_accounts() -> (MemoryAccount, MemoryAccount) {
+        let memory = ReplicaMemory::new(16 * MIB, 16 * MIB, 0);
+        (memory.account(), memory.account())
+    }
+
+    #[test]
+    fn at_the_limit_only_small_writers_go_on_until_the_largest_has_flushed() {
+        let (mut large, mut small) = two_accounts();
+        large.add(8 * MIB);
+        assert!(large.wants_flush(false) && !small.wants_flush(false));
+        assert!(!large.admits(100) && !small.admits(MIB) && small.admits(100));
+        large.measure(large.applied_bytes(), Size::default());
+        assert!(large.admits(MIB) && small.admits(MIB));
+    }
+
+    #[test]
+    fn a_replica_that_cannot_flush_or_is_gone_makes_no_other_wait() {
+        let (mut stuck, mut other) = two_accounts();
+        stuck.add(30 * MIB);
+        assert!(stuck.is_overrun() && !other.is_overrun());
+        stuck.suspend();
+        assert!(stuck.admits(MIB) && other.admits(MIB));
+        stuck.measure(0, Size::default());
+        assert!(!other.admits(MIB));
+        drop(stuck);
+        assert!(other.admits(MIB));
+    }
+
+    #[test]
+    fn kept_entries_share_one_limit() {
+        let (mut first, second) = two_accounts();
+        first.set_kept(3 * MIB);
+        let KeptRoom { bytes, spare_bytes } = second.kept_room(false);
+        assert_eq!((bytes, spare_bytes), (13 * MIB, MIB));
+        assert!(first.keeps_too_much() && !second.keeps_too_much());
+    }
+}
