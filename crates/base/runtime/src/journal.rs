@@ -15,6 +15,7 @@ use tracing::{info, warn};
 use crate::codec::Codec;
 use crate::error::DriverError;
 use crate::log_thread::{Done, Job, LogThread};
+use crate::memory::BUFFER_BYTES_KEPT;
 use crate::metrics::Metrics;
 
 /// How long after its last sync a log counts as resting.
@@ -131,6 +132,9 @@ impl<V: Vfs> Journal<V> {
             records = rest;
         }
         self.buffer.clear();
+        if self.buffer.capacity() > BUFFER_BYTES_KEPT {
+            self.buffer = BytesMut::new();
+        }
         if let Some(before) = self.release_before.take() {
             // What is given up makes room.
             self.retry_at = self.retry_at.map(|_| Instant::now());

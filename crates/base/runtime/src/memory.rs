@@ -12,7 +12,9 @@ pub use pool::{MemoryPool, MemoryRefusal, Reservation};
 /// The most bytes of unread replies and events, whatever the budget.
 const REPLY_BYTES_MAX: usize = 512 << 20;
 /// The budget if neither the operator nor the system states a limit.
-const DEFAULT_BYTES: usize = 4 << 30;
+pub const DEFAULT_BYTES: usize = 4 << 30;
+/// A buffer for records or messages that has grown beyond this size is freed after its use.
+pub(crate) const BUFFER_BYTES_KEPT: usize = 8 << 20;
 
 /// A use of memory. The shares leave a part of the budget for code, stacks and the allocator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,9 +25,9 @@ pub enum MemoryShare {
     Replies,
     /// Copies of data that is also on the disk.
     Caches,
-    /// Applied writes that await their flush, and the buffers of merges.
+    /// Applied writes that await their flush, with their log entries.
     WriteBuffers,
-    /// Log entries, kept replies of forwarded writes, and messages between nodes.
+    /// Log entries that are kept for followers, kept replies of forwarded writes, and messages between nodes.
     Replication,
 }
 
@@ -37,6 +39,8 @@ pub struct NodeMemory {
     pub requests: Arc<MemoryPool>,
     /// The pool of [`MemoryShare::Replies`], for all APIs.
     pub replies: Arc<MemoryPool>,
+    /// The part of [`MemoryShare::Replication`] for messages that wait for slow peers.
+    pub peer_queues: Arc<MemoryPool>,
 }
 
 impl MemoryShare {
@@ -60,6 +64,11 @@ impl NodeMemory {
             bytes,
             requests: pool("requests", MemoryShare::Requests),
             replies: pool("unread replies", MemoryShare::Replies),
+            peer_queues: MemoryPool::new(
+                "messages to peers",
+                MemoryShare::Replication.of(bytes) / 8 * 3,
+                bytes,
+            ),
         }
     }
 

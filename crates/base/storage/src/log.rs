@@ -96,6 +96,8 @@ use crate::vfs::{SECTOR_BYTES, Vfs, VfsDir, VfsFile};
 
 /// Batches end on such a boundary, so that the page cache never has to read what is overwritten.
 const PAGE_BYTES: u64 = 4096;
+/// A buffer that has grown beyond this size is freed after its batch.
+const BUFFER_BYTES_KEPT: usize = 12 << 20;
 
 /// A write-ahead log in a directory of its own.
 ///
@@ -389,6 +391,8 @@ impl<V: Vfs> Log<V> {
             self.cuts.push(Cut { at: self.buffer.len(), first: self.next });
         }
         let stamp = Stamp { epoch: self.epoch(), kind, sequence, synced: self.synced_bytes() };
+        // With room for the padding, which would otherwise copy a long record once more.
+        self.buffer.reserve(framed as usize + PAGE_BYTES as usize);
         record::frame(&mut self.buffer, self.options.log_id, stamp, parts);
     }
 
@@ -437,6 +441,9 @@ impl<V: Vfs> Log<V> {
         // The padding is room for the next batch and no part of this one.
         self.active.end = end;
         self.buffer.clear();
+        if self.buffer.capacity() > BUFFER_BYTES_KEPT {
+            self.buffer = Vec::new();
+        }
         if self.active.end > self.active.header.capacity / 2 {
             self.unprepared_bytes += length as u64;
         }

@@ -213,7 +213,7 @@ impl<M: Send + 'static> Connections<M> {
         };
         let bytes = self.metrics.peer(peer);
         tokio::spawn(dial(dialling, found_at, self.events.clone(), self.metrics.clone()));
-        let (bulk, urgent) = (Outgoing::new(true), Outgoing::new(false));
+        let [bulk, urgent] = [true, false].map(|it| Outgoing::new(it, &self.routes.queues));
         let connection = Connection { number, bulk, urgent, addresses, is_former, bytes };
         self.connections.insert(peer, connection);
     }

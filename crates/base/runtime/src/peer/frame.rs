@@ -6,6 +6,8 @@
 use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
+use crate::memory::BUFFER_BYTES_KEPT;
+
 /// The bytes before the body.
 pub(crate) const HEADER_BYTES: usize = 12;
 /// The largest body of a peer's message that is taken.
@@ -15,6 +17,8 @@ pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub(crate) const HELLO_BYTES_MAX: usize = 64 << 10;
 /// The largest body of an answer to an enquiry that is taken.
 pub(crate) const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The usual size of the buffer that a connection reads into.
+pub(crate) const READ_BYTES: usize = 64 << 10;
 /// The version of the frames that this program writes, and the only one it reads.
 pub(crate) const VERSION: u8 = 1;
 
@@ -102,6 +106,11 @@ pub(crate) fn take(
     }
     buffer.advance(HEADER_BYTES);
     let body = buffer.split_to(length).freeze();
+    if length > BUFFER_BYTES_KEPT {
+        // The buffer would keep the long body's memory.
+        let rest = std::mem::replace(buffer, BytesMut::with_capacity(READ_BYTES));
+        buffer.extend_from_slice(&rest);
+    }
     if crc32c::crc32c(&body) != crc { Err(FrameError::Checksum) } else { Ok(Some((kind, body))) }
 }
 

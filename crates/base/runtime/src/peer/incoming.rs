@@ -18,6 +18,7 @@ use super::PeerEvent;
 use super::frame::{self, Kind};
 use super::hello::Hello;
 use super::port::{Inbox, PeerPort};
+use super::unidentified::{Place, Unidentified};
 use crate::Identity;
 use crate::codec::Codec;
 use crate::handle::Handle;
@@ -146,22 +147,24 @@ impl<M: Send + 'static> Acceptor<M> {
         P: Protocol<Message = M> + 'static,
         C: Codec<P> + 'static,
     {
+        let mut unidentified = Unidentified::default();
         loop {
             tokio::select! {
-                () = self.events.closed() => return,
-                accepted = listener.accept() => match accepted {
-                    Ok((stream, address)) => {
-                        tokio::spawn(self.clone().open::<P, C>(stream, address, tls.clone()));
-                    }
-                    Err(error) => {
-                        // Out of file descriptors, most likely: accepting again immediately would spin.
-                        if self.log_throttle.is_news("not accepted") {
-                            warn!(%error, "cannot accept a connection on the peer port");
+                            () = self.events.closed() => return,
+                            accepted = listener.accept() => match accepted {
+                                Ok((stream, address)) => {
+            let place = unidentified.admit().await;
+                                    tokio::spawn(self.clone().open::<P, C>(stream, address, tls.clone(), place));
+                                }
+                                Err(error) => {
+                                    // Out of file descriptors, most likely: accepting again immediately would spin.
+                                    if self.log_throttle.is_news("not accepted") {
+                                        warn!(%error, "cannot accept a connection on the peer port");
+                                    }
+                                    tokio::time::sleep(Duration::from_millis(100)).await;
+                                }
+                            },
                         }
-                        tokio::time::sleep(Duration::from_millis(100)).await;
-                    }
-                },
-            }
         }
     }
 
@@ -170,6 +173,7 @@ impl<M: Send + 'static> Acceptor<M> {
         tcp: TcpStream,
         address: SocketAddr,
         tls: Option<quorate_tls::Acceptor>,
+        mut place: Place,
     ) where
         P: Protocol<Message = M> + 'static,
         C: Codec<P> + 'static,
@@ -179,12 +183,14 @@ impl<M: Send + 'static> Acceptor<M> {
             warn!(%address, %error, "cannot limit the silence on a peer's connection");
         }
         let accepted = match tls {
-            None => return self.serve::<P, C>(Stream::Plain(tcp), address, None).await,
-            Some(tls) => tls.accept(tcp).await,
+            None => return self.serve::<P, C>(Stream::Plain(tcp), address, None, place).await,
+            Some(tls) => {
+                place.run(tls.accept(tcp)).await.unwrap_or_else(|why| Err(Refusal::Failed(why)))
+            }
         };
         match accepted {
             Ok(Accepted { stream, certificate, .. }) => {
-                self.serve::<P, C>(stream, address, certificate).await;
+                self.serve::<P, C>(stream, address, certificate, place).await;
             }
             Err(Refusal::NotTls(tcp)) => {
                 self.reject(Stream::Plain(tcp), address, SPEAKS_NO_TLS.into()).await
@@ -219,13 +225,16 @@ impl<M: Send + 'static> Acceptor<M> {
         mut stream: Stream,
         address: SocketAddr,
         certificate: Option<Certificate>,
+        mut place: Place,
     ) where
         P: Protocol<Message = M> + 'static,
         C: Codec<P> + 'static,
     {
-        let mut buffer = BytesMut::with_capacity(64 << 10);
-        let greeted = timeout(HELLO_TIMEOUT, greet(&mut stream, &mut buffer)).await;
-        let greeting = greeted.unwrap_or_else(|_| Err("it did not say who it is in time".into()));
+        let mut buffer = BytesMut::with_capacity(frame::READ_BYTES);
+        let greeted = timeout(HELLO_TIMEOUT, place.run(greet(&mut stream, &mut buffer))).await;
+        drop(place);
+        let greeting =
+            greeted.unwrap_or_else(|_| Err("it did not say who it is in time".into())).flatten();
         let admitted = match greeting {
             Ok(FirstFrame::Hello(hello)) => match self.admit(&hello, certificate).await {
                 Ok(permit) => Ok(Admitted::Peer(permit, hello)),

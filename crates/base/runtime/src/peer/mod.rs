@@ -29,6 +29,7 @@ pub(crate) mod incoming;
 pub(crate) mod outgoing;
 pub(crate) mod port;
 pub(crate) mod routes;
+mod unidentified;
 
 use std::io;
 use std::sync::Arc;

@@ -11,10 +11,13 @@ use tracing::debug;
 
 use super::PeerEvent;
 use super::frame::{self, Kind};
+use crate::memory::{BUFFER_BYTES_KEPT, MemoryPool, Reservation};
 use crate::metrics::{Metrics, PeerBytes};
 
 /// The bytes that may wait for a slow peer; what comes on top is dropped.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
+/// A shorter queue needs no reservation, so a slow peer cannot cut the others off.
+const UNRESERVED_BYTES: usize = 2 << 20;
 
 /// The sending end of a connection to a peer, as the event loop holds it.
 #[derive(Debug)]
@@ -23,6 +26,10 @@ pub(crate) struct Outgoing {
     is_bulk: bool,
     stream: Option<Arc<Link>>,
     queue: BytesMut,
+    /// Covers the queue without its last message, so a message of any size can be sent.
+    reservation: Reservation,
+    /// Whether the queue's memory is to be freed once the queue is empty.
+    is_oversized: bool,
     /// Whether the connection was full, and [`PeerEvent::Writable`] is to come.
     is_blocked: bool,
     /// Whether the first attempt to connect is in flight. A starting node hears its peers before it has reached them, and its
@@ -31,11 +38,13 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    pub(crate) fn new(is_bulk: bool) -> Self {
+    pub(crate) fn new(is_bulk: bool, pool: &Arc<MemoryPool>) -> Self {
         Outgoing {
             is_bulk,
             stream: None,
             queue: BytesMut::new(),
+            reservation: pool.reservation(),
+            is_oversized: false,
             is_blocked: false,
             is_opening: true,
         }
@@ -49,17 +58,23 @@ impl Outgoing {
     }
 
     pub(crate) fn disconnect(&mut self) {
-        *self = Outgoing { is_opening: false, ..Outgoing::new(self.is_bulk) };
+        (self.stream, self.is_opening, self.is_blocked) = (None, false, false);
+        self.queue = BytesMut::new();
+        self.reservation.shrink_to(0);
     }
 
     /// Queues a message whose bytes `write` adds, or drops it. Returns whether it is queued.
     pub(crate) fn push(&mut self, metrics: &Metrics, write: impl FnOnce(&mut BytesMut)) -> bool {
-        if (self.stream.is_none() && !self.is_opening) || self.queue.len() > QUEUE_BYTES_MAX {
+        if (self.stream.is_none() && !self.is_opening)
+            || self.queue.len() > QUEUE_BYTES_MAX
+            || self.reservation.grow_to(self.queue.len().saturating_sub(UNRESERVED_BYTES)).is_err()
+        {
             Metrics::count(&metrics.messages_dropped);
             return false;
         }
         Metrics::count(&metrics.messages_sent);
         frame::put(&mut self.queue, Kind::Message, write);
+        self.is_oversized |= self.queue.len() > BUFFER_BYTES_KEPT;
         true
     }
 
@@ -86,6 +101,10 @@ impl Outgoing {
                     Metrics::add(&metrics.bytes_sent, written);
                     Metrics::add(&bytes.sent, written);
                     self.queue.advance(written);
+                    self.reservation.shrink_to(self.queue.len().saturating_sub(UNRESERVED_BYTES));
+                    if self.queue.is_empty() && std::mem::take(&mut self.is_oversized) {
+                        self.queue = BytesMut::new();
+                    }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.is_blocked = true;

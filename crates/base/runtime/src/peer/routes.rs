@@ -31,6 +31,7 @@ use super::dialling::DIAL_TIMEOUT;
 use super::frame::{self, Kind};
 use super::hello::Hello;
 use super::{connect_tcp, secure};
+use crate::memory::{MemoryPool, NodeMemory};
 use crate::rpc::converse;
 
 /// A connection that ends sooner may never have reached the peer: a proxy accepts it before it connects to its own target.
@@ -50,6 +51,8 @@ pub struct Routes {
     members: Arc<Mutex<BTreeMap<NodeId, Vec<String>>>>,
     /// A permit for each connection that this node relays.
     relayed: Arc<Semaphore>,
+    /// The memory for the queues of all connections.
+    pub(crate) queues: Arc<MemoryPool>,
 }
 
 /// A way to one peer.
@@ -87,7 +90,13 @@ impl Routes {
     /// Without a dialer, no node that listens with TLS can be reached.
     pub fn new(dialer: Option<Dialer>) -> Self {
         let relayed = Arc::new(Semaphore::new(RELAYED_MAX));
-        Routes { dialer, in_use: Arc::default(), members: Arc::default(), relayed }
+        let queues = NodeMemory::default().peer_queues;
+        Routes { dialer, in_use: Arc::default(), members: Arc::default(), relayed, queues }
+    }
+
+    /// The same routes, for a node with this memory budget.
+    pub fn with_memory(self, memory: &NodeMemory) -> Self {
+        Routes { queues: memory.peer_queues.clone(), ..self }
     }
 
     pub(crate) fn set_members(&self, members: BTreeMap<NodeId, Vec<String>>) {

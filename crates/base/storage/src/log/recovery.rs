@@ -121,10 +121,14 @@ pub(super) fn recover<V: Vfs>(
     let mut retained = VecDeque::new();
     let mut previous: Option<Segment<V::File>> = None;
     for &index in complete.iter().chain([&last]) {
+        if let Some(previous) = &mut previous {
+            // Only one segment is in memory at a time.
+            previous.hand_over(on_record);
+            (previous.bytes, previous.found) = (Bytes::new(), Vec::new());
+        }
         let segment = Segment::read(vfs, dir, index, options, previous.as_ref())?;
         if let Some(previous) = previous.take() {
             previous.check_complete(&segment.header)?;
-            previous.hand_over(on_record);
         }
         retained.push_back(Retained::of(&segment.header));
         previous = Some(segment);
