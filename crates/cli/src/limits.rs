@@ -86,6 +86,7 @@ fn node() -> Vec<Row> {
         "connections of clients", format!("the limit on open files less {reserve}, or half of it below {}; the APIs that are served get equal shares", number(2 * reserve)),
             "`ulimit -n`, `LimitNOFILE`", "the connection is closed";
         "connections of each port for metrics", METRICS_CONNECTIONS_MAX, "", "the connection is closed";
+        "connections of each peer port that have not said who they are", "128, each for 5 s", "", "the oldest connection is closed";
         "the time for the head of an HTTP/1.1 request, or the preface of HTTP/2", "30 s", "", "the connection is closed";
         "the headers of an HTTP/2 request", "16 MiB, of which 16 KiB may come from HPACK's tables", "", "the connection is closed";
         "calls under way on one connection", grouped(http.calls_per_connection_max.into()), "`--max-concurrent-streams`",
@@ -93,7 +94,7 @@ fn node() -> Vec<Row> {
         "requests that have begun to arrive, together", bytes(http.unfinished_bytes_max), "",
             "`etcdserver: too many requests`";
         "writes and linearizable reads under way", number(raft.requests_max), "", "`etcdserver: too many requests`";
-        "writes under way, together", bytes(raft.proposal_bytes_max), "", "`etcdserver: too many requests`";
+        "writes under way, together", format!("3/16 of the memory budget, up to {}", bytes(raft.proposal_bytes_max)), "`--memory`", "`etcdserver: too many requests`";
         "long reads and snapshots under way, whether their clients read them or not", number(face.long_answers_max), "",
             "`etcdserver: too many requests`";
         "long reads and snapshots that are read from the store at one time", face.readers_max, "",

@@ -22,6 +22,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorate_frontend::memory_size::{self, BUDGET_BYTES_MIN};
 use quorate_terminal::Stop;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -66,6 +67,10 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: Option<u16>,
 
+    /// The memory budget of all nodes together, such as 2GiB [default: 3/4 of the container's or machine's]
+    #[arg(long, value_name = "SIZE", env = "QUORATE_MEMORY")]
+    memory: Option<String>,
+
     #[command(flatten)]
     apis: ApiFlags,
 
@@ -79,8 +84,10 @@ pub(crate) fn run(args: UpArgs) -> Result<(), CliError> {
     wait_for(async {
         let mut stop = Stop::listen()?;
         let restart_requests = signal(SignalKind::user_defined1()).map_err(CliError::Runtime)?;
-        let UpArgs { nodes, dir, base_port, shards, apis, restart } = args;
+        let UpArgs { nodes, dir, base_port, shards, memory, apis, restart } = args;
         let mut layout = Layout::open(&dir, nodes, base_port)?;
+        let mut flags = vec![memory_flag(memory.as_deref(), layout.members.len())?];
+        flags.extend(shards.map(|shards| format!("--shards={shards}")));
         layout.check_ports()?;
         print(&apis.apply(&mut layout)?)?;
         layout.write(&dir)?;
@@ -89,9 +96,9 @@ pub(crate) fn run(args: UpArgs) -> Result<(), CliError> {
             path: "this binary".into(),
             error,
         })?;
-        let start = |member| Node::start(&binary, &layout, member, &dir, shards);
+        let start = |member| Node::start(&binary, &layout, member, &dir, &flags);
         let nodes = layout.members.iter().map(start).collect::<Result<_, _>>()?;
-        let mut cluster = Cluster { binary, dir, layout, nodes, restart, restart_requests, shards };
+        let mut cluster = Cluster { binary, dir, layout, nodes, restart, restart_requests, flags };
         cluster.note_pids()?;
         // Whatever happens, the nodes are stopped in order before anyone reads the reason.
         let outcome = cluster.run(&mut stop).await;
@@ -103,6 +110,18 @@ pub(crate) fn run(args: UpArgs) -> Result<(), CliError> {
             quoting::path(&cluster.dir)
         ))
     })
+}
+
+/// The flag that gives each node an equal part of one memory budget.
+fn memory_flag(total: Option<&str>, nodes: usize) -> Result<String, CliError> {
+    let bytes = memory_size::budget(total).map_err(CliError::misuse)? / nodes.max(1);
+    if total.is_some() && bytes < BUDGET_BYTES_MIN {
+        let least = (nodes * BUDGET_BYTES_MIN) >> 20;
+        return Err(CliError::Misuse(format!(
+            "--memory is divided among {nodes} nodes; give at least {least}MiB, or fewer --nodes"
+        )));
+    }
+    Ok(format!("--memory={}", bytes.max(BUDGET_BYTES_MIN)))
 }
 
 /// The command that starts this program in a shell. A program that cargo built is not in the PATH, so its path is shown.
@@ -124,7 +143,8 @@ struct Cluster {
     nodes: Vec<Node>,
     restart: bool,
     restart_requests: Signal,
-    shards: Option<u16>,
+    /// The flags that all nodes get beside those of the layout.
+    flags: Vec<String>,
 }
 
 impl Cluster {
@@ -198,7 +218,7 @@ impl Cluster {
                     &self.layout,
                     &self.layout.members[at],
                     &self.dir,
-                    self.shards,
+                    &self.flags,
                 )?;
                 let (name, pid) = (&self.layout.members[at].name, self.nodes[at].pid());
                 report.push(format!("{name} was started again, with pid {pid}"));
@@ -382,6 +402,12 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_nodes_divide_one_memory_budget() {
+        assert_eq!(memory_flag(Some("1GiB"), 4).unwrap(), "--memory=268435456");
+        assert!(memory_flag(Some("512MiB"), 5).unwrap_err().to_string().contains("640MiB"));
+    }
 
     #[test]
     fn the_commands_to_copy_begin_with_a_path_that_a_shell_takes() {

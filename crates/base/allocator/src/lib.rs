@@ -5,5 +5,38 @@
 //!
 //! The entry points of an allocator are compiled where it is declared. This crate is optimised, and the programs are not.
 
+use std::ffi::c_long;
+use std::thread;
+use std::time::Duration;
+
+use mimalloc::sys;
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Up to this budget, a burst of freed memory would be a large part of the process.
+const SMALL_BUDGET_BYTES: usize = 1 << 30;
+/// With a small budget, a freed block of this size goes back to the system immediately.
+const LARGE_BLOCK_KIB: c_long = 8 << 10;
+/// With a small budget, other freed memory goes back after a small multiple of this time.
+const PURGE_DELAY_MS: c_long = 25;
+/// How often an idle process returns its freed memory.
+const COLLECT_EVERY: Duration = Duration::from_secs(1);
+
+/// Makes a server with this memory budget return freed memory to the system.
+///
+/// By itself, mimalloc keeps freed memory for seconds, and returns it only during later allocations.
+pub fn return_freed_memory(budget_bytes: usize) {
+    if budget_bytes <= SMALL_BUDGET_BYTES {
+        mimalloc::option_set(sys::mi_option_arena_purge_immediate_size, LARGE_BLOCK_KIB);
+        mimalloc::option_set(sys::mi_option_purge_delay, PURGE_DELAY_MS);
+    }
+    let collect = || loop {
+        thread::sleep(COLLECT_EVERY);
+        // mimalloc ignores the call on a thread that has never allocated.
+        drop(std::hint::black_box(Box::new(0_u8)));
+        mimalloc::collect(false);
+    };
+    // Without the thread, memory only goes back later.
+    drop(thread::Builder::new().name("allocator".into()).spawn::<_, ()>(collect));
+}

@@ -44,13 +44,13 @@ struct Death {
 }
 
 impl Node {
-    /// Starts the node. It may still find that it cannot run.
+    /// Starts the node with these further flags. It may still find that it cannot run.
     pub(crate) fn start(
         binary: &Path,
         layout: &Layout,
         member: &Member,
         cluster: &Path,
-        shards: Option<u16>,
+        flags: &[String],
     ) -> Result<Self, CliError> {
         let dir = member.dir(cluster);
         let file_error =
@@ -65,7 +65,7 @@ impl Node {
         let (out, err, log_begins) = open().map_err(|error| file_error("write", &log, error))?;
         let mut child = Command::new(binary)
             .args(arguments(layout, member, cluster))
-            .args(shards.map(|shards| format!("--shards={shards}")))
+            .args(flags)
             .args(redis::shards_argument())
             // What a file or a variable says about one node cannot hold for all of them.
             .env_remove("QUORATE_CONFIG")

@@ -7,6 +7,7 @@
 pub mod encode;
 pub mod grpc;
 mod health;
+mod memory;
 mod peers;
 pub mod probes;
 mod process;
@@ -136,6 +137,7 @@ pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error>
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Scrape { endpoints: endpoints.clone(), status }));
     registry.register_collector(Box::new(peers));
+    registry.register_collector(Box::new(memory::MemoryMetrics(node.memory().clone())));
     shards.into_iter().for_each(|it| registry.register_collector(it));
     registry.register_collector(Box::new(health::CriticalZones(critical_zones)));
     registry.register_collector(Box::new(health::HealthMetrics(health)));

@@ -3,6 +3,44 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_runtime::memory::DEFAULT_BYTES;
+
+use crate::flags::{BadValue, bad};
+
+/// The least memory budget of a node.
+pub const BUDGET_BYTES_MIN: usize = 128 << 20;
+
+/// The budget for a value of `--memory`. Without a value it is three quarters of the [limit](bytes).
+pub fn budget(flag: Option<&str>) -> Result<usize, BadValue> {
+    let Some(text) = flag.filter(|text| !text.is_empty()) else {
+        let limit = bytes().and_then(|bytes| usize::try_from(bytes).ok());
+        return Ok(limit.map_or(DEFAULT_BYTES, |bytes| bytes / 4 * 3).max(BUDGET_BYTES_MIN));
+    };
+    let fault = match parse(text) {
+        Some(bytes) if bytes >= BUDGET_BYTES_MIN => return Ok(bytes),
+        Some(_) => "a node needs at least 128MiB; a number without a unit counts bytes",
+        None => "write a size such as 512MiB or 1.5GiB",
+    };
+    Err(bad("memory", &text.escape_debug().to_string(), fault))
+}
+
+/// Reads a size as Kubernetes, Docker, systemd or Redis write it. All units are powers of 1,024.
+fn parse(text: &str) -> Option<usize> {
+    let text = text.trim().to_ascii_lowercase().replace('_', "");
+    let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
+    let number: f64 = text.strip_suffix(unit)?.parse().ok()?;
+    let power = match unit.strip_suffix('b').unwrap_or(unit).trim_start() {
+        "" => 0,
+        "k" | "ki" => 10,
+        "m" | "mi" => 20,
+        "g" | "gi" => 30,
+        "t" | "ti" => 40,
+        _ => return None,
+    };
+    let bytes = number * (1_u64 << power) as f64;
+    (bytes < isize::MAX as f64).then_some(bytes as usize)
+}
+
 /// The limit in bytes. Returns none if the system does not report it as Linux does.
 pub fn bytes() -> Option<u64> {
     bytes_by(|path| fs::read_to_string(path).ok())
@@ -39,6 +77,16 @@ mod tests {
             let found = files.iter().find(|(name, _)| Path::new(name) == path);
             found.map(|(_, text)| (*text).to_owned())
         })
+    }
+
+    #[test]
+    fn a_budget_is_read_as_people_write_it() {
+        for text in ["512MiB", "512Mi", "512m", " 512 MB ", "0.5g", "536870912", "524_288k"] {
+            assert_eq!(budget(Some(text)), Ok(512 << 20), "{text}");
+        }
+        for text in ["512", "0", "127MiB", "-1g", "GiB", "1,5g", "1e9", "50%", "99999999999t"] {
+            assert!(budget(Some(text)).is_err(), "{text}");
+        }
     }
 
     #[test]

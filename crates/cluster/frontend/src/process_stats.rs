@@ -51,6 +51,11 @@ impl ProcessStats {
     }
 }
 
+/// The memory that is in RAM. This call is cheaper than [`ProcessStats::read`], which lists all open files.
+pub fn resident_bytes() -> Option<i64> {
+    bytes_at(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
+}
+
 /// A number of kilobytes in `/proc/self/status`.
 fn bytes_at(status: &str, name: &str) -> Option<i64> {
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;

@@ -56,7 +56,7 @@ impl EtcdService {
         let (messages, taken) = channel(QUEUED_MAX);
         let face = self.clone();
         tokio::spawn(async move {
-            let share = Share::take();
+            let share = Share::take(face.node.memory().bytes());
             let header = face.header(local.revision(), local.term());
             // The hashes of Redis passwords are only for a client that the server has admitted to Redis data.
             let (mut cut, has_redis_users) =
@@ -159,7 +159,7 @@ async fn send(
     Some(sending)
 }
 
-/// The memory that one backup may use: all of [`MEMORY_BYTES`], or half of it if it is the second that runs, and so on.
+/// The memory that one backup may use: at most [`MEMORY_BYTES`], or half as much if it is the second that runs, and so on.
 struct Share {
     memory_bytes: usize,
 }
@@ -168,9 +168,10 @@ struct Share {
 static SHARES: AtomicUsize = AtomicUsize::new(0);
 
 impl Share {
-    fn take() -> Self {
+    fn take(budget_bytes: usize) -> Self {
         let others = SHARES.fetch_add(1, Ordering::Relaxed);
-        Share { memory_bytes: MEMORY_BYTES / (others + 1) }
+        // Later passes over a large store take up to sixteen times as much.
+        Share { memory_bytes: MEMORY_BYTES.min(budget_bytes / 128) / (others + 1) }
     }
 }
 

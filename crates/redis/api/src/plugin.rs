@@ -21,6 +21,7 @@ use quorate_frontend::ports::{
 use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds};
 use quorate_redis_eventual::EventualClient;
 use quorate_root::levels;
+use quorate_runtime::memory::NodeMemory;
 use quorate_runtime::tasks;
 use quorate_tls::Acceptor;
 use tokio::sync::watch;
@@ -65,8 +66,8 @@ impl RedisPlugin {
     }
 
     /// Chooses the size of the engines' cache for keys, and logs it.
-    pub fn choose_cache_bytes(&self) -> u64 {
-        cache_size::choose(&self.config)
+    pub fn choose_cache_bytes(&self, memory: &NodeMemory) -> u64 {
+        cache_size::choose(&self.config, memory)
     }
 
     fn limits(&self, node: &PluginHost) -> Config {

@@ -18,6 +18,7 @@ use std::time::Duration;
 use quorate_admin::spans::SpanConfig;
 use quorate_core::NodeId;
 use quorate_frontend::flags::{check_range, count, duration};
+use quorate_frontend::memory_size;
 use quorate_frontend::port_tls::{TlsConfig, TlsSide};
 use quorate_frontend::version::BuildVersion;
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
@@ -133,6 +134,8 @@ pub struct Config {
     pub heartbeat_interval: Duration,
     /// How long a follower waits for its leader, at least, before it stands for election.
     pub election_timeout: Duration,
+    /// The memory budget of the process.
+    pub memory_bytes: usize,
     /// The largest request that a client may send.
     pub max_request_bytes: usize,
     /// After how many entries the store is made durable, at the latest, and the log before it let go.
@@ -286,6 +289,7 @@ impl Config {
             event_loops: count("event-loops", settings.event_loops, EVENT_LOOPS_MAX)?,
             advertise_client_urls,
             heartbeat_interval: Duration::from_millis(settings.heartbeat_interval_ms),
+            memory_bytes: memory_size::budget(settings.memory.as_deref())?,
             max_request_bytes,
             snapshot_count: settings.snapshot_count,
             quota_bytes: u64::try_from(settings.quota_backend_bytes).ok().filter(|it| *it > 0),

@@ -9,21 +9,24 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 use std::thread::{self, JoinHandle};
 
 use quorate_core::GroupId;
 use quorate_engine::{
-    AnyEngine, Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine,
+    AnyEngine, Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine, Resources,
 };
 use quorate_kafka_keyspace::log::{Folders, Volume};
 use quorate_node::directory::{Kind, RANGE_GROUPS};
 use quorate_node::{DEFAULT_GROUP, Fill, Node, VolumeFactory};
 use quorate_runtime::Metrics;
+use quorate_runtime::memory::NodeMemory;
 use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tracing::{error, warn};
+
+use crate::memory::{ROOT_QUARTERS, SHARD_QUARTERS, engine_limits};
 
 pub(crate) const DIRECTORY: &str = "engine";
 /// The folder of Kafka's partitions, which have no engines.
@@ -32,6 +35,8 @@ pub(crate) const PARTITIONS: &str = "partitions";
 const SHARD_MEMTABLE_BYTES: u64 = 32 << 20;
 /// How many engines an event loop has made at a time. Each has a thread meanwhile, and their syncs compete with the log's.
 const BIRTHS_MAX: usize = 8;
+/// With a smaller memory budget, event loops read their logs one after the other. Each holds a whole segment meanwhile.
+const PARALLEL_REPLAY_BYTES: usize = 2 << 30;
 const SET_ASIDE: &str = "corrupt-engine";
 /// What the name of an engine ends with whose replica has left this node.
 const REMOVED: &str = ".removed";
@@ -70,22 +75,38 @@ pub(crate) struct EngineResources {
     ranges: EngineOptions,
     /// For those of the hash keyspace: as `ranges`, and they cache rows.
     slots: EngineOptions,
+    /// Held by the event loop that reads its log; none if all loops may read at the same time.
+    replay: Option<Arc<Mutex<()>>>,
 }
 
 impl EngineResources {
     /// `rows_bytes` is the size of the cache for keys of the hash keyspace.
-    pub(crate) fn new(metrics: &Arc<Metrics>, rows_bytes: u64) -> Self {
+    pub(crate) fn new(metrics: &Arc<Metrics>, memory: &NodeMemory, rows_bytes: u64) -> Self {
         let metrics = metrics.clone();
         let observer = FlushObserver::new(move |took| metrics.flushes.add(took));
-        let root = EngineOptions { observer, ..EngineOptions::default() };
+        let (limits, ranges) = engine_limits(memory, ROOT_QUARTERS);
+        let resources = Resources::new(limits).with_ranges(ranges);
+        let root = EngineOptions { observer, resources, ..EngineOptions::default() };
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let threads = NonZero::<usize>::MIN.saturating_add((cores / 4).clamp(1, 7));
-        let resources = root.resources.beside(Limits { threads, ..Limits::default() });
+        let (limits, ranges) = engine_limits(memory, SHARD_QUARTERS);
+        let resources = root.resources.beside(Limits { threads, ..limits }).with_ranges(ranges);
         let ranges =
             EngineOptions { memtable_bytes: SHARD_MEMTABLE_BYTES, resources, ..root.clone() };
         let resources = ranges.resources.clone().with_rows(rows_bytes);
         let slots = EngineOptions { resources, ..ranges.clone() };
-        EngineResources { root, ranges, slots }
+        let replay = (memory.bytes() < PARALLEL_REPLAY_BYTES).then(Arc::default);
+        EngineResources { root, ranges, slots, replay }
+    }
+
+    /// The resources that have the cache of keys.
+    pub(crate) fn of_slots(&self) -> Resources {
+        self.slots.resources.clone()
+    }
+
+    /// Waits until there is memory to read a log.
+    pub(crate) fn await_replay(&self) -> Option<MutexGuard<'_, ()>> {
+        self.replay.as_ref()?.lock().ok()
     }
 
     fn options(&self, group: GroupId) -> EngineOptions {

@@ -32,6 +32,7 @@ mod disk_reserve;
 mod engines;
 mod event_loops;
 mod founders;
+mod memory;
 mod mutant;
 mod ports;
 mod private_dir;

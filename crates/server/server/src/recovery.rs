@@ -62,6 +62,7 @@ fn open<V: Vfs + Clone>(
         engines::open_partitions(data_dir.path()).map_err(EnginesError::from)?;
     let base = base.with_partitions(folders, partitions);
     let log_dir = data_dir.log_dir();
+    let _turn = resources.await_replay();
     Ok(Recovered::open::<NodeCodec>(vfs.clone(), log_dir, options, base, metrics.clone())?)
 }
 

@@ -25,6 +25,8 @@ pub(super) const DATA_DIR: &str = "redis.quorate";
 /// The socket within `dir` for `quorate snapshot save` and the other commands. Its path stays relative, because the path of a
 /// socket has at most 107 bytes.
 const ADMIN_SOCKET: &str = "quorate.sock";
+/// The memory budget is `maxmemory` plus this overhead.
+const OVERHEAD_BYTES: u64 = 192 << 20;
 /// The flags of `quorate serve` that `redis.conf` replaces.
 const REPLACED_FLAGS: [&str; 4] =
     ["data-dir", "redis-port-offset", "redis-socket", "redis-socket-mode"];
@@ -68,6 +70,13 @@ impl Node {
             settings.listen_client_urls = vec![format!("unix://{ADMIN_SOCKET}")];
         }
         let mut config = args.config(settings)?;
+        if !args.sources.has("memory")
+            && let Some(&Setting::MemoryLimit(limit @ 1..)) = options.settings.get("maxmemory")
+        {
+            // The data is on disk, so `maxmemory` may be more than the machine has.
+            let bytes = limit.saturating_add(OVERHEAD_BYTES).min(config.memory_bytes as u64);
+            config.memory_bytes = bytes as usize;
+        }
         // The standalone node opens it, with its permissions.
         config.listen_client_sockets.retain(|path| path != Path::new(ADMIN_SOCKET));
         for url in &mut config.advertise_client_urls {

@@ -1,20 +1,17 @@
 //! How much memory caches the keys of the Redis API.
 
-use quorate_frontend::memory_size;
+use quorate_runtime::memory::{MemoryShare, NodeMemory};
 use tracing::{info, warn};
 
 use super::RedisKeyspaceConfig;
 
-/// By default the cache takes this part of the memory, up to the most. The last size is for a memory of unknown size.
-const PART_OF_MEMORY: u64 = 16;
+/// By default the cache takes half of the memory for caches, up to this size.
 const USUAL_BYTES_MAX: u64 = 512 << 20;
-const USUAL_BYTES_UNKNOWN: u64 = 128 << 20;
 /// A smaller size was probably meant in other units.
 const PLAUSIBLE_BYTES_MIN: u64 = 1 << 20;
 
 /// The size in bytes. The log says it, and what is doubtful about it.
-pub(crate) fn choose(config: &RedisKeyspaceConfig) -> u64 {
-    let memory = memory_size::bytes();
+pub(crate) fn choose(config: &RedisKeyspaceConfig, memory: &NodeMemory) -> u64 {
     let bytes = config.cache_bytes.unwrap_or_else(|| usual(memory));
     let has_redis = config.api.is_some();
     if has_redis {
@@ -26,17 +23,17 @@ pub(crate) fn choose(config: &RedisKeyspaceConfig) -> u64 {
     bytes
 }
 
-fn usual(memory: Option<u64>) -> u64 {
-    memory.map_or(USUAL_BYTES_UNKNOWN, |bytes| (bytes / PART_OF_MEMORY).min(USUAL_BYTES_MAX))
+fn usual(memory: &NodeMemory) -> u64 {
+    (memory.share(MemoryShare::Caches) as u64 / 2).min(USUAL_BYTES_MAX)
 }
 
-fn doubt(bytes: u64, memory: Option<u64>, has_redis: bool) -> Option<&'static str> {
+fn doubt(bytes: u64, memory: &NodeMemory, has_redis: bool) -> Option<&'static str> {
     if !has_redis {
         Some("is for the Redis API, which this node does not serve; add --redis")
     } else if (1..PLAUSIBLE_BYTES_MIN).contains(&bytes) {
         Some("holds few keys; the unit is bytes, so 512 MiB is 536870912")
-    } else if memory.is_some_and(|memory| bytes >= memory) {
-        Some("is all the memory that this process may use, or more; choose less")
+    } else if bytes >= memory.bytes() as u64 {
+        Some("is all the memory that this process may use, or more; choose less, or raise --memory")
     } else {
         None
     }
@@ -48,13 +45,15 @@ mod tests {
 
     #[test]
     fn the_default_follows_the_memory_up_to_its_limit() {
-        let sizes = [None, Some(1 << 30), Some(64 << 30)].map(usual);
-        assert_eq!(sizes, [128 << 20, 64 << 20, 512 << 20]);
+        let sizes = [1 << 30, 64 << 30].map(|bytes| usual(&NodeMemory::new(bytes)));
+        assert_eq!(sizes, [64 << 20, 512 << 20]);
     }
 
     #[test]
     fn a_size_that_was_hardly_meant_is_doubted() {
-        let said = |bytes, has_redis| doubt(bytes, Some(1 << 30), has_redis).unwrap_or_default();
+        let said = |bytes, has_redis| {
+            doubt(bytes, &NodeMemory::new(1 << 30), has_redis).unwrap_or_default()
+        };
         assert_eq!([said(0, true), said(100 << 20, true)], ["", ""]);
         assert!(said(512, true).contains("the unit is bytes"));
         assert!(said(u64::MAX, true).contains("choose less"));

@@ -36,7 +36,7 @@ pub struct RedisFlags {
     #[arg(default_value_t = 1)]
     pub redis_shards: usize,
 
-    /// With --redis, about how many bytes of memory cache keys; 0 for none [default: a sixteenth of the memory, up to 512 MiB]
+    /// With --redis, about how many bytes of memory cache keys; 0 for none [default: a sixteenth of --memory, up to 512 MiB]
     #[arg(long, value_name = "BYTES", env = "QUORATE_REDIS_CACHE_BYTES")]
     pub redis_cache_bytes: Option<u64>,
 
@@ -90,7 +90,7 @@ pub struct RedisKeyspaceConfig {
     pub shards: u32,
     /// The users that are stored at each start.
     pub users: Configured,
-    /// The size of the cache for keys; none for a size that follows the machine's memory.
+    /// The size of the cache for keys; none for a size that follows the memory budget.
     pub cache_bytes: Option<u64>,
     /// The largest total size of this node's replicas.
     pub quota_bytes: Option<u64>,

@@ -107,6 +107,10 @@ pub struct Settings {
     #[arg(long, value_name = "MS", env = "QUORATE_ELECTION_TIMEOUT")]
     pub election_timeout: Option<u64>,
 
+    /// The memory budget of this node, such as 512MiB or 4GiB; at least 128MiB [default: 3/4 of the container's or machine's]
+    #[arg(long, value_name = "SIZE", env = "QUORATE_MEMORY")]
+    pub memory: Option<String>,
+
     /// The largest request a client may send
     #[arg(long, value_name = "BYTES", env = "QUORATE_MAX_REQUEST_BYTES")]
     #[arg(default_value_t = 1_572_864)]

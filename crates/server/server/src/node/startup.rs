@@ -8,7 +8,6 @@ use quorate_admin::address_check::Whereabouts;
 use quorate_admin::spans::observer;
 use quorate_core::NodeId;
 use quorate_frontend::event_loops::EventLoops;
-use quorate_frontend::memory_size;
 use quorate_frontend::node_client::{NodeClient, Peering};
 use quorate_frontend::ports::addresses;
 use quorate_frontend::spans::Spans;
@@ -20,7 +19,7 @@ use quorate_plugin::PluginNeeds;
 use quorate_raft as raft;
 use quorate_runtime::handle::Question;
 use quorate_runtime::{
-    Caller, Driver, Handle, Identity, Metrics, Options, PeerListener, Routes, open_files,
+    Caller, Driver, Handle, Identity, Metrics, Options, PeerListener, Routes, open_files, tasks,
 };
 use quorate_storage::data_dir::{DataDir, Origin};
 use quorate_storage::vfs::DiskVfs;
@@ -35,7 +34,7 @@ use crate::event_loops::{Setup, Threads};
 use crate::keyspaces::Keyspaces;
 use crate::node_identity::NodeIdentity;
 use crate::recovery::{self, draw_log_id};
-use crate::{founders, private_dir, wal_dir};
+use crate::{founders, memory, private_dir, wal_dir};
 
 /// How long a removed member may still be told of its removal.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
@@ -44,8 +43,6 @@ const LOOP_STARTS_WITHIN: Duration = Duration::from_secs(5);
 /// After how many election timeouts without a request a shard sends no more heartbeats. Waking delays no request. Root stays
 /// awake.
 const SLEEPS_AFTER: u32 = 10;
-/// The entries that are kept for followers that catch up may take this part of the memory.
-const BACKLOG_PART_OF_MEMORY: u64 = 4;
 
 type FirstLoop = Driver<Node, NodeCodec, DiskVfs>;
 
@@ -94,7 +91,14 @@ pub(super) fn start(
     let (me, needs) = (node_identity.node(), keyspaces.needs());
     let metrics = Arc::new(Metrics::default());
     let mut node_config = node_config(config, &needs, node_identity);
-    let resources = EngineResources::new(&metrics, keyspaces.redis.choose_cache_bytes());
+    let budget = memory::budget(config.memory_bytes);
+    memory::limit_replicas(&mut node_config, &budget);
+    let resources =
+        EngineResources::new(&metrics, &budget, keyspaces.redis.choose_cache_bytes(&budget));
+    tasks::spawn(
+        "cache size",
+        memory::shrink_cache_under_pressure(resources.of_slots(), budget.bytes()),
+    );
     let is_alone = |data_dir: &_| recovery::is_alone(data_dir, &node_config, &resources);
     let recovered =
         recovery::recover(data_dir, &DiskVfs, &node_config, &metrics, &resources, is_alone)?;
@@ -122,7 +126,7 @@ pub(super) fn start(
         enquiries,
         callers: admission,
         listeners,
-        routes: routes.clone(),
+        routes: routes.clone().with_memory(&budget),
     };
     let (driver, handle) =
         Driver::<_, NodeCodec, _>::start(node_config.clone(), recovered, options);
@@ -148,6 +152,7 @@ pub(super) fn start(
     let client = NodeClient::new(handle, DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
         .with_event_loops(EventLoops::default())
         .with_spans(spans)
+        .with_memory(budget)
         .with_mutants(config.mutants)
         .with_peers(Peering { me, cluster_id: cluster, routes, addresses: peer_addresses });
     let started = StartedNode {
@@ -172,9 +177,6 @@ fn node_config(
     raft.heartbeat_interval = config.heartbeat_interval;
     raft.election_timeout = config.election_timeout;
     raft.entries_kept = raft.entries_kept.min(config.snapshot_count);
-    if let Some(memory) = memory_size::bytes() {
-        raft.backlog_bytes_max = (memory / BACKLOG_PART_OF_MEMORY) as usize;
-    }
     raft.awaits_founders = !config.founds_with_majority;
     raft.is_thrifty = true;
     raft.mutants = config.mutants;

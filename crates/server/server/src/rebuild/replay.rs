@@ -94,7 +94,7 @@ impl Replayed {
         let raft = raft::Config::new(NodeId(identity.node_id), Vec::new());
         let config =
             node::Config { is_offline: true, ..node::Config::new(vec![DEFAULT_GROUP], raft) };
-        let resources = EngineResources::new(&Arc::default(), 0);
+        let resources = EngineResources::new(&Arc::default(), &Default::default(), 0);
         let mut first = Loop::open(data_dir, config.clone(), &resources, entries)?;
         first.catch_up()?;
         let root = first.ask(GetRoot);

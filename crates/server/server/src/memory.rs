@@ -1,0 +1,98 @@
+//! Divides the shares of the memory budget among engines and replicas, and shrinks the cache of keys when memory is short.
+//!
+//! Each limit holds for all event loops together. Root has parts of its own, so it never waits for a shard. etcd's keys are either
+//! in root or in etcd's shards, so those two have limits of the same size, which count once.
+
+use std::time::Duration;
+
+use quorate_engine::{Limits, RangeLimits, Resources};
+use quorate_frontend::{memory_size, process_stats};
+use quorate_node::{self as node, ReplicaMemory};
+use quorate_runtime::memory::{MemoryShare, NodeMemory};
+use tracing::{info, warn};
+
+/// Root's part of a share, in quarters.
+pub(crate) const ROOT_QUARTERS: usize = 1;
+/// The shards' part of a share, in quarters.
+pub(crate) const SHARD_QUARTERS: usize = 3;
+/// More memory for unflushed writes, or for kept entries, would not make a node faster.
+const REPLICA_BYTES_MAX: usize = 1 << 30;
+/// The most bytes of replies to forwarded writes that one event loop keeps.
+const KEPT_REPLY_BYTES_MAX: usize = 64 << 20;
+/// About what code and stacks take.
+const PROGRAM_BYTES: usize = 64 << 20;
+/// The interval between two checks of the process' memory.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// The cache of keys shrinks at most to its size divided by this.
+const CACHE_DIVISOR_MAX: u64 = 64;
+
+/// Creates a node's budget, and logs it.
+pub(crate) fn budget(bytes: usize) -> NodeMemory {
+    let memory = NodeMemory::new(bytes);
+    info!(
+        budget_mib = bytes >> 20,
+        requests_mib = memory.requests.bytes() >> 20,
+        replies_mib = memory.replies.bytes() >> 20,
+        "the node has this memory budget; --memory sets another"
+    );
+    if let Some(limit) = memory_size::bytes().filter(|limit| *limit < bytes as u64) {
+        warn!(
+            "--memory is above the {} MiB of this container or machine; choose less",
+            limit >> 20
+        );
+    }
+    memory
+}
+
+/// The limits of the engines that get so many quarters. A large budget does not raise the engine's defaults.
+pub(crate) fn engine_limits(memory: &NodeMemory, quarters: usize) -> (Limits, RangeLimits) {
+    // The other halves are for log entries, and for the cache of keys.
+    let half_of = |share| (memory.share(share) / 8 * quarters) as u64;
+    let (buffers, caches) = (half_of(MemoryShare::WriteBuffers), half_of(MemoryShare::Caches));
+    let (usual, ranges) = (Limits::default(), RangeLimits::default());
+    let limits = Limits {
+        memtables_bytes: usual.memtables_bytes.min(buffers),
+        cache_bytes: usual.cache_bytes.min(caches / 4 * 3),
+        merge_bytes: usual.merge_bytes.min(memory.bytes() as u64 / 32),
+        ..usual
+    };
+    (limits, RangeLimits { bytes: ranges.bytes.min(caches / 4), ..ranges })
+}
+
+/// Sets the limits of a node's replicas.
+pub(crate) fn limit_replicas(config: &mut node::Config, memory: &NodeMemory) {
+    let replication = memory.share(MemoryShare::Replication);
+    let part = |quarters: usize| {
+        ReplicaMemory::new(
+            (memory.share(MemoryShare::WriteBuffers) / 4 * quarters).min(REPLICA_BYTES_MAX),
+            (replication / 8 * quarters).min(REPLICA_BYTES_MAX),
+            (replication / 32).min(KEPT_REPLY_BYTES_MAX),
+        )
+    };
+    config.root_memory = part(ROOT_QUARTERS);
+    config.range_memory = part(ROOT_QUARTERS);
+    config.shard_memory = part(SHARD_QUARTERS);
+    config.limit_requests(memory.share(MemoryShare::Requests));
+    // Backlogs are rare and large, so they use the quarter of the budget that is in no share.
+    let unshared = (memory.bytes() / 4).saturating_sub(PROGRAM_BYTES);
+    config.raft.backlog_bytes_max = unshared.max(replication);
+}
+
+/// Halves the cache of keys while the process is near its budget, and lets the cache grow again afterwards.
+pub(crate) async fn shrink_cache_under_pressure(resources: Resources, budget_bytes: usize) {
+    let mut divisor = 1_u64;
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        let resident = process_stats::resident_bytes().unwrap_or(0) as usize;
+        let wanted = match resident / budget_bytes.div_ceil(8) {
+            0..=5 => (divisor / 2).max(1),
+            6 => divisor,
+            _ => (divisor * 2).min(CACHE_DIVISOR_MAX),
+        };
+        if std::mem::replace(&mut divisor, wanted) != wanted {
+            let resources = resources.clone();
+            // Evicting takes too long for an event loop. The call fails only if the process is ending.
+            let _ = tokio::task::spawn_blocking(move || resources.resize_rows(wanted)).await;
+        }
+    }
+}
