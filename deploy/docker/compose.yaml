@@ -21,6 +21,8 @@ x-settings: &settings
   QUORATE_LISTEN_PEER_URLS: http://0.0.0.0:2380
   QUORATE_INITIAL_CLUSTER: n1=http://n1:2380,n2=http://n2:2380,n3=http://n3:2380
   QUORATE_INITIAL_CLUSTER_TOKEN: compose
+  # The members share one machine, so each needs a budget.
+  QUORATE_MEMORY: 1GiB
 
 services:
   n1:

@@ -122,6 +122,7 @@ spec:
             failureThreshold: 6
           resources:
             requests: {cpu: 500m, memory: 512Mi}
+            # The node takes three quarters of this limit as its budget, unless --memory sets another.
             limits: {memory: 4Gi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/quorate}
