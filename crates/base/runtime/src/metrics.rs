@@ -1,11 +1,13 @@
 //! The runtime's counters, which any thread can read.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_core::NodeId;
+
+use crate::pulse::LoopPulses;
 
 /// The upper bounds of the buckets for disks and networks, in seconds.
 const BUCKETS: [f64; 12] =
@@ -90,6 +92,8 @@ impl Durations {
 pub struct Metrics {
     /// Turns of the event loop.
     pub turns: AtomicU64,
+    /// Shows whether a loop is in a long turn.
+    pub pulses: LoopPulses,
     /// Connections on the peer port that were closed because the other side is not a peer of ours.
     pub strangers: AtomicU64,
     /// Connections with peers that were lost.
@@ -112,6 +116,8 @@ pub struct Metrics {
     peers: Mutex<BTreeMap<NodeId, Arc<PeerBytes>>>,
     /// How many logs have no room. The stores count as one more.
     full_logs: AtomicU32,
+    /// Whether the first event loop's log is among them.
+    pub is_first_log_full: AtomicBool,
     /// The syncs of the log.
     pub syncs: Durations,
     /// The flushes of the stores to the disk.

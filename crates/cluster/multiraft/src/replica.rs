@@ -267,7 +267,7 @@ impl<S: StateMachine> Replica<S> {
             && !append.entries.is_empty()
             && self.memory.is_overrun()
         {
-            return;
+            return self.keep_to_leader(cx);
         }
         let round = self.raft.read_round();
         self.with_raft(cx, |raft, config, out| raft.step(config, input, out));
@@ -281,6 +281,12 @@ impl<S: StateMachine> Replica<S> {
         self.answer_queries(cx);
         self.transfer(cx);
         self.arm_overdue(cx);
+        cx.note_sleep(self.group, Some(&self.raft));
+    }
+
+    /// See [`Raft::keep_to_leader`].
+    pub(crate) fn keep_to_leader(&mut self, cx: &mut Context<'_>) {
+        self.with_raft(cx, |raft, config, out| raft.keep_to_leader(config, out));
         cx.note_sleep(self.group, Some(&self.raft));
     }
 

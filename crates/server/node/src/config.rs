@@ -1,11 +1,13 @@
 //! The settings of a node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::GroupId;
 use quorate_kv::request::{Level, TXN_OPERATIONS_MAX};
 use quorate_kv::store::DELETED_AT_ONCE;
-use quorate_multiraft::{self as multiraft, EventLoop, ReplicaMemory};
+use quorate_multiraft::repair_rate::RepairRate;
+use quorate_multiraft::{self as multiraft, EventLoop, LoopLayout, ReplicaMemory};
 use quorate_raft as raft;
 use quorate_redis::script::Evaluator;
 use quorate_root::{PlacementConfig, levels};
@@ -17,7 +19,11 @@ pub struct Config {
     pub groups: Vec<GroupId>,
     /// Which event loop of its process this is. Only the first has `groups`.
     pub event_loop: EventLoop,
-    /// How many event loops there are, if this node creates the first keyspace that needs them.
+    /// How the node divides its shards among its loops. Without a layout, the shards that may belong to another loop than the
+    /// first wait for [`SetLayout`](crate::event_loops::SetLayout).
+    pub layout: Option<LoopLayout>,
+    /// The number of loops that the operator has asked for, or 1. If this node creates the first keyspace, the directory notes
+    /// it: as the number in the uniform layout, and the least number of Redis shards. Above 1, new ranges leave root's loop.
     pub event_loops: u32,
     /// How each of them replicates.
     pub raft: raft::Config,
@@ -61,6 +67,8 @@ pub struct Config {
     pub collected_at_once: usize,
     /// How patient the placement of shards is.
     pub placement: PlacementConfig,
+    /// The limit for repairs, which all event loops of the process share.
+    pub repair_rate: Arc<RepairRate>,
     /// What runs the scripts of the hash keyspace. Without one they are refused.
     pub evaluator: Option<&'static dyn Evaluator>,
     /// Runs long Redis reads and scripts. By default they run on the calling thread, which is deterministic.
@@ -80,6 +88,7 @@ impl Config {
         Config {
             groups,
             event_loop: EventLoop::FIRST,
+            layout: Some(LoopLayout::Uniform),
             event_loops: 1,
             slot_shards_sleep_after: raft.sleeps_after,
             eventual: quorate_eventual::Config::new(raft.me),
@@ -103,6 +112,7 @@ impl Config {
             deleted_at_once: DELETED_AT_ONCE,
             collected_at_once: 500,
             placement: PlacementConfig::default(),
+            repair_rate: Arc::default(),
             evaluator: None,
             spawn: |work| work(),
             has_clock_readings: false,
@@ -126,6 +136,14 @@ impl Config {
             log_bytes_max: self.log_bytes_max,
             quota_bytes: self.quota_bytes,
         }
+    }
+
+    /// Root refuses the writes of clients at the usual limits. Its replica has room beyond those for the requests that go first.
+    pub(crate) fn of_root_replica(&self) -> multiraft::Config {
+        let mut config = self.of_host();
+        config.raft.requests_max *= 2;
+        config.raft.proposal_bytes_max += config.raft.proposal_bytes_max / 8;
+        config
     }
 
     pub(crate) fn of_shards(&self) -> multiraft::Config {

@@ -16,6 +16,7 @@ mod stops;
 mod texts;
 mod timed;
 pub mod transactions;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -50,6 +51,7 @@ pub use queues::judge_queues;
 pub use stops::judge_stops;
 use texts::{Text, TextInput, TextOutput};
 pub use timed::judge_timed;
+pub use workers::judge_workers;
 pub(crate) use {
     clocks::WrongClocks,
     growth::{Growth, unbalanced},
@@ -84,7 +86,7 @@ fn event_loops(seed: u64) -> usize {
 
 fn machines(plan: &Plan) -> Machines {
     let loops = event_loops(plan.replay.seed);
-    Machines { count: plan.bounds.nodes / loops, loops }
+    Machines::alike(plan.bounds.nodes / loops, loops)
 }
 
 /// The frame of a seed's plan.
