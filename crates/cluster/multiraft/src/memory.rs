@@ -8,8 +8,8 @@
 //! | the limit | A replica waits before it applies its own proposals. So their clients wait, and no thread does. |
 //! | three times the limit | Followers drop messages with entries. Their leaders send those again. |
 //!
-//! The limit changes when an entry is applied, but never its effect. A replica that cannot flush neither counts nor waits, so each
-//! wait ends.
+//! The limit changes when an entry is applied, but never its effect. A replica that cannot flush neither counts nor waits,
+//! so each wait ends.
 //!
 //! After a flush, a replica *keeps* some entries for followers that are behind. Those have a second limit.
 

@@ -263,9 +263,10 @@ impl<S: StateMachine> Replica<S> {
         if matches!(input, Input::Fire(raft::Timer::Heartbeat)) {
             self.transfers.on_heartbeat();
         }
-        if let Input::Deliver { message: raft::Message::Append(append), .. } = &input
+        if let Input::Deliver { from, message: raft::Message::Append(append) } = &input
             && !append.entries.is_empty()
             && self.memory.is_overrun()
+            && (Some(*from), append.term) == (self.leader(), self.raft.term())
         {
             return self.keep_to_leader(cx);
         }

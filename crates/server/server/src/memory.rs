@@ -1,7 +1,7 @@
 //! Divides the shares of the memory budget among engines and replicas, and shrinks the cache of keys when memory is short.
 //!
-//! Each limit holds for all event loops together. Root has parts of its own, so it never waits for a shard. etcd's keys are either
-//! in root or in etcd's shards, so those two have limits of the same size, which count once.
+//! Each limit holds for all event loops together. Root has parts of its own, so it never waits for a shard. etcd's keys are
+//! either in root or in etcd's shards, so those two have limits of the same size, which count once.
 
 use std::time::Duration;
 

@@ -150,21 +150,21 @@ impl<M: Send + 'static> Acceptor<M> {
         let mut unidentified = Unidentified::default();
         loop {
             tokio::select! {
-                            () = self.events.closed() => return,
-                            accepted = listener.accept() => match accepted {
-                                Ok((stream, address)) => {
-            let place = unidentified.admit().await;
-                                    tokio::spawn(self.clone().open::<P, C>(stream, address, tls.clone(), place));
-                                }
-                                Err(error) => {
-                                    // Out of file descriptors, most likely: accepting again immediately would spin.
-                                    if self.log_throttle.is_news("not accepted") {
-                                        warn!(%error, "cannot accept a connection on the peer port");
-                                    }
-                                    tokio::time::sleep(Duration::from_millis(100)).await;
-                                }
-                            },
+                () = self.events.closed() => return,
+                accepted = listener.accept() => match accepted {
+                    Ok((stream, address)) => {
+                        let (tls, place) = (tls.clone(), unidentified.admit().await);
+                        tokio::spawn(self.clone().open::<P, C>(stream, address, tls, place));
+                    }
+                    Err(error) => {
+                        // Out of file descriptors, most likely: accepting again immediately would spin.
+                        if self.log_throttle.is_news("not accepted") {
+                            warn!(%error, "cannot accept a connection on the peer port");
                         }
+                        tokio::time::sleep(Duration::from_millis(100)).await;
+                    }
+                },
+            }
         }
     }
 
