@@ -5,6 +5,7 @@ mod directory;
 mod keys;
 mod long_write;
 mod loops;
+mod repair_rate;
 
 use std::any::Any;
 use std::ops::Deref;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_kv::auth::Principal;
 use quorate_multiraft::EventLoop;
+use quorate_multiraft::repair_rate::RepairRate;
 use quorate_root::error::Error;
 use tokio::sync::{Mutex, oneshot};
 
@@ -36,6 +38,7 @@ pub struct LocalNode {
 #[derive(Debug, Default)]
 struct Shared {
     key_shards: OnceLock<&'static dyn KeyShards>,
+    repair_rate: OnceLock<Arc<RepairRate>>,
     /// Held during a change of the directory, so that this node's changes do not overtake each other.
     changing: Mutex<()>,
     loops: loops::LoopState,

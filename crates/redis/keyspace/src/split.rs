@@ -14,7 +14,7 @@
 //! *Durability.* The copy is durable before the old shard's store is durable without these slots: until then, a restart applies
 //! the entry again. If there is no room for the copy, the old store is not made durable until there is.
 //!
-//! *Two loops.* A restart may put the halves of a completed split into different event loops, although the node's replica has yet
+//! *Two loops.* A layout may put the halves of a completed split into different event loops, although the node's replica has yet
 //! to apply the entry. The new shard's loop then makes the copy, and the old shard waits for it as usual.
 
 use std::any::Any;

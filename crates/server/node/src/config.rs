@@ -1,11 +1,13 @@
 //! The settings of a node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::GroupId;
 use quorate_kv::request::{Level, TXN_OPERATIONS_MAX};
 use quorate_kv::store::DELETED_AT_ONCE;
-use quorate_multiraft::{self as multiraft, EventLoop, LoopLayout};
+use quorate_multiraft::repair_rate::RepairRate;
+use quorate_multiraft::{self as multiraft, EventLoop, LoopLayout, ReplicaMemory};
 use quorate_raft as raft;
 use quorate_redis::script::Evaluator;
 use quorate_root::{PlacementConfig, levels};
@@ -37,6 +39,12 @@ pub struct Config {
     pub flush_entries: u64,
     /// How many bytes may be new in a store until they are made durable. The first time, each member begins earlier.
     pub flush_bytes: u64,
+    /// Root's memory for log entries and unflushed writes.
+    pub root_memory: ReplicaMemory,
+    /// The same for etcd's shards, which must not wait for the flushes of other keyspaces.
+    pub range_memory: ReplicaMemory,
+    /// The same for all other shards.
+    pub shard_memory: ReplicaMemory,
     /// How long the log may be, in bytes, until replicas that need its oldest records write those again.
     pub log_bytes_max: u64,
     /// How large a store may be, in bytes, until no more writes are taken; none for as large as its disk.
@@ -59,6 +67,8 @@ pub struct Config {
     pub collected_at_once: usize,
     /// How patient the placement of shards is.
     pub placement: PlacementConfig,
+    /// The limit for repairs, which all event loops of the process share.
+    pub repair_rate: Arc<RepairRate>,
     /// What runs the scripts of the hash keyspace. Without one they are refused.
     pub evaluator: Option<&'static dyn Evaluator>,
     /// Runs long Redis reads and scripts. By default they run on the calling thread, which is deterministic.
@@ -89,6 +99,9 @@ impl Config {
             ends_leases_on_time: false,
             flush_entries: 1_000_000,
             flush_bytes: 64 << 20,
+            root_memory: ReplicaMemory::default(),
+            range_memory: ReplicaMemory::default(),
+            shard_memory: ReplicaMemory::default(),
             log_bytes_max: 256 << 20,
             quota_bytes: None,
             lease_ttl_seconds_min: 2,
@@ -99,10 +112,17 @@ impl Config {
             deleted_at_once: DELETED_AT_ONCE,
             collected_at_once: 500,
             placement: PlacementConfig::default(),
+            repair_rate: Arc::default(),
             evaluator: None,
             spawn: |work| work(),
             has_clock_readings: false,
         }
+    }
+
+    /// Lowers the limits for the requests in flight to `bytes`. They also bound the requests that other nodes forward.
+    pub fn limit_requests(&mut self, bytes: usize) {
+        self.raft.proposal_bytes_max = self.raft.proposal_bytes_max.min(bytes);
+        self.eventual.held_bytes_max = self.eventual.held_bytes_max.min(bytes);
     }
 
     pub(crate) fn of_host(&self) -> multiraft::Config {
@@ -112,15 +132,29 @@ impl Config {
             event_loop: self.event_loop,
             flush_entries: self.flush_entries,
             flush_bytes: self.flush_bytes,
+            memory: self.root_memory.clone(),
             log_bytes_max: self.log_bytes_max,
             quota_bytes: self.quota_bytes,
         }
     }
 
+    /// Root refuses the writes of clients at the usual limits. Its replica has room beyond those for the requests that go first.
+    pub(crate) fn of_root_replica(&self) -> multiraft::Config {
+        let mut config = self.of_host();
+        config.raft.requests_max *= 2;
+        config.raft.proposal_bytes_max += config.raft.proposal_bytes_max / 8;
+        config
+    }
+
     pub(crate) fn of_shards(&self) -> multiraft::Config {
         let mut config = self.of_host();
         (config.raft.sleeps_after, config.quota_bytes) = (self.slot_shards_sleep_after, None);
+        config.memory = self.shard_memory.clone();
         config
+    }
+
+    pub(crate) fn of_ranges(&self) -> multiraft::Config {
+        multiraft::Config { memory: self.range_memory.clone(), ..self.of_shards() }
     }
 
     /// A node has thousands of partitions, so each gets fewer heartbeats and less memory than another shard.
@@ -129,6 +163,8 @@ impl Config {
         let raft = &mut config.raft;
         raft.heartbeat_interval = raft.heartbeat_interval.max(raft.election_timeout / 5);
         raft.spare_bytes_kept = 1 << 20;
+        // Producers wait in the API, below this size. After a refusal here, a later batch could overtake the refused one.
+        raft.proposal_bytes_max = raft.proposal_bytes_max.max(256 << 20);
         config
     }
 

@@ -19,10 +19,12 @@ pub use quorate_engine::{Effort, EngineError, Reclaim};
 pub use quorate_etcd_keyspace as ranges;
 pub use quorate_multiraft::host::{drain, handover, readiness};
 pub use quorate_multiraft::layout::LEVEL as LAYOUT_LEVEL;
+pub use quorate_multiraft::repair_rate::RepairRate;
 pub use quorate_multiraft::router::{Forward, Outcome, Relay};
 pub use quorate_multiraft::{
-    Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody, Timer,
-    Traced, TracedPart, VolumeFactory, activity, care, clock, directory, health, recovery, wire,
+    Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody,
+    ReplicaMemory, Timer, Traced, TracedPart, VolumeFactory, activity, care, clock, directory,
+    health, recovery, wire,
 };
 pub use quorate_redis_keyspace::{
     CLOCK_MUTANTS, EVENT_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS,
@@ -36,3 +38,4 @@ pub use quorate_root::{
 pub use config::Config;
 pub use durable::{Durable, membership_in, slots_in};
 pub use node::{MUTANTS, Node, REMOVAL_CHECKS};
+pub use requests::is_urgent;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId, UnixMillis};
 use quorate_duties::Call;
+use quorate_duties::busy_loops::AwaitBusyMembers;
 use quorate_duties::event_loops::{AwaitHandovers, AwaitRoot, Care, GetRoot, RootState};
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_etcd_keyspace::client::AwaitParcel;
@@ -51,6 +52,7 @@ pub const MUTANTS: &[&str] = &[
     "raises_level_after_it_was_judged",
     "quiet_groups_keep_the_log",
     "misses_no_peer",
+    "deposes_a_busy_leader",
 ];
 
 /// The checks of all keyspaces before a member is removed.
@@ -297,7 +299,10 @@ impl Models {
     /// Takes an input that another loop of this node has passed on, as a step of its own.
     pub(crate) fn on_handover(&mut self, input: Handover, cx: &mut Context<'_>) {
         match input {
-            Handover::Envelope(from, envelope) => self.deliver(from, envelope, cx),
+            Handover::Envelope(from, envelope) => {
+                cx.host.note_handed_over(from, &envelope);
+                self.deliver(from, envelope, cx);
+            }
             Handover::Lost(peer) => self.on_lost(peer, cx),
             Handover::News(peer, news) => {
                 if let Some(envelope) = cx.on_sibling_news(&self.owners(), peer, news) {
@@ -368,6 +373,9 @@ impl Models {
         }
         kafka::run(&mut self.partitions, &mut self.coordinators, &mut self.answers, cx);
         self.guest.run(&self.roots, &mut self.answers, cx);
+        if let Some((id, members)) = cx.host.take_busy_news() {
+            self.answers.push((id, AwaitBusyMembers::answer(members)));
+        }
     }
 }
 
@@ -391,16 +399,23 @@ impl Protocol for Node {
         let (with_volumes, synced) = (durable.groups(), out.persisted());
         let Durable { mut logs, mut engines, factory, partitions, partition_factory } = durable;
         let (of_root, hosting) = (Arc::new(config.of_root()), Arc::new(config.of_host()));
-        let mut host = Host::start(hosting.clone(), with_volumes, &logs, out)
-            .with_layout(config.layout.clone());
+        let mut host =
+            Host::start(hosting, with_volumes, &logs, out).with_layout(config.layout.clone());
         host.expect_clock_readings(config.has_clock_readings);
+        host.repair_rate = config.repair_rate.clone();
         let mut cx = Context::new(&mut host, out);
         let recover = |group: &GroupId| {
             let engine = engines.remove(group).expect("a shard was given no engine");
             let log = logs.groups.remove(group).unwrap_or_default();
             (
                 *group,
-                Root::recover(*group, (of_root.clone(), hosting.clone()), log, engine, &mut cx),
+                Root::recover(
+                    *group,
+                    (of_root.clone(), Arc::new(config.of_root_replica())),
+                    log,
+                    engine,
+                    &mut cx,
+                ),
             )
         };
         let roots = Roots(config.groups.iter().map(recover).collect());
@@ -415,7 +430,7 @@ impl Protocol for Node {
         let guest =
             EventualHost::recover(of_machine, is_active, found, volumes.clone(), synced, &mut cx);
         let slots = Slots::new(config.of_shards(), config.of_redis(), volumes.clone());
-        let ranges = Ranges::new(of_root, config.of_shards(), volumes.clone());
+        let ranges = Ranges::new(of_root, config.of_ranges(), volumes.clone());
         let coordinators =
             Coordinators::new(config.of_shards(), groups::Options::default(), volumes);
         let volumes = Volumes::new(partition_factory, partitions, &mut logs);

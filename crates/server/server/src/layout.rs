@@ -25,8 +25,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::GroupId;
 use quorate_engine::{DiskSpace, EngineError};
-use quorate_node::directory::Directory;
-use quorate_node::event_loops::LoopLayout;
+use quorate_node::event_loops::{ClusterView, LoopLayout};
 use quorate_node::{self as node, LAYOUT_LEVEL, wire};
 use quorate_storage::data_dir::{self, DataDir, PlannedMove};
 use quorate_storage::log::LogError;
@@ -166,9 +165,9 @@ fn prepare(
     if has_less(2 * DATA_SEGMENT_BYTES * u64::from(data_loops)) {
         return Err(Postponed::NoRoom);
     }
-    let root = rebuild::replay_root(data_dir, node.clone(), resources)?;
-    let directory = Directory::read(root.directory)?;
-    if root.level < LAYOUT_LEVEL || !directory.has_event_loops() {
+    let ClusterView { directory, level, .. } =
+        rebuild::replay_root(data_dir, node.clone(), resources)?;
+    if level < LAYOUT_LEVEL || !directory.has_event_loops() {
         return if *old == LoopLayout::Uniform { Ok(None) } else { Err(Postponed::RootIsBehind) };
     }
     let (new, old_loops) = (LoopLayout::balanced(&directory, data_loops), old.loops(&directory));

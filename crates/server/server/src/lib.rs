@@ -34,6 +34,7 @@ mod engines;
 mod event_loops;
 mod founders;
 mod layout;
+mod memory;
 mod mutant;
 mod ports;
 mod private_dir;

@@ -291,7 +291,8 @@ fn group_of(notice: &Notice) -> Option<GroupId> {
         | Notice::WhatIsHeld { group }
         | Notice::Holds { group, .. } => Some(*group),
         Notice::Guest { .. } => Some(GUEST),
-        Notice::ClockProbe { .. }
+        Notice::Busy
+        | Notice::ClockProbe { .. }
         | Notice::ClockReply(_)
         | Notice::Stopping { .. }
         | Notice::StopReply { .. } => None,

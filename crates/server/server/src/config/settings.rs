@@ -110,6 +110,10 @@ pub struct Settings {
     #[arg(long, value_name = "MS", env = "QUORATE_ELECTION_TIMEOUT")]
     pub election_timeout: Option<u64>,
 
+    /// The memory budget of this node, such as 512MiB or 4GiB; at least 128MiB [default: 3/4 of the container's or machine's]
+    #[arg(long, value_name = "SIZE", env = "QUORATE_MEMORY")]
+    pub memory: Option<String>,
+
     /// The largest request a client may send
     #[arg(long, value_name = "BYTES", env = "QUORATE_MAX_REQUEST_BYTES")]
     #[arg(default_value_t = 1_572_864)]
@@ -150,6 +154,10 @@ pub struct Settings {
     #[arg(long, value_name = "N", env = "QUORATE_MAX_CONCURRENT_STREAMS")]
     #[arg(default_value_t = 1 << 16)]
     pub max_concurrent_streams: u32,
+
+    /// How many MiB a second this node spends on repairs of replicas and on backups, together; 0: no limit
+    #[arg(long, value_name = "MIB", env = "QUORATE_REPAIR_MIB_PER_SECOND", default_value_t = 256)]
+    pub repair_mib_per_second: u32,
 
     /// How often a silent client is asked whether it is still there; 0 for never
     #[arg(long, value_name = "TIME", env = "QUORATE_GRPC_KEEPALIVE_INTERVAL")]

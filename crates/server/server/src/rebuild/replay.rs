@@ -10,7 +10,7 @@ use quorate_backup::{ExportShards, ExportUnsharded};
 use quorate_core::{Host, Input, NodeId, RequestId, Visible, World};
 use quorate_duties::Call;
 use quorate_node::backup::Backup;
-use quorate_node::event_loops::{EventLoop, Follow, GetRoot, RootState};
+use quorate_node::event_loops::{ClusterView, EventLoop, Follow, GetCluster, GetRoot, RootState};
 use quorate_node::exports::{Exported, Selection};
 use quorate_node::members::MemberInfo;
 use quorate_node::ranges::backup::{GetSources, Salvage};
@@ -74,7 +74,7 @@ pub(crate) fn replay_root(
     data_dir: &DataDir<DiskVfs>,
     config: node::Config,
     resources: &EngineResources,
-) -> Result<RootState, RebuildError> {
+) -> Result<ClusterView, RebuildError> {
     let engine = engines::open_one(data_dir.path(), DEFAULT_GROUP, resources);
     let base = Durable::new([(DEFAULT_GROUP, engine.map_err(ServerError::from)?)].into());
     let options = recovery::log_options(data_dir.log_id(), 0);
@@ -88,7 +88,7 @@ pub(crate) fn replay_root(
     let config = node::Config { is_offline: true, layout: None, ..config };
     let mut first = Loop::boot(config, recovered.map_err(ServerError::from)?.durable)?;
     first.catch_up()?;
-    Ok(first.ask(GetRoot))
+    Ok(first.ask(GetCluster))
 }
 
 impl Replayed {
@@ -122,7 +122,7 @@ impl Replayed {
             layout,
             ..node::Config::new(vec![DEFAULT_GROUP], raft)
         };
-        let resources = EngineResources::new(&Arc::default(), 0);
+        let resources = EngineResources::new(&Arc::default(), &Default::default(), 0);
         let mut first = Loop::open(&mut data_dir, config.clone(), &resources, entries)?;
         first.catch_up()?;
         let root = first.ask(GetRoot);
