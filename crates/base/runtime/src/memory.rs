@@ -7,7 +7,9 @@ mod pool;
 
 use std::sync::Arc;
 
-pub use pool::{MemoryPool, MemoryRefusal, Reservation};
+pub use pool::{
+    MEMORY_WITHIN, MemoryPool, MemoryRefusal, Reservation, SMALL_BYTES, StallTimer, guarded,
+};
 
 /// The most bytes of unread replies and events, whatever the budget.
 const REPLY_BYTES_MAX: usize = 512 << 20;
