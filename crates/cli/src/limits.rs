@@ -90,8 +90,11 @@ fn node() -> Vec<Row> {
         "the headers of an HTTP/2 request", "16 MiB, of which 16 KiB may come from HPACK's tables", "", "the connection is closed";
         "calls under way on one connection", grouped(http.calls_per_connection_max.into()), "`--max-concurrent-streams`",
             "the client waits, as HTTP/2 has it";
-        "requests that have begun to arrive, together", bytes(http.unfinished_bytes_max), "",
-            "`etcdserver: too many requests`";
+        "requests of more than 64 KiB, of all APIs together", "a share of the memory budget", "`--memory`",
+            "gRPC gets `etcdserver: too many requests`; other requests first wait for up to 60 s";
+        "unread replies and events, of all APIs together", "a share of the memory budget, and at most 512 MiB", "`--memory`",
+            "large replies wait, and clients that read nothing for 2 s are cut off";
+        "connections of each API", "one for each 64 KiB of the memory budget", "`--memory`", "the connection is closed";
         "writes and linearizable reads under way", number(raft.requests_max), "", "`etcdserver: too many requests`";
         "writes under way, together", bytes(raft.proposal_bytes_max), "", "`etcdserver: too many requests`";
         "long reads and snapshots under way, whether their clients read them or not", number(face.long_answers_max), "",

@@ -9,7 +9,7 @@
 //! | [`ports`], [`socket_file`] | bind ports and Unix sockets |
 //! | [`listener`] | accepts connections, in TLS or not, and identifies the caller |
 //! | [`head_timeout`] | closes a connection whose client is too slow with the head of a request |
-//! | [`memory_budget`] | limits the memory of requests that have not arrived whole |
+//! | [`memory`] | has the pools that requests and replies are reserved from |
 //! | [`access`] | checks that a user may send a request that names no keys |
 //! | [`plain_http`] | builds HTTP responses, and lets another API share the client port |
 //! | [`duration`] | parses durations like `1h30m` |
@@ -39,7 +39,6 @@ pub mod event_loops;
 pub mod flags;
 pub mod head_timeout;
 pub mod listener;
-pub mod memory_budget;
 pub mod memory_size;
 pub mod node_client;
 pub mod plain_http;
@@ -56,4 +55,4 @@ pub mod watch_server;
 
 pub use quorate_duties::boxed;
 pub use quorate_members::{version, vitals};
-pub use quorate_runtime::tasks;
+pub use quorate_runtime::{memory, tasks};

@@ -15,6 +15,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// How long to wait before accepting again when the process has run out of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+/// Each API may have one connection for so many bytes of the memory budget, because no pool counts their small buffers.
+pub const BUDGET_BYTES_PER_CONNECTION: usize = 64 << 10;
+
 /// Where clients connect.
 #[derive(Debug)]
 pub struct ClientListener {
@@ -104,7 +107,7 @@ impl Accepting {
                 refuse(tcp, if tls.is_none() { self.refusal } else { b"" });
                 self.refused.fetch_add(1, Ordering::Relaxed);
                 if self.log_throttle.is_news("too many connections") {
-                    tracing::warn!(%address, "closed a client's connection: the limit on open files, or maxclients, allows no \
+                    tracing::warn!(%address, "closed a client's connection: the limit on open files, --memory or maxclients allows no \
                         more; if clients need more, raise it");
                 }
                 continue;

@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::event_loops::EventLoops;
 use crate::spans::Spans;
-use crate::store_readers::StoreReaders;
+use crate::store_readers::{StoreReaders, WholeAnswers};
 use crate::{blocking, clock};
 
 /// A [`LocalNode`] in a real process, with the threads and spans that only the APIs need. Cheap to clone.
@@ -55,6 +55,7 @@ struct TokioProcess {
     peering: Option<Peering>,
     mutants: Mutants,
     memory: NodeMemory,
+    whole_answers: WholeAnswers,
 }
 
 impl NodeClient {
@@ -66,6 +67,7 @@ impl NodeClient {
         runtime: Arc<Metrics>,
     ) -> Self {
         let (loops, spans, peering, mutants) = (EventLoops::default(), None, None, Mutants::NONE);
+        let memory = NodeMemory::default();
         let process = Arc::new(TokioProcess {
             first_loop,
             loops,
@@ -75,7 +77,8 @@ impl NodeClient {
             spans,
             peering,
             mutants,
-            memory: NodeMemory::default(),
+            whole_answers: WholeAnswers::new(memory.replies.clone()),
+            memory,
         });
         NodeClient { node: LocalNode::new(process.clone()), process }
     }
@@ -107,7 +110,10 @@ impl NodeClient {
 
     /// The same client, for a node with this memory budget.
     pub fn with_memory(self, memory: NodeMemory) -> Self {
-        self.with(|process| process.memory = memory)
+        self.with(|process| {
+            process.whole_answers = WholeAnswers::new(memory.replies.clone());
+            process.memory = memory;
+        })
     }
 
     /// The node's memory budget.
@@ -245,7 +251,7 @@ impl Process for TokioProcess {
     }
 
     fn await_reader(&self) -> BoxFuture<'_, Option<OwnedSemaphorePermit>> {
-        Box::pin(self.readers.await_permit())
+        Box::pin(self.whole_answers.await_permit())
     }
 
     fn is_disk_full(&self) -> bool {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_root::error::Error;
+use quorate_runtime::memory::MemoryPool;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// How many answers are read at one time, unless the node is told otherwise.
@@ -16,6 +17,18 @@ pub const LONG_ANSWERS_MAX: usize = 1024;
 
 /// How long a new request waits for a permit to read.
 const PERMIT_WITHIN: Duration = Duration::from_secs(2);
+
+/// One whole answer is built at a time for so many bytes of the pool for replies.
+const POOL_BYTES_PER_WHOLE_ANSWER: usize = 24 << 20;
+/// How long a whole answer waits for a shortage to end. Then it is built anyway, because its command may have taken effect.
+const ROOM_WITHIN: Duration = Duration::from_secs(10);
+
+/// Limits the answers that are built whole and whose size is unknown until then, such as those of transactions.
+#[derive(Clone, Debug)]
+pub(crate) struct WholeAnswers {
+    permits: Arc<Semaphore>,
+    replies: Arc<MemoryPool>,
+}
 
 /// The limits of one node. Clones share them.
 #[derive(Clone, Debug)]
@@ -78,5 +91,19 @@ impl StoreReaders {
             done
         });
         working.await.map_err(|_| Error::Stopped)
+    }
+}
+
+impl WholeAnswers {
+    pub(crate) fn new(replies: Arc<MemoryPool>) -> Self {
+        let permits = Semaphore::new(replies.bytes().div_ceil(POOL_BYTES_PER_WHOLE_ANSWER).max(1));
+        WholeAnswers { permits: Arc::new(permits), replies }
+    }
+
+    /// A permit to build an answer, once the pool has some room.
+    pub(crate) async fn await_permit(&self) -> Option<OwnedSemaphorePermit> {
+        let permit = self.permits.clone().acquire_owned().await.ok();
+        let _ = self.replies.reservation().wait_for(self.replies.bytes() / 8, ROOM_WITHIN).await;
+        permit
     }
 }

@@ -3,6 +3,8 @@
 //! One [`Hub`] has all of them. It runs beside the event loop, so that neither writes nor other requests wait while it reads
 //! the disk or matches changes with watches. A connection sends it [`Order`]s, and gets [`Notice`]s.
 
+mod queued;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -11,11 +13,14 @@ use std::time::Duration;
 use quorate_core::Mutants;
 use quorate_kv::watch::{History, Hub, Limits, Notice, Refusal, SilentShard, StreamId, Watch};
 use quorate_root::error::Error;
+use quorate_runtime::memory::SMALL_BYTES;
 use quorate_runtime::tasks;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::node_client::NodeClient;
+use queued::QueuedEvents;
+pub use queued::UNCOUNTED_NOTICE_BYTES;
 
 /// How long to wait before asking again a node whose store cannot be read.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -146,6 +151,8 @@ impl WatchServer {
             hub: None,
             streams: BTreeMap::new(),
             is_unread: false,
+            queued: QueuedEvents::default(),
+            is_short: false,
             watched: self.watched.clone(),
         };
         let progress_interval = self.progress_interval;
@@ -172,6 +179,9 @@ struct Serving {
     streams: BTreeMap<StreamId, UnboundedSender<Notice>>,
     /// Whether the hub could not read its history at the last step.
     is_unread: bool,
+    queued: QueuedEvents,
+    /// Whether large events stay in the store, because too many are queued.
+    is_short: bool,
     watched: Arc<Watched>,
 }
 
@@ -257,6 +267,7 @@ impl Serving {
                     }
                 }
                 () = std::future::ready(()), if has_more => {}
+                () = tokio::time::sleep(PAUSE), if self.is_short => {}
             }
         }
     }
@@ -264,6 +275,12 @@ impl Serving {
     /// Takes a step, and passes the notices on. Returns whether there is more to do now.
     fn work(&mut self) -> bool {
         let Some(hub) = &mut self.hub else { return false };
+        let replies = &self.node.memory().replies;
+        self.is_short = self.queued.exceed(replies.bytes() / 4);
+        if self.is_short {
+            replies.refuse();
+        }
+        hub.limit_notices(self.is_short.then_some(SMALL_BYTES));
         let outcome = hub.work();
         hub.close_history();
         if let Err(error) = &outcome
@@ -274,6 +291,7 @@ impl Serving {
         self.is_unread = outcome.is_err();
         let has_more = outcome.unwrap_or(false);
         for (stream, notice) in hub.take_notices() {
+            self.queued.add(&notice);
             if let Notice::Events { events, .. } = &notice {
                 self.watched.events.fetch_add(events.len() as u64, Relaxed);
             }

@@ -24,11 +24,13 @@ mod stream;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use http::Response;
 use quorate_frontend::listener::KeepAlive;
+use quorate_frontend::memory::{MemoryPool, StallTimer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, Sleep};
 
@@ -87,6 +89,7 @@ pub(crate) enum Broken {
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     socket: S,
     limits: Http2Limits,
+    replies: Arc<MemoryPool>,
     service: Http2Service,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Broken> {
@@ -95,6 +98,8 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         connection: Http2Connection::new(limits.streams_max, service),
         input: Vec::with_capacity(INPUT_BYTES.start),
         pinger: limits.keep_alive.map(Pinger::new),
+        replies,
+        stall_timer: StallTimer::default(),
     };
     let mut stop = pin!(Some(stop));
     loop {
@@ -128,6 +133,9 @@ struct Task<S> {
     /// Between two reads, the beginning of a frame.
     input: Vec<u8>,
     pinger: Option<Pinger>,
+    replies: Arc<MemoryPool>,
+    /// Runs once a reply has had to wait for a window.
+    stall_timer: StallTimer,
 }
 
 /// What follows a turn.
@@ -153,6 +161,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             self.connection.ping();
         }
         self.connection.run();
+        self.evict_stalled(context);
         let is_written = self.poll_write(context)?.is_ready();
         if is_written && self.connection.is_over() {
             return Poll::Ready(Ok(Next::Close));
@@ -161,6 +170,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             ready!(self.connection.poll_work(context));
         }
         Poll::Ready(Ok(Next::Again))
+    }
+
+    /// Resets the streams whose windows stay closed while memory is short. The other calls of the connection go on.
+    fn evict_stalled(&mut self, context: &mut Context<'_>) {
+        while (self.stall_timer.is_running() || self.connection.suspect_blocked())
+            && self.stall_timer.poll(&self.replies, context).is_ready()
+        {
+            self.connection.reset_suspects();
+        }
     }
 
     /// Ends the output, and discards the input until the client hangs up.

@@ -5,6 +5,7 @@
 //! | `router.rs` | chooses the API for a request |
 //! | `serve.rs` | accepts connections, and lets calls finish when the node stops |
 //! | `port.rs` | has the settings and limits that all listeners share |
+//! | `evictable.rs` | cuts off a client that does not read while memory is short |
 //! | `http2` | serves HTTP/2, with one task for each connection |
 //! | [`pages`] | checks the host and the origin of a request |
 //! | `body.rs`, [`status`] | have the bodies of requests and responses, and encode gRPC's status |
@@ -15,6 +16,7 @@
 //! Open first: `router.rs`, `serve.rs`, `http2.rs`.
 
 mod body;
+mod evictable;
 mod http2;
 pub mod pages;
 mod plain_api;

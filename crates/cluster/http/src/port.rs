@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::StatusCode;
-use quorate_frontend::memory_budget::MemoryBudget;
+use quorate_frontend::memory::{
+    MEMORY_WITHIN, MemoryPool, MemoryRefusal, NodeMemory, SMALL_BYTES, guarded,
+};
 use quorate_tls::LogThrottle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::{HttpBody, next_piece};
 
 /// The settings of the HTTP port.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct HttpConfig {
-    /// How much all requests may take that have begun to arrive and are not whole, in bytes.
-    pub unfinished_bytes_max: usize,
+    /// The node's memory budget.
+    pub memory: NodeMemory,
     /// How many connections clients may have. Further ones are closed, so that a client tries its next endpoint.
     pub connections_max: usize,
     /// How many calls one connection may have in flight.
@@ -40,8 +42,10 @@ pub struct HttpConfig {
 pub struct HttpPort {
     /// The port's settings.
     pub config: HttpConfig,
-    /// Limits the memory of requests that have not arrived whole.
-    pub memory_budget: Arc<MemoryBudget>,
+    /// The port's access to the node's pool for requests.
+    pub requests: Arc<MemoryPool>,
+    /// The port's access to the node's pool for replies.
+    pub replies: Arc<MemoryPool>,
     /// A permit for each connection that clients may have.
     pub(crate) permits: Arc<Semaphore>,
     /// Limits the log lines about refused hosts.
@@ -60,7 +64,7 @@ pub struct CountedConnection {
 impl Default for HttpConfig {
     fn default() -> Self {
         HttpConfig {
-            unfinished_bytes_max: 256 << 20,
+            memory: NodeMemory::default(),
             connections_max: 1 << 16,
             calls_per_connection_max: 1 << 16,
             keep_alive_interval: Some(Duration::from_secs(60)),
@@ -76,7 +80,8 @@ impl HttpPort {
     /// A port without listeners.
     pub fn new(config: HttpConfig) -> Arc<Self> {
         Arc::new(HttpPort {
-            memory_budget: Arc::new(MemoryBudget::new(config.unfinished_bytes_max)),
+            requests: config.memory.requests.for_api(),
+            replies: config.memory.replies.for_api(),
             permits: Arc::new(Semaphore::new(config.connections_max.min(Semaphore::MAX_PERMITS))),
             log_throttle: LogThrottle::default(),
             is_stopping: watch::Sender::new(false),
@@ -111,19 +116,24 @@ impl HttpPort {
         bytes_max: usize,
     ) -> Result<Bytes, (StatusCode, String)> {
         let (mut body, mut whole) = (pin!(body), Vec::new());
-        let mut reservation = self.memory_budget.reservation();
+        let mut reservation = self.requests.reservation();
         let broken = |_| (StatusCode::BAD_REQUEST, "the request's body is incomplete".to_owned());
-        while let Some(piece) = next_piece(body.as_mut()).await.map_err(broken)? {
+        let refused = |why: MemoryRefusal| (StatusCode::TOO_MANY_REQUESTS, why.to_string());
+        loop {
+            let piece =
+                reservation.unless_stalled(next_piece(body.as_mut())).await.map_err(refused)?;
+            let Some(piece) = piece.map_err(broken)? else { break };
             let bytes = whole.len() + piece.len();
             if bytes > bytes_max {
                 let why = format!("Request body too large, max size: {bytes_max} bytes");
                 return Err((StatusCode::PAYLOAD_TOO_LARGE, why));
             }
-            let reserved = reservation.grow_to(bytes);
-            reserved.map_err(|error| (StatusCode::TOO_MANY_REQUESTS, error.to_string()))?;
+            // A large body waits only once, and for its decoded copy too.
+            let needed = if bytes > SMALL_BYTES { 2 * bytes_max } else { bytes };
+            reservation.wait_for(needed, MEMORY_WITHIN).await.map_err(refused)?;
             whole.extend_from_slice(&piece);
         }
-        Ok(whole.into())
+        Ok(guarded(whole.into(), Box::new(reservation)))
     }
 
     pub(crate) fn open_connection(

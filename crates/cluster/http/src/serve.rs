@@ -21,6 +21,7 @@ use quorate_tls::{LogThrottle, Stream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::evictable::EvictableStream;
 use crate::http2::{self, Http2Limits, Http2Reply, RequestHead, ResponseFuture};
 use crate::{HttpBody, HttpRouter, ResponseBody, RouteRequest, is_grpc, pages};
 
@@ -155,6 +156,8 @@ impl Client {
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let mut closing = pin!(closing);
         let requests = Arc::<Requests>::default();
+        let replies = self.router.port.replies.clone();
+        let stream = EvictableStream::new(stream, replies.clone());
         let mut stream = HeadTimeout::new(stream, HEAD_WITHIN, requests.clone());
         let is_http2 = tokio::select! {
             is_http2 = stream.read_preface() => is_http2?,
@@ -164,7 +167,7 @@ impl Client {
             let service = Box::new(move |head: &RequestHead<'_>, body| {
                 self.reply(head, HttpBody::Http2(body))
             });
-            return Ok(http2::serve(stream, limits, service, closing).await?);
+            return Ok(http2::serve(stream, limits, replies, service, closing).await?);
         }
         let service = service_fn(move |mut request: Request<Incoming>| {
             let (client, under_way) = (self.clone(), requests.begin());
@@ -193,7 +196,7 @@ impl Client {
         let other = |response| Http2Reply::Other(Box::new(response));
         if self.is_for_metrics || !is_grpc(head.content_type) {
             // Such a request keeps its head, and HPACK lets a few bytes of a client stand for a long one.
-            let mut reservation = self.router.port.memory_budget.reservation();
+            let mut reservation = self.router.port.requests.reservation();
             let long_bytes = head.parts_bytes().saturating_sub(FREE_HEAD_BYTES);
             if let Err(error) = reservation.grow_to(long_bytes) {
                 let refusal = refusal(StatusCode::TOO_MANY_REQUESTS, &error);

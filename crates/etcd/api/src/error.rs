@@ -4,6 +4,7 @@ use std::io;
 
 use quorate_access::password::{PASSWORD_BYTES_MAX, PasswordError};
 use quorate_admin::command::CommandError;
+use quorate_frontend::memory::MemoryRefusal;
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error as NodeError;
 use tonic::{Code, Status};
@@ -213,6 +214,13 @@ impl From<NodeError> for Error {
             NodeError::Store(error) => Error::Store(error),
             other => Error::Node(other),
         }
+    }
+}
+
+/// Clients know from this exact text that nothing has happened. So only the node's log names the limit.
+impl From<MemoryRefusal> for Error {
+    fn from(_: MemoryRefusal) -> Error {
+        Error::Node(NodeError::TooManyRequests)
     }
 }
 

@@ -8,18 +8,18 @@
 //! of objects, with each answer on a line of its own: `{"result": …}`, and at the end perhaps `{"error": …}`.
 //!
 //! Departures: a body that is not JSON gives an invalid-argument error for streams too, where etcd gives an unknown error.
-//!
-//! *Omitted.* Answers in pieces: the result of a read is in memory before it is sent.
 
+mod long_range;
 mod schema;
 mod values;
 
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use http::{HeaderValue, Method as Verb, Response, StatusCode, header};
 use hyper::body::Body;
 use quorate_admin::command::Command;
+use quorate_frontend::memory::guarded;
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_http::status::{http_status, json_error};
 use serde::Serialize;
@@ -150,9 +150,10 @@ where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
 {
     let schema = Schema::of(method);
+    let metadata = Metadata { is_json: true, ..metadata };
     // Base64 makes four bytes of three.
     let bytes_max = (face.config.request_bytes_max + MESSAGE_OVERHEAD_BYTES) / 3 * 4;
-    let mut values = Values::new(body, bytes_max, face.admin.port.memory_budget.reservation());
+    let mut values = Values::new(body, bytes_max, face.admin.port.requests.reservation());
     let first = values.next().await?;
     let is_stream = method.shape() == Shape::BidiStream;
     let first = match first {
@@ -177,28 +178,23 @@ where
     if method.shape() == Shape::ServerStream {
         return Ok(stream(schema, std::future::ready(Ok(())), messages_of(answer)));
     }
-    let json = schema.answer(whole(answer).await?)?;
-    let mut response = Response::new(Payload::plain(json));
+    let mut response = Response::new(match answer {
+        Payload::Whole { data, .. } => {
+            // The message keeps its reservation until the JSON is counted.
+            let json = schema.answer(unprefixed(data.clone()))?;
+            Payload::plain(face.admin.port.replies.count(json))
+        }
+        Payload::Stream { messages, .. } => long_range::body(schema, messages).await?,
+    });
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     Ok(response)
 }
 
 const JSON: &str = "application/json";
 
-/// The one message that was answered.
-async fn whole(answer: Payload) -> Result<Bytes, Status> {
-    let mut framed = match answer {
-        Payload::Whole { data, .. } => data,
-        Payload::Stream { mut messages, .. } => {
-            let mut gathered = BytesMut::new();
-            while let Some(piece) = messages.recv().await {
-                gathered.extend_from_slice(&piece?);
-            }
-            gathered.freeze()
-        }
-    };
+fn unprefixed(mut framed: Bytes) -> Bytes {
     framed.advance(PREFIX_BYTES.min(framed.len()));
-    Ok(framed)
+    framed
 }
 
 /// The messages that are answered, as they come.
@@ -243,9 +239,9 @@ fn stream(
                 biased;
                 () = lines.closed() => return,
                 answer = answers.recv() => match answer {
-                    Some(answer) => answer.map_err(Status::from).and_then(|mut framed| {
-                        framed.advance(PREFIX_BYTES.min(framed.len()));
-                        schema.result(framed)
+                    Some(answer) => answer.map_err(Status::from).and_then(|framed| {
+                        // The message carries the reservation for its line.
+                        Ok(guarded(schema.result(unprefixed(framed.clone()))?, Box::new(framed)))
                     }),
                     None => return,
                 },

@@ -18,6 +18,7 @@ use http::{HeaderValue, Response, header};
 use hyper::body::Body;
 use prost::Message;
 use quorate_admin::command::CommandCall;
+use quorate_frontend::memory::{Reservation, SMALL_BYTES};
 use quorate_http::ResponseBodyOf;
 use quorate_http::status::trailers;
 use quorate_kv::error::Error as StoreError;
@@ -37,7 +38,6 @@ use quorate_frontend::access::OpenTo;
 use quorate_frontend::access::RedisNeed;
 use quorate_frontend::backups::{BackupScope, Order};
 use quorate_frontend::boxed;
-use quorate_frontend::memory_budget::Reservation;
 use quorate_frontend::spans::{self, OpenSpan};
 
 /// What stands before a message: whether it is compressed, and its length.
@@ -83,6 +83,7 @@ where
         Ok(Payload::Whole { data, .. }) => {
             call.count_sent(data.len().saturating_sub(PREFIX_BYTES));
             call.end(Code::Ok);
+            *data = face.admin.port.replies.count(std::mem::take(data));
         }
         // The call ends when its last message is sent.
         Ok(Payload::Stream { messages, .. }) => {
@@ -151,7 +152,7 @@ where
             body,
             encoding,
             bytes_max,
-            face.admin.port.memory_budget.reservation(),
+            face.admin.port.requests.reservation(),
             metrics,
             method,
         )
@@ -169,10 +170,11 @@ where
     if method == Method::LeaseKeepAlive {
         return Ok(Payload::stream(caller.lease_keep_alive(inbound(body))));
     }
-    let reservation = face.admin.port.memory_budget.reservation();
+    let mut memory = face.admin.port.requests.reservation();
+    // The gateway has reserved for its requests.
+    let reservation = (!metadata.is_json).then_some(&mut memory);
     let message = read_message(body, encoding, face.config.request_bytes_max, reservation).await?;
     face.grpc_metrics.count_received(method.index(), message.len());
-    let _held = reserve_long_request(face, method, message.len())?;
     let subject = face.config.audit.then(|| audit::subject(method, &message));
     let again = is_unseen.then(|| message.clone());
     let mut answer = if method.endangers_redis_data() {
@@ -192,20 +194,9 @@ where
     answer
 }
 
-/// Counts a long request in the memory budget until its call is answered. The node itself limits the writes under way.
-fn reserve_long_request(
-    face: &EtcdService,
-    method: Method,
-    bytes: usize,
-) -> Result<Option<Reservation>, Error> {
-    /// A shorter request takes about as much memory as a call without one.
-    const SMALL_BYTES: usize = 64 << 10;
-    if method.is_logged() || bytes <= SMALL_BYTES {
-        return Ok(None);
-    }
-    let mut reservation = face.admin.port.memory_budget.reservation();
-    reservation.grow_to(bytes)?;
-    Ok(Some(reservation))
+/// The memory that a request holds until it is answered. A large one is copied into an entry of the log.
+fn memory_for(message_bytes: usize) -> usize {
+    if message_bytes > SMALL_BYTES { 2 * message_bytes } else { 0 }
 }
 
 async fn carry_out(
@@ -415,11 +406,13 @@ pub(crate) fn refusal(error: Error) -> Response<Payload> {
 }
 
 /// Reads the one message of a unary call, up to the end of what the client sends.
+///
+/// A large message does not wait for memory: the windows of HTTP/2 would let it arrive meanwhile, and then block other calls.
 async fn read_message<B>(
     body: B,
     encoding: Encoding,
     request_bytes_max: usize,
-    mut reservation: Reservation,
+    mut reservation: Option<&mut Reservation>,
 ) -> Result<Bytes, Error>
 where
     B: Body<Data = Bytes>,
@@ -427,7 +420,12 @@ where
     let bytes_max = request_bytes_max + MESSAGE_OVERHEAD_BYTES;
     let mut body = pin!(body);
     let mut whole = Bytes::new();
-    while let Some(piece) = next_piece(body.as_mut()).await? {
+    loop {
+        let piece = match reservation.as_deref().filter(|it| it.bytes() > SMALL_BYTES) {
+            Some(large) => Box::pin(large.unless_stalled(next_piece(body.as_mut()))).await?,
+            None => next_piece(body.as_mut()).await,
+        };
+        let Some(piece) = piece? else { break };
         if piece.is_empty() {
             continue;
         }
@@ -443,14 +441,21 @@ where
         if body.is_end_stream() {
             break;
         }
-        reservation.grow_to(whole.len())?;
+        if let Some(reservation) = &mut reservation {
+            reservation.grow_to(message_bytes(&whole)?.map_or(0, memory_for).max(whole.len()))?;
+        }
     }
     let bytes = message_bytes(&whole)?.ok_or(Error::Framing("there is none"))?;
-    match whole.len().cmp(&(PREFIX_BYTES + bytes)) {
+    let message = match whole.len().cmp(&(PREFIX_BYTES + bytes)) {
         std::cmp::Ordering::Less => Err(Error::Framing("it is cut short")),
         std::cmp::Ordering::Equal => unframed(whole, encoding, bytes_max),
         std::cmp::Ordering::Greater => Err(Error::Framing("there is more than one")),
+    }?;
+    if let Some(reservation) = reservation {
+        reservation.grow_to(memory_for(message.len()))?;
+        reservation.shrink_to(memory_for(message.len()));
     }
+    Ok(message)
 }
 
 /// Takes the prefix off a message, and decompresses it if necessary.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use hyper::body::Body;
 use quorate_admin::metrics::grpc::GrpcMetrics;
+use quorate_frontend::memory::{Reservation, SMALL_BYTES};
 
 use crate::compression::Encoding;
 use crate::error::Error;
 use crate::grpc::{PREFIX_BYTES, message_bytes, next_piece, unframed};
 use crate::method::Method;
-use quorate_frontend::memory_budget::Reservation;
 
 /// The messages of a stream.
 pub(crate) struct Inbound<B> {
@@ -47,11 +47,12 @@ where
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
             if let Some(message) = self.next_arrived()? {
-                self.reservation.clear();
+                self.reservation.shrink_to(0);
                 return Ok(Some(message));
             }
             self.reservation.grow_to(self.arrived.len())?;
-            match next_piece(std::pin::Pin::new(&mut self.body)).await? {
+            let piece = next_piece(std::pin::Pin::new(&mut self.body));
+            match self.reservation.unless_stalled(piece).await?? {
                 Some(piece) => self.arrived.extend_from_slice(&piece),
                 None if self.arrived.is_empty() => return Ok(None),
                 None => return Err(Error::CutShort),
@@ -69,6 +70,10 @@ where
             return Ok(None);
         }
         let whole = self.arrived.split_to(PREFIX_BYTES + bytes).freeze();
+        if bytes > SMALL_BYTES {
+            // The rest would keep the whole buffer.
+            self.arrived = BytesMut::from(&self.arrived[..]);
+        }
         let message = unframed(whole, self.encoding, self.message_bytes_max)?;
         self.metrics.count_received(self.method.index(), message.len());
         Ok(Some(message))

@@ -10,10 +10,12 @@
 //! long reads go on.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len, message};
+use quorate_frontend::memory::{MEMORY_WITHIN, Reservation, guarded};
 use quorate_kv::request::{KeyValue, Revision};
 use quorate_kv::store::Measure;
 use quorate_root::long_read::{LongRead, Reader};
@@ -30,6 +32,10 @@ use crate::proto::etcdserverpb as wire;
 const QUEUED_MAX: usize = 2;
 /// How much is gathered before it is handed to the connection.
 const PIECE_BYTES: usize = 64 << 10;
+/// An answer reserves for so many pieces: those in the queue, in the writer and in the connection, and their copies in JSON.
+const RESERVED_PIECES: usize = 8;
+/// The memory that an answer waits for before it is measured.
+const UNMEASURED_BYTES: usize = RESERVED_PIECES << 20;
 /// The number of the field that holds the keys.
 const KVS_TAG: u32 = 2;
 /// The number of the field that holds a part of an answer.
@@ -44,16 +50,21 @@ impl EtcdService {
         let header = self.header(Revision(0), read.term()).unwrap_or_default();
         let (pieces, taken) = channel(QUEUED_MAX);
         let (reader, buffer) = (read.reader(), BytesMut::new());
+        let replies = &self.admin.port.replies;
+        let mut memory = replies.reservation();
+        memory.wait_for(UNMEASURED_BYTES.min(replies.bytes() / 2), MEMORY_WITHIN).await?;
         let mut writing = Writing { reader, buffer, pieces, form, has_more: true };
         let place = readers.begin_to_read().await?;
-        let begin = move || writing.begin(header).map(|()| writing);
-        let mut writing = readers.run(place, begin).await??;
+        let begin =
+            move || writing.begin(header, &mut memory).map(|()| (writing, Arc::new(memory)));
+        let (mut writing, memory) = readers.run(place, begin).await??;
         let verdict = writing.pieces.clone();
         tokio::spawn(async move {
             let _under_way = under_way;
             loop {
                 let place = readers.await_permit().await;
-                let write = move || (writing.write(), writing);
+                let memory = memory.clone();
+                let write = move || (writing.write(&memory), writing);
                 let written = match readers.run(place, write).await {
                     Ok((written, unwritten)) => {
                         writing = unwritten;
@@ -132,11 +143,19 @@ enum Written {
 }
 
 impl Writing {
-    /// Measures the answer. Writes the fields beside the keys, or keeps them for the last part.
-    fn begin(&mut self, header: wire::ResponseHeader) -> Result<(), Error> {
-        // Its shares of the buffers are cheap to clone.
-        let mut size =
-            |kv: &KeyValue| message::encoded_len(KVS_TAG, &convert::key_value(kv.clone()));
+    /// Measures the answer, and adjusts its reservation. Writes the fields beside the keys, or keeps them for the last part.
+    fn begin(
+        &mut self,
+        header: wire::ResponseHeader,
+        memory: &mut Reservation,
+    ) -> Result<(), Error> {
+        let mut longest = 0;
+        let mut size = |kv: &KeyValue| {
+            // Its shares of the buffers are cheap to clone.
+            let bytes = message::encoded_len(KVS_TAG, &convert::key_value(kv.clone()));
+            longest = bytes.max(longest);
+            bytes
+        };
         let measure = match self.form {
             Form::Whole => self.reader.measure(&mut size)?,
             Form::Parts { .. } => self.reader.count()?,
@@ -150,6 +169,7 @@ impl Writing {
         };
         match &mut self.form {
             Form::Whole => {
+                memory.force((RESERVED_PIECES * (PIECE_BYTES + longest)).min(3 * bytes));
                 grpc::put_prefix(head.encoded_len() + bytes, &mut self.buffer)?;
                 head.encode_raw(&mut self.buffer);
             }
@@ -159,18 +179,26 @@ impl Writing {
     }
 
     /// Writes keys as long as the connection takes them.
-    fn write(&mut self) -> Written {
+    fn write(&mut self, memory: &Arc<Reservation>) -> Written {
         let Writing { reader, buffer, pieces, form, .. } = self;
+        let next_piece = |buffer: &mut BytesMut, is_last| {
+            let piece = form.piece(std::mem::take(buffer), is_last);
+            piece.map(|piece| guarded(piece, Box::new(memory.clone())))
+        };
         if !self.has_more {
-            return Written::All(form.piece(buffer.split(), true));
+            return Written::All(next_piece(buffer, true));
         }
         let mut unsent = None;
         let mut take = |kv| {
-            message::encode(KVS_TAG, &convert::key_value(kv), buffer);
+            let kv = convert::key_value(kv);
+            if buffer.is_empty() {
+                buffer.reserve(PIECE_BYTES + message::encoded_len(KVS_TAG, &kv));
+            }
+            message::encode(KVS_TAG, &kv, buffer);
             if buffer.len() < PIECE_BYTES {
                 return ControlFlow::Continue(());
             }
-            match pieces.try_send(form.piece(buffer.split(), false)) {
+            match pieces.try_send(next_piece(buffer, false)) {
                 Ok(()) => ControlFlow::Continue(()),
                 Err(TrySendError::Full(piece) | TrySendError::Closed(piece)) => {
                     unsent = Some(piece);
@@ -186,7 +214,7 @@ impl Writing {
                 Written::Piece(piece)
             }
             (Ok(_), Some(Err(error))) => Written::All(Err(error)),
-            (Ok(_), None) => Written::All(form.piece(buffer.split(), true)),
+            (Ok(_), None) => Written::All(next_piece(buffer, true)),
         }
     }
 }

@@ -38,6 +38,8 @@ pub(crate) struct Metadata {
     pub(crate) requires_leader: bool,
     /// Whether a node without a leader may check the password against its own copy of the users.
     pub(crate) accepts_local_login: bool,
+    /// Whether the call has come through the JSON gateway.
+    pub(crate) is_json: bool,
     /// See [`REDIS_LOGIN`].
     pub(crate) redis_login: Option<HeaderValue>,
     /// How compressed messages are compressed.
@@ -81,6 +83,7 @@ impl Metadata {
             common_name,
             requires_leader: requires_leader == Some(REQUIRES_LEADER.1.as_bytes()),
             accepts_local_login: local_login.is_some(),
+            is_json: false,
             redis_login: redis_login.map(token),
             encoding: Encoding::named(encoding),
             trace: trace.and_then(traceparent),

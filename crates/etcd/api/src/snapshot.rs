@@ -71,7 +71,8 @@ impl EtcdService {
                 cut = Some(taken);
             }
             let backup = cut.as_ref().map_or(local, |cut| cut.root.clone());
-            let contents = backup.contents(share.memory_bytes);
+            let contents =
+                backup.contents(share.memory_bytes.min(face.admin.port.replies.bytes() / 2));
             let sending = Sending {
                 file: BackendWriter::new(contents, face.config.member_id, has_redis_users),
                 // The pages of shards are read in the event loop, so only one such backup goes on at a time.

@@ -9,13 +9,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use hyper::body::Body;
 use prost::Message;
-use quorate_frontend::watch_server::Order;
+use quorate_frontend::memory::{MEMORY_WITHIN, Reservation, SMALL_BYTES, guarded};
+use quorate_frontend::watch_server::{Order, UNCOUNTED_NOTICE_BYTES};
 use quorate_kv::auth::{Denial, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KEY_BYTES_MAX, Revision};
 use quorate_kv::watch::{Notice, Refusal, StreamId, Watch};
 use quorate_root::error::Error as NodeError;
 use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver, channel};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::convert;
 use crate::error::Error;
@@ -43,7 +45,8 @@ impl EtcdService {
     {
         let (messages, sent) = channel(QUEUED_MAX);
         let (stream, notices) = self.watch_server.open();
-        let call = Call { face: self.clone(), metadata, stream, messages, term: 0 };
+        let window = Arc::new(Semaphore::new(SMALL_BYTES));
+        let call = Call { face: self.clone(), metadata, stream, messages, window, term: 0 };
         tokio::spawn(call.run(inbound, notices));
         sent
     }
@@ -56,6 +59,8 @@ struct Call {
     metadata: Metadata,
     stream: StreamId,
     messages: Sender<Result<Bytes, Error>>,
+    /// Limits the bytes that the socket has not taken. So a paused client holds one large notice at most.
+    window: Arc<Semaphore>,
     /// The term of the node when it was last asked.
     term: u64,
 }
@@ -173,12 +178,40 @@ impl Call {
 
     async fn pass_on(&self, notice: Notice) -> Result<(), End> {
         let bytes = notice.bytes();
+        let memory = match bytes > UNCOUNTED_NOTICE_BYTES {
+            true => Some(Arc::new(Box::pin(self.reserve(bytes)).await?)),
+            false => None,
+        };
         for response in self.responses(notice) {
-            let framed = grpc::frame(&response)?;
+            let mut framed = grpc::frame(&response)?;
+            if let Some(memory) = &memory {
+                framed = guarded(framed, Box::new(memory.clone()));
+            }
             self.messages.send(Ok(framed)).await.map_err(|_| End::Gone)?;
         }
         self.face.watch_server.order(Order::Sent { stream: self.stream, bytes });
         Ok(())
+    }
+
+    /// Waits until a notice may be encoded, for as long as the client stays. Its watches fall behind meanwhile.
+    async fn reserve(&self, bytes: usize) -> Result<(OwnedSemaphorePermit, Reservation), End> {
+        let replies = &self.face.admin.port.replies;
+        // The gateway keeps the message beside its line in base64.
+        let needed = if self.metadata.is_json { bytes / 2 * 5 } else { bytes }.min(replies.bytes());
+        let reserving = async {
+            let share = self.window.clone().acquire_many_owned(bytes.min(SMALL_BYTES) as u32).await;
+            let mut memory = replies.reservation();
+            while bytes.min(needed) > SMALL_BYTES
+                && memory.wait_for(needed, MEMORY_WITHIN).await.is_err()
+            {}
+            memory.force(needed);
+            Ok((share.map_err(|_| End::Gone)?, memory))
+        };
+        tokio::select! {
+            biased;
+            reserved = reserving => reserved,
+            () = self.messages.closed() => Err(End::Gone),
+        }
     }
 
     /// What the client is sent: one response, or more if the notice is too long for one and may be parted.

@@ -8,7 +8,7 @@
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, PoisonError};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -18,16 +18,18 @@ use futures_util::{SinkExt, StreamExt};
 use http::header;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use hyper::body::Body;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
+use quorate_frontend::memory::{Reservation, SMALL_BYTES, StallTimer};
 use quorate_frontend::plain_http::{TEXT, text};
-use quorate_root::error::Error as NodeError;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Mutex;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::Utf8Bytes;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
 
 use crate::error::Error;
@@ -35,7 +37,6 @@ use crate::face::{EtcdService, MESSAGE_OVERHEAD_BYTES};
 use crate::gateway;
 use crate::grpc::{Payload, next_piece};
 use crate::metadata::Metadata;
-use quorate_frontend::memory_budget::Reservation;
 
 /// The server appends this to the client's key, and answers with the hash (RFC 6455, section 1.3).
 const ACCEPT_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -44,6 +45,7 @@ const VERSION: &str = "13";
 const BEARER: &str = "Bearer";
 /// How many messages of a client may wait.
 const QUEUED_MAX: usize = 4;
+const READ_BYTES: usize = 8 << 10;
 
 type Socket = WebSocketStream<Counted>;
 
@@ -63,11 +65,20 @@ impl Unread {
         unread.1.grow_to(all).map_err(io::Error::other)
     }
 
+    /// Is ready if the client has stalled within a large message while memory is short.
+    fn poll_eviction(&self, timer: &mut StallTimer, context: &mut Context<'_>) -> Poll<io::Error> {
+        let (bytes, reservation) = &*self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if *bytes <= SMALL_BYTES {
+            return Poll::Pending;
+        }
+        timer.poll(reservation.pool(), context).map(io::Error::other)
+    }
+
     /// Call this when a message is whole.
     fn clear(&self) {
         let mut unread = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         unread.0 = 0;
-        unread.1.clear();
+        unread.1.shrink_to(0);
     }
 }
 
@@ -75,6 +86,7 @@ impl Unread {
 struct Counted {
     io: TokioIo<Upgraded>,
     unread: Unread,
+    stall_timer: StallTimer,
 }
 
 impl AsyncRead for Counted {
@@ -84,7 +96,11 @@ impl AsyncRead for Counted {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.io).poll_read(context, buffer))?;
+        if Pin::new(&mut self.io).poll_read(context, buffer)?.is_pending() {
+            let Counted { unread, stall_timer, .. } = &mut *self;
+            return unread.poll_eviction(stall_timer, context).map(Err);
+        }
+        self.stall_timer.stop();
         Poll::Ready(self.unread.add(buffer.filled().len() - before))
     }
 }
@@ -179,10 +195,15 @@ async fn converse(face: &Arc<EtcdService>, path: &str, metadata: Metadata, upgra
     // Base64 makes four bytes of three.
     let bytes_max = (face.config.request_bytes_max + MESSAGE_OVERHEAD_BYTES) / 3 * 4;
     let config = WebSocketConfig::default()
+        .read_buffer_size(READ_BYTES)
         .max_message_size(Some(bytes_max))
         .max_frame_size(Some(bytes_max));
-    let unread = Unread::new(face.admin.port.memory_budget.reservation());
-    let io = Counted { io: TokioIo::new(upgraded), unread: unread.clone() };
+    let unread = Unread::new(face.admin.port.requests.reservation());
+    let io = Counted {
+        io: TokioIo::new(upgraded),
+        unread: unread.clone(),
+        stall_timer: StallTimer::default(),
+    };
     let socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
     let (sink, mut source) = socket.split();
     let sink = Mutex::new(sink);
@@ -208,11 +229,8 @@ async fn converse(face: &Arc<EtcdService>, path: &str, metadata: Metadata, upgra
     let answering = async {
         let answer =
             gateway::respond(face, &Method::POST, path, metadata, Payload::stream(sent)).await;
-        let mut body = pin!(answer.into_body());
-        while let Some(line) = next_line(body.as_mut()).await {
-            if send(&mut *sink.lock().await, line).await.is_err() {
-                return;
-            }
+        if send_all(&sink, answer.into_body()).await.is_err() {
+            return;
         }
         // This fails if the client has left.
         let _ = sink.lock().await.close().await;
@@ -229,14 +247,24 @@ async fn pass_on(requests: &Sender<Result<Bytes, Error>>, said: Bytes) {
     let _ = requests.send(Ok(said)).await;
 }
 
-async fn next_line(body: Pin<&mut Payload>) -> Option<Bytes> {
-    next_piece(body).await.ok().flatten()
-}
-
-async fn send(sink: &mut SplitSink<Socket, Message>, line: Bytes) -> Result<(), Error> {
-    let end = line.iter().rposition(|byte| *byte != b'\n').map_or(0, |last| last + 1);
-    let text = Utf8Bytes::try_from(line.slice(..end)).map_err(|_| NodeError::Stopped)?;
-    sink.send(Message::Text(text)).await.map_err(|_| Error::Disconnected)
+/// Sends each line of a body as one message. A long line goes in several frames, because the socket's buffer never shrinks.
+async fn send_all(sink: &Mutex<SplitSink<Socket, Message>>, body: Payload) -> Result<(), Error> {
+    let (mut body, mut kind) = (pin!(body), Data::Text);
+    loop {
+        let (mut piece, ends_line) = match next_piece(body.as_mut()).await? {
+            Some(line) if line.ends_with(b"\n") => (line.slice(..line.len() - 1), true),
+            Some(piece) => (piece, body.is_end_stream()),
+            None if kind == Data::Continue => (Bytes::new(), true),
+            None => return Ok(()),
+        };
+        for _ in 0..piece.len().div_ceil(SMALL_BYTES).max(1) {
+            let part = piece.split_to(piece.len().min(SMALL_BYTES));
+            let is_final = ends_line && piece.is_empty();
+            let frame = Message::Frame(Frame::message(part, OpCode::Data(kind), is_final));
+            sink.lock().await.send(frame).await.map_err(|_| Error::Disconnected)?;
+            kind = if is_final { Data::Text } else { Data::Continue };
+        }
+    }
 }
 
 #[cfg(test)]

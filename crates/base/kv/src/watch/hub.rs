@@ -79,6 +79,10 @@ pub struct Hub {
     inquiring: BTreeSet<StreamId>,
     notices: Vec<(StreamId, Notice)>,
     silence: Silence,
+    /// See [`Hub::limit_notices`].
+    notice_bytes_max: Option<usize>,
+    /// The streams that count as full until that limit is lifted.
+    deferred: Vec<StreamId>,
 }
 
 #[derive(Debug, Default)]
@@ -125,6 +129,8 @@ impl Hub {
             inquiring: BTreeSet::new(),
             notices: Vec::new(),
             silence: Silence::default(),
+            notice_bytes_max: None,
+            deferred: Vec::new(),
         }
     }
 
@@ -360,6 +366,16 @@ impl Hub {
         }
     }
 
+    /// Sets or lifts a limit for a shortage of memory. A watch whose next events have more bytes falls behind meanwhile.
+    pub fn limit_notices(&mut self, bytes_max: Option<usize>) {
+        self.notice_bytes_max = bytes_max;
+        if bytes_max.is_none() {
+            for stream in std::mem::take(&mut self.deferred) {
+                self.sent(stream, self.limits.queued_bytes_max);
+            }
+        }
+    }
+
     /// Takes a step: reads some changes, and finds the watches that they concern. Returns whether there is more to do now.
     ///
     /// # Errors
@@ -423,7 +439,7 @@ impl Hub {
         }
         for (key, events) in told {
             let stream = self.watches[&key].stream;
-            if self.has_room(stream) {
+            if self.admit(stream, &events) {
                 self.tell_events(key, events, changes.upto);
             } else if !self.mutants.has("watch_drops_what_has_no_room") {
                 let next = events[0].kv.mod_revision;
@@ -478,7 +494,7 @@ impl Hub {
         for (next, key) in served {
             self.behind.remove(&(next, key));
             if let Some(events) = told.remove(&key) {
-                if !self.has_room(self.watches[&key].stream) {
+                if !self.admit(self.watches[&key].stream, &events) {
                     // One before it took the room. It is served when there is some again.
                     continue;
                 }
@@ -536,6 +552,19 @@ impl Hub {
             self.inquiring.remove(&stream);
             self.tell(stream, Notice::Progress { watch: None, revision: self.position });
         }
+    }
+
+    /// Whether a stream can be sent these events now. If not, it has no room afterwards.
+    fn admit(&mut self, stream: StreamId, events: &[Arc<Event>]) -> bool {
+        let bytes = || events.iter().map(|event| event.bytes()).sum::<usize>();
+        if self.notice_bytes_max.is_some_and(|max| bytes() > max)
+            && self.has_room(stream)
+            && let Some(open) = self.streams.get_mut(&stream)
+        {
+            open.queued_bytes += self.limits.queued_bytes_max;
+            self.deferred.push(stream);
+        }
+        self.has_room(stream)
     }
 
     fn has_room(&self, stream: StreamId) -> bool {

@@ -109,7 +109,11 @@ async fn respond(console: &Console, mut request: RouteRequest<'_>) -> Response<R
         Err((status, why)) => return text(status, TEXT, why),
     };
     match call.answer().await {
-        Ok(json) => text(StatusCode::OK, JSON, json.to_string()),
+        Ok(json) => text(
+            StatusCode::OK,
+            JSON,
+            console.endpoints.port.replies.count(json.to_string().into()),
+        ),
         Err(status) => json_error(&status),
     }
 }

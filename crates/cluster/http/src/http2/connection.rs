@@ -10,7 +10,7 @@ use super::frame::{self, ACK, END_HEADERS, END_STREAM, Frame, Http2ErrorCode, U3
 use super::head::{HeaderFields, RequestHead};
 use super::hpack::{Decoder, HEAD_BYTES_MAX};
 use super::output::{FrameOutput, ReceiveWindow};
-use super::stream::{self, Http2Stream, StreamProgress};
+use super::stream::{self, Http2Stream, StreamProgress, WindowWait};
 
 /// How many unread bytes a connection may have for each request that may be in flight. It has one stream's window at least.
 const WINDOW_BYTES_PER_STREAM: u32 = 512;
@@ -146,6 +146,25 @@ impl Http2Connection {
     /// Whether more may be read. A client that sends and does not read is not heard.
     pub(super) fn takes_input(&self) -> bool {
         !self.output.is_overfull()
+    }
+
+    /// Marks the replies that wait for a window now, and returns whether there are any.
+    pub(super) fn suspect_blocked(&mut self) -> bool {
+        if std::mem::take(&mut self.output.may_be_blocked) {
+            for wait in self.streams.values_mut().filter_map(|it| it.window_wait.as_mut()) {
+                (*wait, self.output.may_be_blocked) = (WindowWait::Suspected, true);
+            }
+        }
+        self.output.may_be_blocked
+    }
+
+    /// Resets the marked streams that have sent nothing since. Their calls may have taken effect, so the code is no refusal.
+    pub(super) fn reset_suspects(&mut self) {
+        let suspects =
+            self.streams.iter().filter(|(_, it)| it.window_wait == Some(WindowWait::Suspected));
+        for id in suspects.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.close(id, Some(Http2ErrorCode::Internal));
+        }
     }
 
     pub(super) fn ping(&mut self) {

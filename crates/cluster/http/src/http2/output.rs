@@ -22,6 +22,8 @@ pub(super) struct FrameOutput {
     pub(super) window: i64,
     /// How many it takes on a new stream.
     pub(super) stream_window: i64,
+    /// Whether a reply may be waiting for a window.
+    pub(super) may_be_blocked: bool,
 }
 
 /// How many bytes of DATA the client may send, on a stream or on the connection.
@@ -40,6 +42,7 @@ impl FrameOutput {
             encoder: HpackEncoder::new(),
             window,
             stream_window: window,
+            may_be_blocked: false,
         }
     }
 

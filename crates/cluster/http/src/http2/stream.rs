@@ -41,6 +41,15 @@ pub(super) struct Http2Stream {
     piece: Bytes,
     /// Whether the stream is in one of the connection's queues.
     pub(super) is_queued: bool,
+    pub(super) window_wait: Option<WindowWait>,
+}
+
+/// Since when a reply has waited for a window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WindowWait {
+    Recent,
+    /// The wait began before the connection's stall timer.
+    Suspected,
 }
 
 enum State {
@@ -87,6 +96,7 @@ impl Http2Stream {
             state: State::Replying(replying),
             piece: Bytes::new(),
             is_queued: false,
+            window_wait: None,
         }
     }
 
@@ -203,6 +213,8 @@ impl Http2Stream {
         let until = output.unwritten().len() + PAYLOAD_BYTES_MAX;
         loop {
             while self.piece.is_empty() {
+                // Even an empty rest would keep the piece and its reservation.
+                self.piece = Bytes::new();
                 match next_piece(self.id, payload, &self.waker, output) {
                     Poll::Ready(Some(piece)) => self.piece = piece,
                     Poll::Ready(None) => return StreamProgress::Done,
@@ -210,6 +222,10 @@ impl Http2Stream {
                 }
             }
             let own_window = self.credit + output.stream_window;
+            if own_window.min(output.window) <= 0 {
+                self.window_wait.get_or_insert(WindowWait::Recent);
+                output.may_be_blocked = true;
+            }
             if own_window <= 0 {
                 return StreamProgress::Waits;
             } else if output.window <= 0 {
@@ -227,6 +243,7 @@ impl Http2Stream {
                 &self.piece[..bytes],
             );
             self.piece.advance(bytes);
+            self.window_wait = None;
             self.credit -= bytes as i64;
             output.window -= bytes as i64;
             if is_last {

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Request};
 use hyper::body::Body;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use quorate_frontend::memory::NodeMemory;
 use tokio::task::JoinSet;
 
 use super::frame::*;
@@ -402,7 +403,14 @@ async fn another_implementation_gets_its_headers_and_bodies_back() {
     let served = tokio::spawn(async move {
         far.read_exact(&mut [0; 24]).await.unwrap();
         let limits = Http2Limits { streams_max: STREAMS_MAX, keep_alive: None };
-        serve(far, limits, service(Arc::default()), std::future::pending()).await
+        serve(
+            far,
+            limits,
+            NodeMemory::default().replies,
+            service(Arc::default()),
+            std::future::pending(),
+        )
+        .await
     });
     let mut builder = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
     builder.initial_stream_window_size(20_000).max_header_list_size(1 << 20);
@@ -437,7 +445,13 @@ async fn a_client_may_still_send_while_it_reads_the_last_reply() {
     let said = [frame(SETTINGS, 0, 0, &[]), request(1, WHOLE, "/1"), frame(GOAWAY, 0, 0, &[0; 8])];
     near.write_all(&said.concat()).await.unwrap();
     let limits = Http2Limits { streams_max: 1, keep_alive: None };
-    let mut served = Box::pin(serve(far, limits, service(Arc::default()), std::future::pending()));
+    let mut served = Box::pin(serve(
+        far,
+        limits,
+        NodeMemory::default().replies,
+        service(Arc::default()),
+        std::future::pending(),
+    ));
     let mut heard = Vec::new();
     tokio::select! {
         biased;
@@ -456,8 +470,13 @@ async fn a_silent_client_is_pinged_and_given_up_only_if_it_stays_silent() {
         let (mut near, far) = tokio::io::duplex(5000);
         let limits =
             Http2Limits { streams_max: 1, keep_alive: Some(KeepAlive { interval: soon, timeout }) };
-        let served =
-            tokio::spawn(serve(far, limits, service(Arc::default()), std::future::pending()));
+        let served = tokio::spawn(serve(
+            far,
+            limits,
+            NodeMemory::default().replies,
+            service(Arc::default()),
+            std::future::pending(),
+        ));
         near.write_all(&frame(SETTINGS, 0, 0, &[])).await.unwrap();
         let mut heard = Vec::new();
         // After an answer the next ping comes after the interval, however long the timeout is.

@@ -57,14 +57,15 @@ impl Schema {
 
     /// An answer in JSON.
     pub(super) fn answer(&self, message: Bytes) -> Result<Bytes, Status> {
-        let mut json = Vec::with_capacity(message.len() * 2);
+        let mut json = Vec::with_capacity(json_bytes(&message));
         self.write(message, &mut json)?;
         Ok(json.into())
     }
 
     /// An answer of a stream, as a line.
     pub(super) fn result(&self, message: Bytes) -> Result<Bytes, Status> {
-        let mut line = b"{\"result\":".to_vec();
+        let mut line = Vec::with_capacity(json_bytes(&message));
+        line.extend_from_slice(b"{\"result\":");
         self.write(message, &mut line)?;
         line.extend_from_slice(b"}\n");
         Ok(line.into())
@@ -80,6 +81,11 @@ impl Schema {
             .serialize_with_options(&mut serde_json::Serializer::new(json), &options)
             .map_err(|error| Status::internal(error.to_string()))
     }
+}
+
+/// The usual length of a message in JSON. Base64 makes four bytes of three.
+fn json_bytes(message: &[u8]) -> usize {
+    message.len() / 8 * 11 + 256
 }
 
 /// Whether a JSON text may have a line break within a string. JSON always escapes those.

@@ -2,10 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 use hyper::body::Body;
+use quorate_frontend::memory::{MEMORY_WITHIN, Reservation, SMALL_BYTES};
 
 use crate::error::Error;
 use crate::grpc::next_piece;
-use quorate_frontend::memory_budget::Reservation;
 
 /// The objects of a body.
 pub(super) struct Values<B> {
@@ -14,7 +14,7 @@ pub(super) struct Values<B> {
     arrived: BytesMut,
     scan: Scan,
     bytes_max: usize,
-    /// What of an object that has not arrived whole takes room.
+    /// The memory of the latest object, until the next one is asked for.
     reservation: Reservation,
 }
 
@@ -68,17 +68,29 @@ where
     /// future loses no data.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         loop {
+            if self.arrived.len() > SMALL_BYTES {
+                // The object is also in memory as a message, and as an entry of the log. Large steps let few clients hold a part.
+                let bytes = 3 * self.arrived.len().next_multiple_of(1 << 20);
+                self.reservation.wait_for(bytes, MEMORY_WITHIN).await?;
+            } else {
+                self.reservation.shrink_to(0);
+            }
             if let Some(bytes) = self.scan.object_bytes(&self.arrived)? {
                 self.scan = Scan::default();
-                self.reservation.clear();
-                return Ok(Some(self.arrived.split_to(bytes).freeze()));
+                let object = self.arrived.split_to(bytes).freeze();
+                if bytes > SMALL_BYTES {
+                    // The rest would keep the whole buffer.
+                    self.arrived = BytesMut::from(&self.arrived[..]);
+                }
+                return Ok(Some(object));
             }
             if self.arrived.len() > self.bytes_max {
                 let (bytes, bytes_max) = (self.arrived.len(), self.bytes_max);
                 return Err(Error::MessageTooLarge { bytes, bytes_max });
             }
             self.reservation.grow_to(self.arrived.len())?;
-            match next_piece(std::pin::Pin::new(&mut self.body)).await? {
+            let piece = next_piece(std::pin::Pin::new(&mut self.body));
+            match self.reservation.unless_stalled(piece).await?? {
                 Some(piece) => self.arrived.extend_from_slice(&piece),
                 None if self.scan.depth == 0 => return Ok(None),
                 None => return Err(Error::Json("unexpected EOF".to_owned())),

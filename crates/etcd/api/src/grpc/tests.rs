@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
 use hyper::body::Frame;
+use quorate_frontend::memory::NodeMemory;
 
 use super::*;
-use quorate_frontend::memory_budget::MemoryBudget;
 
 /// A body of data frames, as a connection would deliver them.
 struct Pieces(VecDeque<Bytes>);
@@ -25,12 +25,12 @@ impl Body for Pieces {
 
 /// Reads pieces that never keep anyone waiting.
 fn read(pieces: impl IntoIterator<Item = Bytes>, bytes_max: usize) -> Result<Bytes, Error> {
-    let reservation = Arc::new(MemoryBudget::new(1 << 20)).reservation();
+    let mut reservation = NodeMemory::default().requests.reservation();
     let read = pin!(read_message(
         Pieces(pieces.into_iter().collect()),
         Encoding::Identity,
         bytes_max,
-        reservation
+        Some(&mut reservation)
     ));
     match read.poll(&mut Context::from_waker(std::task::Waker::noop())) {
         Poll::Ready(message) => message,

@@ -17,6 +17,7 @@ use std::net::SocketAddr;
 use quorate_api_etcd::proto::etcdserverpb::kv_client::KvClient;
 use quorate_api_etcd::{EtcdConfig, router_without_server};
 use quorate_core::NodeId;
+use quorate_frontend::memory::{MemoryPool, NodeMemory};
 use quorate_http::HttpConfig;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -85,9 +86,11 @@ fn config(member: NodeId) -> EtcdConfig {
 }
 
 fn http_config() -> HttpConfig {
-    HttpConfig {
-        drain_timeout_ms: 50,
-        unfinished_bytes_max: UNFINISHED_BYTES_MAX,
-        ..HttpConfig::default()
-    }
+    HttpConfig { drain_timeout_ms: 50, ..HttpConfig::default() }
+}
+
+fn memory_for_requests(bytes: usize) -> NodeMemory {
+    let mut memory = NodeMemory::default();
+    memory.requests = MemoryPool::new("requests", bytes, memory.bytes());
+    memory
 }

@@ -13,7 +13,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::fake_node::FakeNode;
-use crate::{Served, UNFINISHED_BYTES_MAX, http_config};
+use crate::{Served, UNFINISHED_BYTES_MAX, http_config, memory_for_requests};
 
 const VALUE_BYTES: usize = 1 << 20;
 /// Twice as many as there is room for.
@@ -48,7 +48,8 @@ async fn begin(channel: Channel) -> Status {
 
 #[tokio::test]
 async fn what_is_begun_and_not_ended_takes_no_more_room_than_there_is_and_gives_it_back() {
-    let served = Served::start(FakeNode::default().start()).await;
+    let config = HttpConfig { memory: memory_for_requests(UNFINISHED_BYTES_MAX), ..http_config() };
+    let served = Served::start_with_http(config, FakeNode::default().start()).await;
     let mut begun = JoinSet::new();
     for _ in 0..BEGUN {
         begun.spawn(begin(served.channel().await));
@@ -70,7 +71,7 @@ async fn what_is_begun_and_not_ended_takes_no_more_room_than_there_is_and_gives_
 
 #[tokio::test]
 async fn long_heads_over_http_2_need_room_and_a_long_path_is_not_repeated() {
-    let config = HttpConfig { unfinished_bytes_max: 20_000, ..http_config() };
+    let config = HttpConfig { memory: memory_for_requests(20_000), ..http_config() };
     let served = Served::start_with_http(config, FakeNode::default().start()).await;
     let socket = TcpStream::connect(served.address).await.expect("the face is there");
     let handshake =

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::address_check;
 use quorate_admin::service_manager::{self, ServiceManager};
+use quorate_frontend::listener::BUDGET_BYTES_PER_CONNECTION;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_http::{HttpConfig, HttpPort};
@@ -67,7 +68,7 @@ pub(super) fn start(
     }
     let redis_access = parts.redis_access();
     let backups = backup::start(member, &mut parts.peer_services, redis_access);
-    let port = http_port(config, node.connections_max);
+    let port = http_port(config, &node);
     let router = keyspaces.etcd.router(&node, &mut parts, port, backups);
 
     let NodeParts { peer_services, pending, mut listeners, .. } = parts;
@@ -125,7 +126,9 @@ fn host(
         admits_alone,
         stopped,
         tls: ports.client_tls.clone(),
-        connections_max: started.connections_max,
+        connections_max: started
+            .connections_max
+            .min(started.client.memory().bytes() / BUDGET_BYTES_PER_CONNECTION),
         advertised_host: url.map_or_else(|| config.peer_url.host.clone(), |url| url.host),
         data_dir: config.data_dir.clone(),
         has_zone: !config.zone.is_empty(),
@@ -139,9 +142,10 @@ fn host(
     (host, stop)
 }
 
-fn http_port(config: &Config, connections_max: usize) -> Arc<HttpPort> {
+fn http_port(config: &Config, node: &PluginHost) -> Arc<HttpPort> {
     HttpPort::new(HttpConfig {
-        connections_max,
+        connections_max: node.connections_max,
+        memory: node.client.memory().clone(),
         host_whitelist: config.host_whitelist.clone(),
         cors: config.cors.clone(),
         calls_per_connection_max: config.calls_per_connection_max,
