@@ -7,8 +7,6 @@ tests/redis/limits.py target/release/quorate
 from __future__ import annotations
 
 import argparse
-import contextlib
-import select
 import sys
 import tempfile
 import threading
@@ -19,7 +17,7 @@ sys.dont_write_bytecode = True
 from servers import quorate
 from wire import Connection, Error, Status, encode
 
-# What the server may take: the budgets for unread replies and for unfinished requests are 512 MiB each.
+# What the server may take: unread replies have at most 512 MiB.
 MEMORY_MAX = 700 << 20
 COMMANDS = 1_000_000
 PIECE = 10_000
@@ -33,7 +31,7 @@ def main() -> None:
     options = parser.parse_args()
     # What the transactions write stays in memory, so they have a server of their own.
     for checks in (
-        (malformed, long_string, long_pipeline, silent_clients, unfinished_requests),
+        (malformed, long_string, long_pipeline, silent_clients),
         (long_transaction, refused_watch, many_watched),
     ):
         with (
@@ -149,21 +147,6 @@ def silent_clients(port: int) -> None:
         client.join()
     print(f"{CLIENTS} clients that never read: {max(peaks) >> 20} MiB")
     assert max(peaks) < MEMORY_MAX, f"more than {MEMORY_MAX >> 20} MiB"
-
-
-def unfinished_requests(port: int) -> None:
-    """Clients begin long requests and do not end them: together they get no more memory than the budget."""
-    connections = [Connection(port) for _ in range(2 * CLIENTS)]
-    for connection in connections:
-        connection.socket.sendall(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$%d\r\n" % (16 << 20))
-        with contextlib.suppress(ConnectionError):
-            connection.socket.sendall(b"x" * (8 << 20))
-    refused = select.select([connection.socket for connection in connections], [], [], 1)[0]
-    memory = used_memory(port)
-    print(f"{len(connections)} clients with 8 MiB of a request each: {len(refused)} refused, {memory >> 20} MiB")
-    assert refused and memory < MEMORY_MAX
-    for connection in connections:
-        connection.close()
 
 
 if __name__ == "__main__":

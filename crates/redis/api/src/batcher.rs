@@ -10,7 +10,7 @@
 //!
 //! - They are short, and on one string.
 //! - Reads do not share a batch with writes, which a full disk refuses.
-//! - A batch of reads ends before a long value, which may take long on its way from the leader.
+//! - A batch of reads ends before a long value, which needs a reservation and may take long on its way from the leader.
 //! - A batch of writes is small enough for one step of eviction to make room for it.
 //! - Each thread has its own batches, because a thread that waits for a disk sends nothing.
 //!
@@ -213,7 +213,7 @@ impl Batch {
 
     /// Has the shard carry it out, and tells each connection what became of its command.
     async fn send(self, keyspace: &dyn Keyspace) {
-        let replies = ask(keyspace, self.slot, self.commands, self.outcomes.len() > 1).await;
+        let replies = ask(keyspace, self.slot, self.commands).await;
         let mut replies = replies.map(Vec::into_iter);
         for (count, outcome) in self.outcomes {
             let told = match &mut replies {
@@ -244,12 +244,11 @@ async fn ask(
     keyspace: &dyn Keyspace,
     slot: Slot,
     mut commands: Vec<Command>,
-    is_shared: bool,
 ) -> Result<Vec<Reply>, Unavailable> {
-    if commands.len() == 1 {
+    let is_short = commands.iter().all(Command::is_read);
+    if commands.len() == 1 && !is_short {
         return Ok(vec![keyspace.ask(slot, commands.remove(0)).await?]);
     }
-    let is_short = is_shared && commands.iter().all(Command::is_read);
     if is_short {
         commands.insert(0, Command::KEEP_SHORT);
     }

@@ -106,7 +106,7 @@ async fn execute(
     commands: Vec<Vec<Bytes>>,
 ) -> Result<Vec<Browsed>, BrowseError> {
     let service = &session.service;
-    let (memory, stats) = (service.reply_memory.reservation(), service.stats.open_connection());
+    let (memory, stats) = (service.reply_memory.clone(), service.stats.open_connection());
     let mut output = Output::unconnected(service.config.unread_bytes_max, memory, stats);
     session.serve(commands, &mut output).await.map_err(|_| BrowseError::TooLong)?;
     let replies = output.take_unread();

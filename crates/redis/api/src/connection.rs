@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
-use quorate_frontend::memory_budget::Reservation;
+use quorate_frontend::memory::{MEMORY_WITHIN, MemoryRefusal, Reservation};
 use quorate_frontend::spans::{self, Attribute, OpenSpan, Operation};
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_tls::Stream;
@@ -31,6 +31,7 @@ use crate::resp::request::{Limits, ProtocolError, RequestReader};
 use crate::resp::value::Value;
 use crate::service::Service;
 use crate::session::state::Session;
+use crate::transaction_size::no_memory;
 
 /// The most commands and bytes that are carried out together.
 const TOGETHER_COMMANDS: usize = 1024;
@@ -42,6 +43,8 @@ const READ_BYTES: usize = 4 << 10;
 const READ_BYTES_BUSY: usize = 64 << 10;
 /// For how long a killed client may go on sending before its socket is closed.
 const LINGER: Duration = Duration::from_secs(1);
+/// How long a request waits for memory if its transaction holds some. Such connections may be waiting for each other.
+const HOLDER_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What a client may send. A request fits into an entry of the log.
 const LIMITS: Limits =
@@ -63,7 +66,7 @@ pub(crate) struct Connection {
     blocked_span: Option<OpenSpan>,
     /// Why nothing more can be read, once everything before is answered.
     broken: Option<ProtocolError>,
-    /// The memory of the request that has not arrived whole.
+    /// The memory of a large request, until it is answered.
     reservation: Reservation,
     output: Output,
     /// Whether no more requests come: the client has said so, or the node stops.
@@ -100,7 +103,7 @@ impl Connection {
                 writer,
                 config.unread_bytes_max,
                 config.unread_timeout,
-                service.reply_memory.reservation(),
+                service.reply_memory.clone(),
                 service.stats.open_connection(),
             )
             .counted_for(client),
@@ -304,6 +307,12 @@ impl Connection {
 
     /// Reads more, and meanwhile writes what the client takes.
     async fn read(&mut self) -> io::Result<()> {
+        let needed = self.needed_memory();
+        if needed != self.reservation.bytes()
+            && let Err(refusal) = Box::pin(self.reserve(needed)).await?
+        {
+            return self.refuse(no_memory(refusal)).await;
+        }
         let is_busy = self.last_reads.iter().any(|read| *read >= READ_BYTES);
         let room = if is_busy { READ_BYTES_BUSY } else { READ_BYTES };
         if self.input.is_empty() && self.input.capacity() > room {
@@ -326,6 +335,8 @@ impl Connection {
         client.set(Gauge::InputRoom, self.input.capacity() - self.input.len());
         client.set(Gauge::Arguments, self.requests.memory());
         let is_writing = !self.output.is_done();
+        let (pool, is_holder) =
+            (self.reservation.pool(), needed > 0 || self.session.holds_request_memory());
         let read = tokio::select! {
             biased;
             written = self.output.write(), if is_writing => return written,
@@ -336,19 +347,50 @@ impl Connection {
                 return Ok(());
             }
             () = self.session.client.inbox.news() => return Ok(()),
+            refusal = async { Box::pin(pool.evicts_stalled()).await }, if is_holder => {
+                return self.refuse(no_memory(refusal)).await;
+            }
         };
         self.is_read = read == 0;
         self.session.client.count_read(read);
         self.last_reads = [self.last_reads[1], read];
-        let unfinished = self.input.len() + self.requests.memory();
-        if unfinished <= 2 * READ_BYTES_BUSY {
-            // What arrives in one piece needs no reservation.
-            self.reservation.clear();
-        } else if self.reservation.grow_to(unfinished).is_err() {
-            let why = "ERR the node has no memory for more unfinished requests; try again later";
-            self.refuse(why.into()).await?;
-        }
         Ok(())
+    }
+
+    /// The memory for the request that is arriving. A request that arrives in a few reads needs no reservation.
+    fn needed_memory(&self) -> usize {
+        if self.input.len() + self.requests.memory() <= 2 * READ_BYTES_BUSY {
+            return 0;
+        }
+        let bytes = self.requests.memory() + self.input.len().max(self.requests.awaited_bytes());
+        // The second copy is the entry of the log. A transaction reserves that itself.
+        let copies = if self.session.is_in_transaction() { 1 } else { 2 };
+        (copies * bytes).min(self.reservation.pool().bytes())
+    }
+
+    /// Sets the reservation. While it waits, nothing is read, and earlier replies are still written.
+    async fn reserve(&mut self, bytes: usize) -> io::Result<Result<(), MemoryRefusal>> {
+        if bytes < self.reservation.bytes() {
+            // The rest of the input would keep the buffer of the answered request.
+            self.input = BytesMut::from(&self.input[..]);
+            self.reservation.shrink_to(bytes);
+        }
+        let patience =
+            if self.session.holds_request_memory() { HOLDER_PATIENCE } else { MEMORY_WITHIN };
+        let mut waiting = self.reservation.wait_for(bytes, patience);
+        let reserved = loop {
+            let is_writing = !self.output.is_done();
+            tokio::select! {
+                biased;
+                reserved = &mut waiting => break reserved,
+                written = self.output.write(), if is_writing => written?,
+            }
+        };
+        if bytes > 0 && reserved.is_ok() {
+            let missing = self.requests.awaited_bytes().saturating_sub(self.input.len());
+            self.input.reserve(missing + READ_BYTES_BUSY);
+        }
+        Ok(reserved)
     }
 }
 

@@ -8,7 +8,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
-use quorate_frontend::memory_budget::{MemoryBudget, Reservation};
+use quorate_frontend::memory::{MemoryPool, Reservation};
 use quorate_redis::message::Publication;
 
 use crate::mutex::lock;
@@ -70,7 +70,7 @@ struct Queue {
 pub(crate) struct Limits {
     pub(crate) bytes_max: usize,
     /// What all clients share.
-    pub(crate) memory: Arc<MemoryBudget>,
+    pub(crate) memory: Arc<MemoryPool>,
 }
 
 impl Push {
@@ -91,8 +91,8 @@ impl Push {
 }
 
 impl Inbox {
-    /// Adds a push, or ends the connection if there is no room. `is_scarce` says that the shared memory had none for its message.
-    pub(crate) fn add(&self, push: Push, limits: &Limits, mut is_scarce: bool) {
+    /// Adds a push, or ends the connection if there is no room.
+    pub(crate) fn add(&self, push: Push, limits: &Limits) {
         let mut guard = lock(&self.queue);
         let queue = &mut *guard;
         let is_repeated = matches!(
@@ -103,14 +103,16 @@ impl Inbox {
             return;
         }
         let (bytes, own_bytes) = push.bytes();
+        // A publisher cannot be made to wait. In a lesser shortage, only clients that have stalled are evicted.
+        let is_scarce = queue.bytes > FREE_BYTES && limits.memory.is_overdrawn();
         queue.bytes += bytes;
         queue.own_bytes += own_bytes;
         queue.pushes.push_back(push);
         if queue.own_bytes > FREE_BYTES {
             let reservation = queue.reservation.get_or_insert_with(|| limits.memory.reservation());
-            is_scarce |= reservation.grow_to(queue.own_bytes).is_err();
+            reservation.force(queue.own_bytes);
         }
-        if queue.bytes > if is_scarce { FREE_BYTES } else { limits.bytes_max } {
+        if is_scarce || queue.bytes > limits.bytes_max {
             *queue = Queue { end: Some(End::Overflow), ..Queue::default() };
         }
         self.wake();

@@ -71,6 +71,7 @@ mod service;
 mod session;
 pub mod settings;
 mod transaction_size;
+mod unread;
 mod walk;
 
 pub use answer::{REDIS_VERSION, is_about_size};

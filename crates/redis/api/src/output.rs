@@ -4,8 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{Buf, Bytes, BytesMut};
-use quorate_frontend::memory_budget::Reservation;
+use bytes::{Buf, Bytes};
+use futures_util::future::BoxFuture;
+use quorate_frontend::memory::MemoryPool;
 use quorate_frontend::request_stats::OpenConnection;
 use quorate_tls::Stream;
 use tokio::io::{AsyncWriteExt, WriteHalf};
@@ -14,27 +15,17 @@ use tokio::time::timeout;
 use crate::clients::{Client, Gauge};
 use crate::error_code;
 use crate::resp::value::{Resp, Value};
-
-/// How much each client may leave unread without a share of the common memory.
-const FREE_BYTES: usize = 64 << 10;
-/// The least room that the buffer begins with, so that it need not grow for a usual reply.
-const FIRST_BYTES: usize = 1 << 10;
+use crate::unread::UnreadReplies;
 
 /// What a client has not read yet.
 pub(crate) struct Output {
     /// None if the replies are [taken](Output::take_unread) instead.
     writer: Option<WriteHalf<Stream>>,
-    buffer: BytesMut,
-    /// How long the last replies were together. The next pipeline's are likely to be as long.
-    last_bytes: usize,
+    unread: UnreadReplies,
     /// Whether the stream may hold back some of what was written.
     is_flushed: bool,
     bytes_max: usize,
     patience: Duration,
-    /// The memory that it takes of what all clients share.
-    reservation: Reservation,
-    /// Whether they have taken all of it.
-    is_scarce: bool,
     stats: OpenConnection,
     /// The client whose bytes are counted.
     client: Option<Arc<Client>>,
@@ -49,33 +40,25 @@ impl Output {
         writer: WriteHalf<Stream>,
         bytes_max: usize,
         patience: Duration,
-        reservation: Reservation,
+        pool: Arc<MemoryPool>,
         stats: OpenConnection,
     ) -> Self {
-        Output {
-            writer: Some(writer),
-            patience,
-            ..Output::unconnected(bytes_max, reservation, stats)
-        }
+        Output { writer: Some(writer), patience, ..Output::unconnected(bytes_max, pool, stats) }
     }
 
     /// Keeps all replies, and fails where a client would have to read some.
     pub(crate) fn unconnected(
         bytes_max: usize,
-        reservation: Reservation,
+        pool: Arc<MemoryPool>,
         stats: OpenConnection,
     ) -> Self {
         let (writer, patience) = (None, Duration::ZERO);
-        let (buffer, is_flushed, is_scarce) = (BytesMut::new(), true, false);
         Output {
             writer,
-            buffer,
-            last_bytes: 0,
-            is_flushed,
+            unread: UnreadReplies::new(pool),
+            is_flushed: true,
             bytes_max,
             patience,
-            reservation,
-            is_scarce,
             stats,
             client: None,
             waited: Duration::ZERO,
@@ -83,16 +66,22 @@ impl Output {
     }
 
     pub(crate) fn take_unread(&mut self) -> Bytes {
-        self.buffer.split().freeze()
+        self.unread.copy_to_bytes(self.unread.remaining())
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.buffer.len() >= self.bytes_max || (self.is_scarce && self.buffer.len() > FREE_BYTES)
+        self.unread.remaining() >= self.bytes_max
+            || (self.is_evictable() && self.unread.pool.is_short())
+    }
+
+    /// Whether replies hold memory of the pool until the client reads them.
+    pub(crate) fn is_evictable(&self) -> bool {
+        self.unread.are_counted() && self.writer.is_some()
     }
 
     /// Whether the client has been sent everything.
     pub(crate) fn is_done(&self) -> bool {
-        self.buffer.is_empty() && self.is_flushed
+        !self.unread.has_remaining() && self.is_flushed
     }
 
     /// The code of the last error among the replies since the previous call.
@@ -112,17 +101,21 @@ impl Output {
 
     /// Adds a reply, and waits for the client while there are too many.
     pub(crate) async fn put(&mut self, value: &Value, resp: Resp) -> io::Result<()> {
-        if self.buffer.is_empty() {
-            self.buffer.reserve(self.last_bytes.clamp(FIRST_BYTES, FREE_BYTES));
-        }
+        self.add(value, resp);
+        self.await_room().await
+    }
+
+    /// Adds a reply. The caller must [await room](Output::await_room) next.
+    pub(crate) fn add(&mut self, value: &Value, resp: Resp) {
         if let Some(code) = error_code::of(value) {
             self.stats.count_error(code);
         }
-        value.encode(resp, &mut self.buffer);
-        if self.buffer.len() > FREE_BYTES {
-            self.is_scarce = self.reservation.grow_to(self.buffer.len()).is_err();
-        }
-        self.client.iter().for_each(|client| client.set(Gauge::Output, self.buffer.len()));
+        self.unread.add(value, resp);
+        self.client.iter().for_each(|client| client.set(Gauge::Output, self.unread.remaining()));
+    }
+
+    /// Waits for the client while there are too many replies.
+    pub(crate) async fn await_room(&mut self) -> io::Result<()> {
         while self.is_full() {
             let began = Instant::now();
             self.write_in_time().await?;
@@ -134,27 +127,25 @@ impl Output {
     /// Writes what the client takes. The future can be dropped without losing anything.
     pub(crate) async fn write(&mut self) -> io::Result<()> {
         let writer = self.writer.as_mut().ok_or(io::ErrorKind::NotConnected)?;
-        if !self.buffer.is_empty() {
-            let written = writer.write(&self.buffer).await?;
+        if self.unread.has_remaining() {
+            let written = match self.unread.are_counted() {
+                true => Box::pin(write_unless_evicted(writer, &mut self.unread)).await?,
+                false => {
+                    let written = writer.write(self.unread.chunk()).await?;
+                    self.unread.advance(written);
+                    written
+                }
+            };
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
-            (self.is_flushed, self.last_bytes) = (false, written);
-            self.buffer.advance(written);
+            self.is_flushed = false;
             if let Some(client) = &self.client {
                 client.count_written(written);
-                client.set(Gauge::Output, self.buffer.len());
-            }
-            if self.buffer.len() <= FREE_BYTES {
-                self.reservation.clear();
-                self.is_scarce = false;
+                client.set(Gauge::Output, self.unread.remaining());
             }
         }
-        if self.buffer.is_empty() {
-            // A long reply would keep its memory for as long as the client is connected.
-            if self.buffer.try_reclaim(2 * FIRST_BYTES) {
-                self.buffer = BytesMut::new();
-            }
+        if !self.unread.has_remaining() {
             writer.flush().await?;
             self.is_flushed = true;
         }
@@ -169,7 +160,37 @@ impl Output {
         })?
     }
 
+    /// Writes while a command runs, because the command may wait for the memory of the earlier replies. The command runs to its
+    /// end even if the connection breaks, since it may hold locks.
+    pub(crate) async fn write_during(&mut self, mut command: BoxFuture<'_, Value>) -> Value {
+        while self.is_evictable() {
+            let written = tokio::select! {
+                biased;
+                value = &mut command => return value,
+                written = self.write() => written,
+            };
+            if written.is_err() {
+                // Without a writer and without room, the next reply fails.
+                (self.writer, self.bytes_max) = (None, 0);
+                self.unread.advance(self.unread.remaining());
+            }
+        }
+        command.await
+    }
+
     pub(crate) async fn end(&mut self) -> io::Result<()> {
         self.writer.as_mut().ok_or(io::ErrorKind::NotConnected)?.shutdown().await
+    }
+}
+
+async fn write_unless_evicted(
+    writer: &mut WriteHalf<Stream>,
+    unread: &mut UnreadReplies,
+) -> io::Result<usize> {
+    let pool = unread.pool.clone();
+    tokio::select! {
+        biased;
+        written = writer.write_buf(unread) => written,
+        refusal = pool.evicts_stalled() => Err(io::Error::other(refusal)),
     }
 }

@@ -77,6 +77,7 @@ impl RedisPlugin {
             connections_max: node.connections_max.min(clients_max.unwrap_or(usize::MAX)),
             keep_alive: interval
                 .map(|interval| KeepAlive { interval, timeout: node.keep_alive_timeout }),
+            memory: node.client.memory().clone(),
             ..Config::default()
         }
     }

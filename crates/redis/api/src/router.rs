@@ -9,12 +9,14 @@
 //! did not happen: its slot has moved, its key is locked, or its shard has left it to a transaction.
 
 mod parallel;
+mod reply_memory;
 mod whole;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_frontend::memory::Reservation;
 use quorate_redis::dump::Dump;
 use quorate_redis::extended::Extended;
 use quorate_redis::{Command, Refusal, Reply, Slot};
@@ -27,6 +29,7 @@ use crate::keyspace::{Keyspace, Topology, Unavailable};
 use crate::operation::Keyed;
 use crate::port::Port;
 use crate::resp::value::Value;
+use reply_memory::{ask_short, can_keep_short, memory_of};
 pub(crate) use whole::{Watched, run_whole, watch};
 
 /// For how long a command follows a slot that moves.
@@ -53,6 +56,8 @@ struct Part {
     site: Option<ScriptSite>,
     /// Whether a transaction has executed it, so that its reply counts, whatever that is.
     is_final: bool,
+    /// The memory for its reply, if its shard has left that out for its length.
+    reply_bytes: Option<usize>,
 }
 
 /// How the next commands are sent.
@@ -87,6 +92,10 @@ pub(crate) struct Pipeline {
     /// Since when a slot has been moving.
     moved_at: Option<Instant>,
     presence: Option<Presence>,
+    /// None for the node's own requests.
+    memory: Option<Reservation>,
+    /// The counted memory of the replies that the client was not told of yet.
+    untaken_bytes: usize,
 }
 
 impl Pipeline {
@@ -99,6 +108,7 @@ impl Pipeline {
             is_split,
             site: None,
             is_final: false,
+            reply_bytes: None,
         };
         Pipeline {
             commands: commands.iter().map(|keyed| (keyed.form, empty(keyed))).collect(),
@@ -110,6 +120,8 @@ impl Pipeline {
             has_transactions: true,
             moved_at: None,
             presence: None,
+            memory: None,
+            untaken_bytes: 0,
         }
     }
 
@@ -147,7 +159,7 @@ impl Pipeline {
     /// How many of the next parts may go to the batcher.
     fn shareable(&self, topology: &Topology, batches_max: usize) -> Option<usize> {
         let first = self.parts.first()?;
-        if first.site.is_some() || !Batcher::takes(&first.command) {
+        if first.site.is_some() || first.reply_bytes.is_some() || !Batcher::takes(&first.command) {
             return None;
         }
         let shard_of = |part: &Part| topology.place_of(part.command.slot()?);
@@ -174,7 +186,11 @@ impl Pipeline {
             self.advance(keyspace).await;
         }
         self.told += 1;
-        self.commands.pop_front().unwrap_or_default()
+        let (form, outcome) = self.commands.pop_front().unwrap_or_default();
+        if self.untaken_bytes > 0 {
+            self.untaken_bytes = self.untaken_bytes.saturating_sub(memory_of(&outcome));
+        }
+        (form, outcome)
     }
 
     fn is_next_open(&self) -> bool {
@@ -209,21 +225,56 @@ impl Pipeline {
     /// Has the shards execute some of the parts, and takes the replies in.
     async fn advance(&mut self, keyspace: &dyn Keyspace) {
         let topology = keyspace.topology();
-        let moved = match self.route(&topology, BATCHES_MAX) {
-            Route::Shard(slot, count) => {
-                let reply = keyspace.ask(slot, batch(&self.parts[..count])).await;
-                self.take_first(count, reply)
-            }
-            // Boxed here and below, because a future is as large as its largest branch, and is copied for every command.
-            Route::Transaction(count) => Box::pin(self.transact(count, keyspace)).await,
-            Route::Parallel => Box::pin(self.ask_shards(&topology, keyspace)).await,
+        let moved = match self.needed_alone(&topology) {
+            None => self.send(keyspace, &topology, false).await,
+            Some(bytes) => Box::pin(self.send_alone(keyspace, &topology, bytes)).await,
         };
+        self.count_replies();
         match moved {
             Some(slot) => Box::pin(self.follow(slot)).await,
             None => self.moved_at = None,
         }
         if self.has_failed_write && self.is_ordered {
             keyspace.break_pipeline();
+        }
+    }
+
+    /// Sends only the next part, once there is so much memory for its reply.
+    async fn send_alone(
+        &mut self,
+        keyspace: &dyn Keyspace,
+        topology: &Topology,
+        bytes: usize,
+    ) -> Option<Slot> {
+        if !self.reserve_next(bytes).await {
+            return None;
+        }
+        let rest = self.parts.split_off(1);
+        let moved = self.send(keyspace, topology, bytes > 0).await;
+        self.parts.extend(rest);
+        moved
+    }
+
+    /// Sends the next parts. Returns a slot that has moved.
+    async fn send(
+        &mut self,
+        keyspace: &dyn Keyspace,
+        topology: &Topology,
+        is_reserved: bool,
+    ) -> Option<Slot> {
+        match self.route(topology, BATCHES_MAX) {
+            Route::Shard(slot, count) => {
+                let is_short =
+                    !is_reserved && can_keep_short(&self.parts[..count]) && self.must_keep_short(1);
+                let reply = match is_short {
+                    true => ask_short(keyspace, slot, &mut self.parts[..count]).await?,
+                    false => keyspace.ask(slot, batch(&self.parts[..count])).await,
+                };
+                self.take_first(count, reply)
+            }
+            // Boxed here and below, because a future is as large as its largest branch, and is copied for every command.
+            Route::Transaction(count) => Box::pin(self.transact(count, keyspace)).await,
+            Route::Parallel => Box::pin(self.ask_shards(topology, keyspace, is_reserved)).await,
         }
     }
 

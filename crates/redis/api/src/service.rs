@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::listener::KeepAlive;
-use quorate_frontend::memory_budget::MemoryBudget;
+use quorate_frontend::memory::{MemoryPool, NodeMemory};
 use quorate_frontend::request_stats::RequestStats;
 use quorate_frontend::spans::Spans;
 use quorate_redis_eventual::EventualClient;
@@ -32,17 +32,14 @@ use crate::settings::{NodeSettings, Startup};
 const EXPORTS_MAX: usize = 2;
 
 /// Limits of the API.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Config {
     /// The most connections at one time.
     pub connections_max: usize,
-    /// The memory for requests that have not arrived whole, of all clients together, in bytes.
-    pub request_memory_bytes: usize,
+    /// The node's memory budget. In a shortage, clients that do not read wait as if they had left `unread_bytes_max` unread.
+    pub memory: NodeMemory,
     /// How many bytes of replies wait for a client that does not read them before its next commands do, too.
     pub unread_bytes_max: usize,
-    /// The memory for replies that were not read, of all clients together, in bytes. If it is taken, clients that do not read
-    /// wait as if they had left `unread_bytes_max` unread.
-    pub reply_memory_bytes: usize,
     /// How long a client may read nothing while that much waits for it. Then its connection is closed.
     pub unread_timeout: Duration,
     /// How the system finds clients whose machine is gone.
@@ -57,9 +54,8 @@ impl Default for Config {
             KeepAlive { interval: Duration::from_secs(300), timeout: Duration::from_secs(60) };
         Config {
             connections_max: 10_000,
-            request_memory_bytes: 512 << 20,
+            memory: NodeMemory::default(),
             unread_bytes_max: 32 << 20,
-            reply_memory_bytes: 512 << 20,
             unread_timeout: Duration::from_secs(60),
             keep_alive: Some(keep_alive),
             drain_timeout: Duration::from_secs(5),
@@ -84,8 +80,8 @@ pub struct Service {
     pub(crate) loops: EventLoops,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) exports: Semaphore,
-    pub(crate) request_memory: Arc<MemoryBudget>,
-    pub(crate) reply_memory: Arc<MemoryBudget>,
+    pub(crate) request_memory: Arc<MemoryPool>,
+    pub(crate) reply_memory: Arc<MemoryPool>,
     pub(crate) stats: Arc<RequestStats>,
     pub(crate) audit: Option<AuditLog>,
     pub(crate) spans: Option<Arc<Spans>>,
@@ -104,9 +100,9 @@ impl Service {
         users: Option<Arc<dyn UserSource>>,
         config: Config,
     ) -> Self {
-        let coordinated = Arc::new(Coordinated::new(keyspace));
+        let coordinated = Arc::new(Coordinated::new(keyspace, config.memory.requests.bytes()));
         let keyspace: Arc<dyn Keyspace> = coordinated.clone();
-        let reply_memory = Arc::new(MemoryBudget::new(config.reply_memory_bytes));
+        let reply_memory = config.memory.replies.for_api();
         let monitoring = Monitoring::new();
         Service {
             hub: Arc::new(Hub::new(
@@ -128,7 +124,7 @@ impl Service {
             loops: EventLoops::default(),
             permits: Arc::new(Semaphore::new(config.connections_max)),
             exports: Semaphore::new(EXPORTS_MAX),
-            request_memory: Arc::new(MemoryBudget::new(config.request_memory_bytes)),
+            request_memory: config.memory.requests.for_api(),
             reply_memory,
             config,
             stats: Arc::new(RequestStats::new(error_code::all())),

@@ -2,7 +2,7 @@
 //!
 //! A transaction is one entry of the log, so it has a limit. Until `EXEC` it is an unfinished request, and shares their memory.
 
-use quorate_frontend::memory_budget::Reservation;
+use quorate_frontend::memory::{MemoryRefusal, Reservation};
 use quorate_redis::command::WATCHES_MAX;
 use quorate_redis::{Command, wire};
 
@@ -15,7 +15,6 @@ const TRANSACTION_BYTES_MAX: usize = 60 << 20;
 const FREE_BYTES: usize = 128 << 10;
 
 const TOO_LONG: &str = "ERR a transaction has at most 60 MiB with its watched keys; split it";
-const NO_MEMORY: &str = "ERR the node has no memory for more unfinished requests; try again later";
 
 pub(crate) struct TransactionSize {
     /// The bytes of keys and values.
@@ -36,10 +35,7 @@ impl TransactionSize {
         if bytes > TRANSACTION_BYTES_MAX {
             return Err(TOO_LONG.into());
         }
-        if self.reservation.grow_to(memory.saturating_sub(FREE_BYTES)).is_err() {
-            self.reservation.shrink_to(self.memory.saturating_sub(FREE_BYTES));
-            return Err(NO_MEMORY.into());
-        }
+        self.reservation.grow_to(memory.saturating_sub(FREE_BYTES)).map_err(no_memory)?;
         (self.bytes, self.memory) = (bytes, memory);
         Ok(())
     }
@@ -47,6 +43,11 @@ impl TransactionSize {
     /// The memory that is counted.
     pub(crate) fn memory(&self) -> usize {
         self.memory
+    }
+
+    /// Whether the transaction takes memory of the pool.
+    pub(crate) fn is_reserved(&self) -> bool {
+        self.reservation.bytes() > 0
     }
 
     /// Takes back what was added last.
@@ -58,8 +59,13 @@ impl TransactionSize {
     /// Nothing is kept any more.
     pub(crate) fn clear(&mut self) {
         (self.bytes, self.memory) = (0, 0);
-        self.reservation.clear();
+        self.reservation.shrink_to(0);
     }
+}
+
+/// The error for a request that the pool has no room for.
+pub(crate) fn no_memory(refusal: MemoryRefusal) -> String {
+    format!("ERR the node has no memory for more unfinished requests; try again later: {refusal}")
 }
 
 /// Refuses a whole transaction that no entry holds.
@@ -74,20 +80,18 @@ pub(crate) fn check(transaction: &Command) -> Result<(), ErrorText> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::Bytes;
-    use quorate_frontend::memory_budget::MemoryBudget;
+    use quorate_frontend::memory::MemoryPool;
 
     use super::*;
 
     #[test]
     fn what_is_refused_takes_nothing_from_others() {
-        let budget = Arc::new(MemoryBudget::new(100 << 20));
+        let budget = MemoryPool::new("requests", 100 << 20, 0);
         let [mut one, mut other] = [(); 2].map(|()| TransactionSize::new(budget.reservation()));
         assert_eq!(one.add(TRANSACTION_BYTES_MAX, 0), Ok(()));
         assert_eq!(one.add(1, 0), Err(TOO_LONG.into()));
-        assert_eq!(other.add(1, 50 << 20), Err(NO_MEMORY.into()));
+        assert_eq!(other.add(1, 50 << 20), Err(no_memory(budget.refuse()).into()));
         assert_eq!(other.add(1, 40 << 20), Ok(()));
         one.clear();
         assert_eq!(other.add(1, 50 << 20), Ok(()));

@@ -12,6 +12,7 @@ use quorate_api_redis::keyspace::{
 use quorate_api_redis::memory::MemoryKeyspace;
 use quorate_api_redis::{Config, Keyspace, Port, Service, serve};
 use quorate_frontend::listener::ClientListener;
+use quorate_frontend::memory::MemoryPool;
 use quorate_redis::extended::BEFORE_UPGRADE;
 use quorate_redis::{Command, Reply, Slot, SlotRange, StoreLevel};
 use tempfile::TempDir;
@@ -114,7 +115,9 @@ async fn the_body_of_a_request_in_http_is_not_carried_out() {
 
 #[tokio::test]
 async fn a_transaction_takes_no_more_memory_than_unfinished_requests_have_and_gives_it_back() {
-    let config = Config { request_memory_bytes: 100_000, ..Config::default() };
+    let mut config = Config::default();
+    config.memory.requests = MemoryPool::new("requests", 133_000, 1 << 20);
+    let limit = config.memory.requests.refuse();
     let server = Server::start(Port::Any, None, config);
     let set = format!("SET k {}\n", "v".repeat(50_000));
     let (queued, full) =
@@ -133,7 +136,7 @@ async fn a_transaction_takes_no_more_memory_than_unfinished_requests_have_and_gi
         for _ in 0..4 {
             ask(&set, queued).await;
         }
-        ask(&set, &format!("{full}; try again later\r\n")).await;
+        ask(&set, &format!("{full}; try again later: {limit}\r\n")).await;
         ask(&set, queued).await;
         ask("EXEC\nEXISTS k\n", &format!("{aborted}:0\r\n")).await;
     }
@@ -157,6 +160,20 @@ async fn a_client_that_never_reads_is_closed_and_takes_little_memory() {
 async fn a_client_may_send_a_long_pipeline_before_it_reads() {
     let server = Server::start(Port::Any, None, Config::default());
     server.expect(&"PING\n".repeat(200_000), &"+PONG\r\n".repeat(200_000)).await;
+}
+
+#[tokio::test]
+async fn long_replies_keep_their_order_in_a_small_pool_and_release_it() {
+    let (mut config, pool) = (Config::default(), MemoryPool::new("replies", 1 << 20, 8 << 20));
+    config.memory.replies = pool.clone();
+    let server = Server::start(Port::Any, None, config);
+    server.expect("SETRANGE a 499999 x\n", ":500000\r\n").await;
+    let long = format!("$500000\r\n{}x\r\n", "\0".repeat(499_999));
+    let requests = "GET a\nGET b\nSTRLEN a\nGET a\nMGET a b\nMULTI\nGET a\nEXEC\n";
+    let replies =
+        format!("{long}$-1\r\n:500000\r\n{long}*2\r\n{long}$-1\r\n+OK\r\n+QUEUED\r\n*1\r\n{long}");
+    join_all((0..8).map(|_| server.expect(requests, &replies))).await;
+    assert_eq!(pool.reserved_bytes(), 0);
 }
 
 /// Knows one user.

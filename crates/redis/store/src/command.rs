@@ -391,6 +391,9 @@ impl Command {
 
     /// Begins a [batch](Command::Batch) of reads that is to end before its replies are longer than [`SHORT_BATCH_BYTES`]. It asks
     /// for nothing, so a version that does not know this meaning answers the batch as any other.
+    ///
+    /// Its own reply is the [memory](Reply::memory) of the first reply that was left out, or 0. It may also begin a transaction
+    /// of reads, whose replies are left out all together.
     pub const KEEP_SHORT: Command = Command::Exists { keys: Vec::new() };
 
     /// Ends a batch or transaction whose reads are not to count as accesses for eviction. It too asks for nothing.

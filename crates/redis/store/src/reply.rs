@@ -228,6 +228,14 @@ impl Reply {
         matches!(self, Reply::Moved(_) | Reply::Refused(Refusal::OtherShard | Refusal::Slow))
     }
 
+    /// As [`Reply::bytes`], with the memory that the elements of lists take themselves.
+    pub fn memory(&self) -> usize {
+        match self {
+            Reply::List(replies) => replies.iter().map(|it| size_of::<Reply>() + it.memory()).sum(),
+            other => other.bytes(),
+        }
+    }
+
     /// The bytes of all values and keys in it.
     pub fn bytes(&self) -> usize {
         match self {

@@ -40,10 +40,18 @@ pub const DAMAGED: &str = "data is damaged and has no other copy";
 /// The reason if a user's rules were reduced between the check of a request and its execution.
 pub const REDUCED: &str = "the user's permissions were reduced";
 
+/// A part of the reason if a command has waited in vain for memory.
+const NO_MEMORY: &str = "are used up (--memory";
+
 /// The reasons that last until an operator acts, each with the error code that Redis has for such a state. A reason is known by
 /// its text, because the coordinator of a transaction passes on only that.
-const LASTING: [(&str, &str); 4] =
-    [(REDUCED, "NOPERM"), (DISK_FULL, "MISCONF"), (OVER_QUOTA, "OOM"), (DAMAGED, "ERR")];
+const LASTING: [(&str, &str); 5] = [
+    (REDUCED, "NOPERM"),
+    (DISK_FULL, "MISCONF"),
+    (OVER_QUOTA, "OOM"),
+    (DAMAGED, "ERR"),
+    (NO_MEMORY, "OOM"),
+];
 
 impl Unavailable {
     /// The error code, if it is of no use to send the command again soon. Other commands may succeed meanwhile.

@@ -25,6 +25,8 @@ const COMPUTATIONS_MAX: usize = 2;
 /// How many commands hold copies of values at one time, and how many of them copies of large ones.
 const FIRST_PARTS_MAX: usize = 16;
 const COPIES_MAX: usize = 4;
+/// With a smaller pool for requests than this, those limits shrink in proportion, down to a quarter.
+const FULL_POOL_BYTES: usize = 256 << 20;
 
 pub(super) struct Coordinator {
     shards: Arc<dyn Keyspace>,
@@ -39,16 +41,18 @@ pub(super) struct Coordinator {
 }
 
 impl Coordinator {
-    pub(super) fn new(shards: Arc<dyn Keyspace>) -> Self {
+    pub(super) fn new(shards: Arc<dyn Keyspace>, pool_bytes: usize) -> Self {
+        let quarters = (pool_bytes / (FULL_POOL_BYTES / 4)).clamp(1, 4);
+        let permits = |max: usize| Semaphore::new((max * quarters).div_ceil(4));
         Coordinator {
             shards,
             started: Instant::now(),
             first_id: RandomState::new().hash_one(()),
             attempts: AtomicU64::new(0),
-            scripts: Arc::new(Semaphore::new(SCRIPTS_MAX)),
-            first_parts: Arc::new(Semaphore::new(FIRST_PARTS_MAX)),
-            copies: Arc::new(Semaphore::new(COPIES_MAX)),
-            computations: Semaphore::new(COMPUTATIONS_MAX),
+            scripts: Arc::new(permits(SCRIPTS_MAX)),
+            first_parts: Arc::new(permits(FIRST_PARTS_MAX)),
+            copies: Arc::new(permits(COPIES_MAX)),
+            computations: permits(COMPUTATIONS_MAX),
         }
     }
 

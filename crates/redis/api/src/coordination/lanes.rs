@@ -43,8 +43,11 @@ struct Waiting {
 }
 
 impl Lanes {
-    pub(super) fn new(shards: Arc<dyn Keyspace>) -> Self {
-        Lanes { coordinator: Arc::new(Coordinator::new(shards)), table: Mutex::default() }
+    pub(super) fn new(shards: Arc<dyn Keyspace>, pool_bytes: usize) -> Self {
+        Lanes {
+            coordinator: Arc::new(Coordinator::new(shards, pool_bytes)),
+            table: Mutex::default(),
+        }
     }
 
     async fn run(self: Arc<Self>, lane: u64) {

@@ -33,8 +33,8 @@ pub(crate) struct Coordinated {
 }
 
 impl Coordinated {
-    pub(crate) fn new(shards: Arc<dyn Keyspace>) -> Self {
-        let lanes = Arc::new(Lanes::new(shards.clone()));
+    pub(crate) fn new(shards: Arc<dyn Keyspace>, pool_bytes: usize) -> Self {
+        let lanes = Arc::new(Lanes::new(shards.clone(), pool_bytes));
         Coordinated { pools: Arc::new(Pools::new(lanes.clone())), lanes, shards }
     }
 

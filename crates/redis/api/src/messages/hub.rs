@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_frontend::memory_budget::MemoryBudget;
+use quorate_frontend::memory::{MemoryPool, SMALL_BYTES};
 use quorate_redis::message::{Event, Gap, Listen, Publication, TOPICS_BYTES_MAX, Topic, TopicKind};
 use quorate_redis::publish_order::PublishOrder;
 use quorate_redis::{Slot, SlotRange};
@@ -103,7 +103,7 @@ impl Hub {
     pub(crate) fn new(
         keyspace: Arc<dyn Keyspace>,
         bytes_max: usize,
-        memory: Arc<MemoryBudget>,
+        memory: Arc<MemoryPool>,
         spawn_link: SpawnLink,
     ) -> Self {
         Hub {
@@ -292,7 +292,10 @@ impl Hub {
         let [channel, payload] =
             [&message.channel, &message.payload].map(|bytes| Bytes::copy_from_slice(bytes));
         let mut reservation = self.limits.memory.reservation();
-        let is_scarce = reservation.grow_to(channel.len() + payload.len()).is_err();
+        // The outputs of the subscribers share a long payload, so it has a reservation of its own.
+        reservation
+            .force(channel.len() + if payload.len() > SMALL_BYTES { 0 } else { payload.len() });
+        let payload = self.limits.memory.count(payload);
         let copy = Publication { channel, payload, ..*message };
         let shared = Arc::new(Shared { message: copy, _reservation: reservation });
         // One lock covers the check and the pushes, so that no other link comes between them.
@@ -306,7 +309,7 @@ impl Hub {
             let pattern = (topic.kind == TopicKind::Pattern).then_some(&topic.name);
             for client in clients.values() {
                 let push = Push::Message(shared.clone(), pattern.cloned());
-                client.inbox.add(push, &self.limits, is_scarce);
+                client.inbox.add(push, &self.limits);
             }
         }
     }
@@ -319,7 +322,7 @@ impl Hub {
             let pattern = (topic.kind == TopicKind::Pattern).then_some(&topic.name);
             for client in clients.values().filter(|_| reaches_patterns || pattern.is_none()) {
                 let push = Push::Message(shared.clone(), pattern.cloned());
-                client.inbox.add(push, &self.limits, false);
+                client.inbox.add(push, &self.limits);
             }
         }
     }

@@ -49,7 +49,7 @@ impl Reader {
     fn tell(&self, key: &Bytes, author: u64, limits: &Limits) {
         if self.author != Some(author) {
             let key = Bytes::copy_from_slice(key);
-            self.client.inbox.add(Push::Invalidation(Some(key)), limits, false);
+            self.client.inbox.add(Push::Invalidation(Some(key)), limits);
         }
     }
 }
@@ -100,7 +100,7 @@ impl Readers {
             self.note(id, key, limits);
         } else if let Some(reader) = self.clients.get(&id) {
             let key = Bytes::copy_from_slice(key);
-            reader.client.inbox.add(Push::Invalidation(Some(key)), limits, false);
+            reader.client.inbox.add(Push::Invalidation(Some(key)), limits);
         }
     }
 
@@ -144,7 +144,7 @@ impl Readers {
         self.forget_keys(id);
         let Some(reader) = self.clients.get_mut(&id) else { return };
         if std::mem::take(&mut reader.has_cache) || self.prefixes.contains_key(&id) {
-            reader.client.inbox.add(Push::Invalidation(None), limits, false);
+            reader.client.inbox.add(Push::Invalidation(None), limits);
         }
     }
 

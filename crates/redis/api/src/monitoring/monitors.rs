@@ -48,7 +48,7 @@ impl Monitors {
         }
         let line = line(client, call);
         for monitor in lock(&self.clients).values() {
-            monitor.inbox.add(Push::Monitored(line.clone()), limits, false);
+            monitor.inbox.add(Push::Monitored(line.clone()), limits);
         }
     }
 }

@@ -66,6 +66,11 @@ impl RequestReader {
         self.bytes + self.strings.capacity() * size_of::<Bytes>()
     }
 
+    /// How many bytes the input must have for the string that is arriving; 0 between strings.
+    pub(crate) fn awaited_bytes(&self) -> usize {
+        self.length.map_or(0, |length| length + 2)
+    }
+
     /// The next request, if it is there from its first byte to its last. Empty requests are skipped.
     pub(crate) fn next(
         &mut self,

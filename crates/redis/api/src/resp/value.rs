@@ -68,13 +68,27 @@ impl Value {
 
     /// Adds its bytes to the output.
     pub(crate) fn encode(&self, resp: Resp, into: &mut BytesMut) {
+        self.encode_with(resp, into, &mut |into, string| into.put_slice(string));
+    }
+
+    /// As [`Value::encode`], but `put` adds the strings that may be long.
+    pub(crate) fn encode_with(
+        &self,
+        resp: Resp,
+        into: &mut BytesMut,
+        put: &mut dyn FnMut(&mut BytesMut, &Bytes),
+    ) {
         match self {
             Value::Simple(text) => line(into, b'+', text.as_bytes()),
             // An end of line in it would end the reply early.
             Value::Error(text) => line(into, b'-', text.replace(['\r', '\n'], " ").as_bytes()),
             Value::Integer(number) => number_line(into, b':', *number),
-            Value::Bulk(bytes) => bulk(into, bytes),
-            Value::Raw(bytes) => into.put_slice(bytes),
+            Value::Bulk(bytes) => {
+                number_line(into, b'$', bytes.len());
+                put(into, bytes);
+                into.put_slice(b"\r\n");
+            }
+            Value::Raw(bytes) => put(into, bytes),
             Value::Text(text) if resp == Resp::V2 => bulk(into, text.as_bytes()),
             Value::Text(text) => {
                 number_line(into, b'=', text.len() + 4);
@@ -83,7 +97,7 @@ impl Value {
                 into.put_slice(b"\r\n");
             }
             Value::Encoded(bytes) if resp == Resp::V2 => put_as_resp2(bytes, into),
-            Value::Encoded(bytes) => into.put_slice(bytes),
+            Value::Encoded(bytes) => put(into, bytes),
             Value::Null => into.put_slice(if resp == Resp::V2 { b"$-1\r\n" } else { b"_\r\n" }),
             Value::NullArray => {
                 into.put_slice(if resp == Resp::V2 { b"*-1\r\n" } else { b"_\r\n" });
@@ -100,27 +114,27 @@ impl Value {
                     if !is_flat {
                         line(into, b'*', b"2");
                     }
-                    one.encode(resp, into);
-                    other.encode(resp, into);
+                    one.encode_with(resp, into, put);
+                    other.encode_with(resp, into, put);
                 }
             }
             Value::Array(values) | Value::Set(values) => {
                 let is_set = matches!(self, Value::Set(_)) && resp == Resp::V3;
                 let kind = if is_set { b'~' } else { b'*' };
                 number_line(into, kind, values.len());
-                values.iter().for_each(|value| value.encode(resp, into));
+                values.iter().for_each(|value| value.encode_with(resp, into, put));
             }
             Value::Push(values) => {
                 let kind = if resp == Resp::V2 { b'*' } else { b'>' };
                 number_line(into, kind, values.len());
-                values.iter().for_each(|value| value.encode(resp, into));
+                values.iter().for_each(|value| value.encode_with(resp, into, put));
             }
             Value::Keyed(pairs) if resp == Resp::V2 => {
                 number_line(into, b'*', pairs.len());
                 for (key, value) in pairs {
                     line(into, b'*', b"2");
-                    key.encode(resp, into);
-                    value.encode(resp, into);
+                    key.encode_with(resp, into, put);
+                    value.encode_with(resp, into, put);
                 }
             }
             Value::Map(pairs) | Value::Keyed(pairs) => {
@@ -128,8 +142,8 @@ impl Value {
                     if resp == Resp::V2 { (b'*', 2 * pairs.len()) } else { (b'%', pairs.len()) };
                 number_line(into, kind, length);
                 for (key, value) in pairs {
-                    key.encode(resp, into);
-                    value.encode(resp, into);
+                    key.encode_with(resp, into, put);
+                    value.encode_with(resp, into, put);
                 }
             }
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_redis::{Command, Refusal, Reply, Slot};
 
-use super::{Outcome, Part, Pipeline, batch, batch_length};
+use super::{Outcome, Part, Pipeline, ask_short, batch, batch_length, can_keep_short};
 use crate::keyspace::{Keyspace, Topology};
 
 /// How many shards are asked together before it is known how long their replies are.
@@ -24,6 +24,7 @@ impl Pipeline {
         &mut self,
         topology: &Topology,
         keyspace: &dyn Keyspace,
+        is_reserved: bool,
     ) -> Option<Slot> {
         let mut parts = std::mem::take(&mut self.parts);
         if !self.has_transactions {
@@ -55,15 +56,27 @@ impl Pipeline {
         // The client waits for the first part first.
         let mut shards: Vec<(Slot, Vec<Part>)> = by_shard.into_values().collect();
         shards.sort_by_key(|(_, parts)| parts[0].place);
+        let readers = shards.iter().filter(|(_, parts)| can_keep_short(parts)).count();
+        let is_short = !is_reserved && readers > 0 && self.must_keep_short(readers);
         let mut shards = shards.into_iter();
         let (mut together, mut bytes) = (SHARDS_AT_FIRST, 0);
         while bytes < REPLIES_BYTES && shards.len() > 0 {
             let asked = shards.by_ref().take(together).map(|(slot, mut parts)| {
                 self.parts.extend(parts.split_off(batch_length(&parts, self.batch_max)));
-                async move { (keyspace.ask(slot, batch(&parts)).await, parts) }
+                async move {
+                    let reply = match is_short && can_keep_short(&parts) {
+                        true => ask_short(keyspace, slot, &mut parts).await,
+                        false => Some(keyspace.ask(slot, batch(&parts)).await),
+                    };
+                    (reply, parts)
+                }
             });
             let asked: Vec<_> = asked.collect();
             for (reply, parts) in join_all(asked).await {
+                let Some(reply) = reply else {
+                    self.parts.extend(parts);
+                    continue;
+                };
                 bytes += reply.as_ref().map_or(0, Reply::bytes);
                 moved = self.take(parts, reply).or(moved);
             }

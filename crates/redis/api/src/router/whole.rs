@@ -1,6 +1,7 @@
 //! The requests of `WATCH` and `EXEC`.
 
 use bytes::Bytes;
+use quorate_frontend::memory::Reservation;
 use quorate_redis::{Command, Reply};
 
 use super::{Outcome, Pipeline, told};
@@ -21,6 +22,7 @@ pub(crate) async fn run_whole(
     keyspace: &dyn Keyspace,
     versions: Vec<Watched>,
     transaction: Vec<Keyed>,
+    memory: Reservation,
 ) -> Value {
     let (commands, forms): (Vec<_>, Vec<_>) =
         transaction.into_iter().map(|keyed| (keyed.command, keyed.form)).unzip();
@@ -36,7 +38,8 @@ pub(crate) async fn run_whole(
     {
         return Value::Error(error);
     }
-    match Pipeline::of_client(port, vec![Keyed::plain(command)]).next_outcome(keyspace).await.1 {
+    let mut pipeline = Pipeline::of_client(port, vec![Keyed::plain(command)]).within(memory);
+    match pipeline.next_outcome(keyspace).await.1 {
         Some(Outcome::Reply(Reply::Refused(refusal))) if refusal.is_limit() => {
             answer::aborted(refusal)
         }

@@ -172,7 +172,8 @@ impl Session {
         let has_commands = !pipeline.is_empty() || !self.eventual.in_flight.is_empty();
         self.eventual.in_flight.clear();
         self.stamp_pipeline(pipeline);
-        let mut pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline));
+        let mut pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline))
+            .within(self.service.reply_memory.reservation());
         self.service.stats.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
         for Awaited { value, write, is_silent, audit, call } in awaited.iter_mut() {
             let value = match (value.take(), write.take()) {
@@ -182,15 +183,21 @@ impl Session {
                     if pipeline.has_next_to_send() && self.may_share_batches() {
                         pipeline.ask_with_others(&self.batcher, self.keyspace()).await;
                     }
-                    let reply = pipeline.next(self.keyspace()).await;
+                    let reply = match output.is_evictable() {
+                        true => output.write_during(Box::pin(pipeline.next(self.keyspace()))).await,
+                        false => pipeline.next(self.keyspace()).await,
+                    };
                     self.track_script(reply)
                 }
             };
             std::mem::take(audit).finish(&value);
             call.take_if(|call| !self.report_reply(call, &value));
             if !*is_silent {
-                output.put(&value, self.resp).await?;
+                output.add(&value, self.resp);
             }
+            drop(value);
+            pipeline.release_taken();
+            output.await_room().await?;
         }
         if has_commands {
             let took = self.observer.take_time(output);

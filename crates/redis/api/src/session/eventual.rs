@@ -131,11 +131,9 @@ impl Session {
         // No node tells of a change of an eventual key, so a client must not cache one. It gets this behind the reply.
         if !is_write && self.subscriber.tracking.is_some() {
             for key in plan.keys() {
-                self.client.inbox.add(
-                    Push::Invalidation(Some(key.clone())),
-                    &self.service.hub.limits,
-                    false,
-                );
+                self.client
+                    .inbox
+                    .add(Push::Invalidation(Some(key.clone())), &self.service.hub.limits);
             }
         }
         let reply = keys.run(plan, others).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_frontend::memory_budget::Reservation;
+use quorate_frontend::memory::Reservation;
 use quorate_redis::database::Database;
 
 use super::conflicts::Conflicts;

@@ -145,6 +145,11 @@ impl Session {
         self.transaction.queue.is_some()
     }
 
+    /// Whether queued commands or watched keys take memory of the pool for requests.
+    pub(crate) fn holds_request_memory(&self) -> bool {
+        self.transaction.size.is_reserved()
+    }
+
     /// Whether the client can't tell replies from messages, and so may send only a few commands.
     pub(crate) fn is_in_subscriber_mode(&self) -> bool {
         let Subscriber { topics, sharded, .. } = &self.subscriber;

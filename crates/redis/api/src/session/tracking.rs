@@ -155,7 +155,7 @@ impl Session {
                     }
                 }
                 Report::TooMany => {
-                    self.client.inbox.add(Push::Invalidation(None), &hub.limits, false);
+                    self.client.inbox.add(Push::Invalidation(None), &hub.limits);
                 }
             }
         }
@@ -168,7 +168,7 @@ impl Session {
         // An exception ends with its transaction.
         tracking.has_exception = false;
         if has_data && matches!(&subcommand.to_ascii_lowercase()[..], b"tracking" | b"caching") {
-            self.client.inbox.add(Push::Invalidation(None), &self.service.hub.limits, false);
+            self.client.inbox.add(Push::Invalidation(None), &self.service.hub.limits);
         }
     }
 
@@ -195,7 +195,7 @@ impl Session {
             return self.redirected(key).filter(|_| is_resp3);
         };
         if let Some(target) = self.service.clients.get(id) {
-            target.inbox.add(Push::Redirected(key), &self.service.hub.limits, false);
+            target.inbox.add(Push::Redirected(key), &self.service.hub.limits);
             return None;
         }
         tracking.is_redirect_broken = true;

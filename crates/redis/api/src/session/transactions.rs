@@ -112,7 +112,8 @@ impl Session {
         let Some(queue) = queue else {
             return Ok(Value::error("EXECABORT Transaction discarded because of previous errors."));
         };
-        let mut committed = match self.commit(&queue, watched).await {
+        let mut committed = match output.write_during(Box::pin(self.commit(&queue, watched))).await
+        {
             Value::Array(values) => values.into_iter(),
             // A watched key has changed, or an error says whether anything may have happened.
             failure => return Ok(failure),
@@ -178,7 +179,8 @@ impl Session {
         };
         calls::anchor(&mut commands, watched.first().map(|(key, _)| key));
         self.stamp_together(&mut commands);
-        router::run_whole(self.port, self.keyspace(), watched, commands).await
+        let memory = self.service.reply_memory.reservation();
+        router::run_whole(self.port, self.keyspace(), watched, commands, memory).await
     }
 }
 

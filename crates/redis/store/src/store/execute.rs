@@ -181,7 +181,14 @@ pub(super) fn each(
     match request {
         Command::Batch(commands) => batch(commands, request.is_short_batch(), execute),
         Command::Transaction(commands) | Command::Guarded { commands, .. } => {
-            transaction(commands, is_bounded, execute)
+            let reply = transaction(commands, is_bounded, execute)?;
+            let is_short = commands.first() == Some(&Command::KEEP_SHORT) && request.is_read();
+            Ok(match is_short.then(|| reply.memory()) {
+                Some(memory) if memory > SHORT_BATCH_BYTES => {
+                    Reply::List(vec![Reply::Integer(memory as i64)])
+                }
+                _ => reply,
+            })
         }
         command => Ok(execute(command)?.reply),
     }
@@ -195,8 +202,9 @@ fn batch(
     let (mut replies, mut bytes) = (Vec::with_capacity(commands.len()), 0);
     for command in commands {
         let Executed { reply, passed, ends_batch } = execute(command)?;
-        bytes += reply.bytes();
+        bytes += if is_short { reply.memory() } else { reply.bytes() };
         if is_short && bytes > SHORT_BATCH_BYTES {
+            replies[0] = Reply::Integer(reply.memory() as i64);
             break;
         }
         replies.push(reply);

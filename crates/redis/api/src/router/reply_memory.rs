@@ -1,0 +1,126 @@
+//! Reserves memory for the replies of a pipeline before the shards build them.
+//!
+//! While the node has ample memory, a read reserves for the longest reply. Otherwise it is sent with [`Command::KEEP_SHORT`]: the
+//! shard leaves a long reply out, and tells its size. That read then waits for so much memory, and is sent again.
+//!
+//! Writes, scripts and transactions across shards cannot be measured in this way. Their replies are counted when they arrive. If
+//! that has overdrawn the pool, further ones wait for room for the longest value before they are sent.
+
+use quorate_frontend::memory::{MEMORY_WITHIN, Reservation, SMALL_BYTES};
+use quorate_redis::command::{SHORT_BATCH_BYTES, VALUE_BYTES_MAX};
+use quorate_redis::reply::ANSWER_BYTES_MAX;
+use quorate_redis::{Command, Reply, Slot};
+
+use super::{Outcome, Part, Pipeline, batch};
+use crate::keyspace::{Keyspace, Topology, Unavailable};
+
+impl Pipeline {
+    /// The same pipeline, with its replies in this reservation.
+    pub(crate) fn within(self, memory: Reservation) -> Self {
+        Pipeline { memory: Some(memory), ..self }
+    }
+
+    /// Releases the replies that were taken. The output must count them first, or other clients would be given their memory.
+    pub(crate) fn release_taken(&mut self) {
+        if let Some(memory) = &mut self.memory {
+            memory.shrink_to(self.untaken_bytes);
+        }
+    }
+
+    /// Sets the reservation to the replies that have arrived.
+    pub(super) fn count_replies(&mut self) {
+        let Some(memory) = &mut self.memory else { return };
+        let bytes = self.commands.iter().map(|(_, outcome)| memory_of(outcome)).sum();
+        self.untaken_bytes = if bytes > SMALL_BYTES { bytes } else { 0 };
+        memory.force(self.untaken_bytes);
+    }
+
+    /// Whether the reads for so many shards must be kept short. If not, their longest replies are reserved.
+    pub(super) fn must_keep_short(&mut self, shards: usize) -> bool {
+        let bytes = self.untaken_bytes + shards * ANSWER_BYTES_MAX;
+        self.memory.as_mut().is_some_and(|memory| !memory.grow_if_ample(bytes))
+    }
+
+    /// If the next command must be sent by itself, the memory that it waits for.
+    pub(super) fn needed_alone(&mut self, topology: &Topology) -> Option<usize> {
+        if let Some(bytes) = self.parts[0].reply_bytes.take() {
+            return Some(bytes);
+        }
+        let pool = self.memory.as_ref()?.pool();
+        if !self.parts.iter().any(may_be_long) || !pool.is_overdrawn() {
+            return None;
+        }
+        let is_measured = can_keep_short(&self.parts[..1])
+            && self.parts[0].site.is_none()
+            && !topology.spans_shards(&self.parts[0].command);
+        let waits = may_be_long(&self.parts[0]) && !is_measured;
+        Some(if waits { VALUE_BYTES_MAX.min(pool.bytes()) } else { 0 })
+    }
+
+    /// Waits for memory for the next reply. Without it the command fails unsent, and the result is false.
+    pub(super) async fn reserve_next(&mut self, bytes: usize) -> bool {
+        let Some(memory) = self.memory.as_mut().filter(|_| bytes > 0) else { return true };
+        let reserved = memory.wait_for(self.untaken_bytes + bytes, MEMORY_WITHIN).await;
+        if let Err(refusal) = reserved {
+            let part = self.parts.remove(0);
+            self.fail(&part, &Unavailable::NotDone(refusal.to_string()));
+        }
+        reserved.is_ok()
+    }
+}
+
+pub(super) fn memory_of(outcome: &Option<Outcome>) -> usize {
+    if let Some(Outcome::Reply(reply)) = outcome { reply.memory() } else { 0 }
+}
+
+/// Whether the parts are plain reads of keys, of which one may have a long reply.
+pub(super) fn can_keep_short(parts: &[Part]) -> bool {
+    let is_plain = |Part { command, .. }: &Part| {
+        command.is_read() && !command.has_call() && command.as_block().is_none()
+    };
+    parts.iter().all(is_plain)
+        && parts.iter().any(|part| may_be_long(part) && part.command.slot().is_some())
+}
+
+fn may_be_long(part: &Part) -> bool {
+    part.command.commands().iter().any(|command| command.gives_values() || command.has_call())
+}
+
+/// Sends reads, and notes the size of a long reply that the shard has left out. None if not even the first part has its reply.
+pub(super) async fn ask_short(
+    keyspace: &dyn Keyspace,
+    slot: Slot,
+    parts: &mut [Part],
+) -> Option<Result<Reply, Unavailable>> {
+    let mut request = batch(parts);
+    let count = request.commands().len();
+    let is_single = match &mut request {
+        Command::Batch(reads)
+        | Command::Transaction(reads)
+        | Command::Guarded { commands: reads, .. } => {
+            reads.insert(0, Command::KEEP_SHORT);
+            false
+        }
+        _ => {
+            request = Command::Batch(vec![Command::KEEP_SHORT, request]);
+            true
+        }
+    };
+    let mut replies = match keyspace.ask(slot, request).await {
+        Ok(Reply::List(replies)) => replies.into_iter(),
+        whole => return Some(whole),
+    };
+    let left_out = match replies.next() {
+        Some(Reply::Integer(bytes @ 1..)) => Some(bytes as usize),
+        _ => None,
+    };
+    if replies.len() == 0 || (parts.len() == 1 && replies.len() < count) {
+        // A leader of an earlier version tells no size.
+        parts[0].reply_bytes = left_out.or(Some(VALUE_BYTES_MAX));
+        return None;
+    }
+    if let Some(next) = parts.get_mut(replies.len()) {
+        next.reply_bytes = left_out.filter(|bytes| *bytes > SHORT_BATCH_BYTES);
+    }
+    if is_single { replies.next().map(Ok) } else { Some(Ok(Reply::List(replies.collect()))) }
+}
