@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate_frontend::memory_budget::Reservation;
+use quorate_frontend::memory::Reservation;
 use quorate_frontend::spans::{self, OpenSpan, Operation};
 use quorate_kafka_wire::{ApiKey, RequestHeader};
 use quorate_tls::Stream;
@@ -43,7 +43,7 @@ struct InFlight<'a> {
     /// When it began; none if it may wait for other clients.
     began: Option<Instant>,
     _share: SemaphorePermit<'a>,
-    _memory: Reservation,
+    memory: Reservation,
 }
 
 /// Serves a client until it leaves or the node stops.
@@ -95,7 +95,7 @@ async fn read_requests<'a>(
             return Err(Close::TooLarge);
         }
         // Without memory, small requests are still served, but one at a time.
-        let share = match is_produce && memory.grow_to(length).is_ok() {
+        let share = match is_produce && (length > SMALL_BYTES || memory.grow_to(length).is_ok()) {
             true => length.clamp(SHARE_BYTES_MIN, WINDOW_BYTES),
             false => WINDOW_BYTES,
         };
@@ -112,11 +112,11 @@ async fn begin<'a>(
     session: &Arc<Session>,
     frame: Bytes,
     _share: SemaphorePermit<'a>,
-    _memory: Reservation,
+    memory: Reservation,
 ) -> Result<InFlight<'a>, Close> {
     if sasl::awaits_bare_token(session) {
         let reply = Box::pin(sasl::bare_token(session.clone(), frame));
-        return Ok(InFlight { reply, needs_access: false, began: None, _share, _memory });
+        return Ok(InFlight { reply, needs_access: false, began: None, _share, memory });
     }
     let (header, body) = RequestHeader::decode(frame)?;
     let api = apis::find(&header)?;
@@ -137,7 +137,7 @@ async fn begin<'a>(
             Box::pin(reply_sampled(session.clone(), reply, span.may_wait(may_wait)))
         }
     };
-    Ok(InFlight { reply, needs_access, began, _share, _memory })
+    Ok(InFlight { reply, needs_access, began, _share, memory })
 }
 
 /// Ends a request's span with its reply. A connection makes one reply at a time, so the errors meanwhile are this request's.
@@ -160,6 +160,7 @@ async fn write_replies(
     let stats = &session.service.stats;
     while let Some(mut request) = in_flight.recv().await {
         let reply = request.reply.as_mut().await?;
+        request.memory.shrink_to(0);
         stats.commands.fetch_add(1, Relaxed);
         if let Some(began) = request.began {
             stats.durations.add(began.elapsed());
@@ -169,7 +170,7 @@ async fn write_replies(
             session.confirm().await?;
         }
         if let Some(reply) = reply {
-            frames::write(&mut writer, reply.frame).await?;
+            frames::write(&mut writer, reply.frame, reply.memory).await?;
         }
         if sasl::has_failed(session) {
             return Err(Close::LoginFailed);

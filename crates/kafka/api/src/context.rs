@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_access::users::{AccessDenial, AccessGrant, VerifiedLogin};
-use quorate_frontend::memory_budget::Reservation;
+use quorate_frontend::memory::{MemoryRefusal, Reservation};
 use quorate_frontend::request_stats::OpenConnection;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::TopicCatalog;
@@ -63,7 +63,7 @@ pub(crate) struct Context {
 /// An encoded response, with its share of the node's memory for replies.
 pub(crate) struct Reply {
     pub(crate) frame: Bytes,
-    pub(crate) _memory: Reservation,
+    pub(crate) memory: Reservation,
 }
 
 impl Session {
@@ -217,25 +217,31 @@ impl Context {
         if count > ITEMS_MAX {
             return Err(Close::TooManyItems);
         }
-        if self.reserve(count * ITEM_BYTES, 0) { Ok(()) } else { Err(Close::NoMemory) }
+        Ok(self.reserve(count * ITEM_BYTES)?)
     }
 
-    /// Sets the memory that the reply holds. False if the node has too little: it then holds `fallback_bytes`.
-    pub(crate) fn reserve(&self, bytes: usize, fallback_bytes: usize) -> bool {
-        let mut memory = self.reply_memory.lock().unwrap_or_else(PoisonError::into_inner);
-        let fits = memory.grow_to(bytes).is_ok() || bytes <= SMALL_BYTES;
-        memory.shrink_to(if fits { bytes } else { fallback_bytes });
-        fits
+    /// Sets the memory that the reply holds. It may pass the API's limit, so that fetches cannot shut out other requests.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), MemoryRefusal> {
+        let (mut memory, bytes) =
+            (self.reply_memory(), if bytes > SMALL_BYTES { bytes } else { 0 });
+        if bytes > memory.bytes() && memory.pool().is_overdrawn() {
+            return Err(memory.pool().refuse());
+        }
+        memory.force(bytes);
+        Ok(())
+    }
+
+    /// The reply's reservation.
+    pub(crate) fn reply_memory(&self) -> MutexGuard<'_, Reservation> {
+        self.reply_memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Encodes the response.
     pub(crate) fn reply(self, response: &impl Response) -> Result<Option<Reply>, Close> {
         let frame = response.to_frame(self.version, self.correlation_id);
-        if !self.reserve(frame.len(), 0) {
-            return Err(Close::NoMemory);
-        }
-        let _memory = self.reply_memory.into_inner().unwrap_or_else(PoisonError::into_inner);
-        Ok(Some(Reply { frame, _memory }))
+        self.reserve(frame.len())?;
+        let memory = self.reply_memory.into_inner().unwrap_or_else(PoisonError::into_inner);
+        Ok(Some(Reply { frame, memory }))
     }
 }
 

@@ -79,9 +79,8 @@ async fn send(
     });
     let batches = checked.await.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)?.map_err(invalid)?;
     let size = batches.len();
-    if !cx.reserve(*bytes + size, *bytes) {
-        return Err(Refused::new(ErrorCode::NOT_ENOUGH_REPLICAS, "the node lacks the memory"));
-    }
+    cx.reserve(*bytes + size)
+        .map_err(|why| Refused::new(ErrorCode::NOT_ENOUGH_REPLICAS, why.to_string()))?;
     *bytes += size;
     let command = Command::Copy(Stretch { start_offset, base_offset, batches: batches.into() });
     let copy = || cx.node().command_partition(shard, command);

@@ -4,6 +4,7 @@
 
 use std::io;
 
+use quorate_frontend::memory::MemoryRefusal;
 use quorate_kafka_catalog::{PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
 use quorate_kafka_keyspace::{Failure, TopicError, TopicRefusal};
 use quorate_kafka_log::Refusal;
@@ -52,8 +53,8 @@ pub(crate) enum Close {
     TooLarge,
     #[error("a request names too many topics, partitions or configs")]
     TooManyItems,
-    #[error("the node has no memory for more requests or replies")]
-    NoMemory,
+    #[error(transparent)]
+    NoMemory(#[from] MemoryRefusal),
     #[error("the client has stopped in the middle of a request, or reads no replies")]
     Stalled,
     #[error("authentication is on, and the client has not logged in with SASL")]

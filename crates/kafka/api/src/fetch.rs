@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join_all, ready, select_all};
+use quorate_frontend::memory::SMALL_BYTES;
 use quorate_kafka_keyspace::{KafkaShard, TopicCatalog};
 use quorate_kafka_log::{Aborted, Command, Records, Reply, Request};
 use quorate_kafka_wire::messages::{
@@ -22,11 +23,15 @@ use crate::offsets::{READ_COMMITTED, off_loop, partition, reply_to_read, unreada
 
 /// The most records in one response, unless its first batch is larger.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// The first batch is read whatever the limit is. A larger one than this is counted only when it has been read.
+const USUAL_BATCH_BYTES: usize = 1 << 20;
 const WAIT_MS_MAX: i32 = 60_000;
 /// A node keeps each wait until its timeout, even after the client has left. So a long poll is split into short waits.
 const WAIT_STEP: Duration = Duration::from_secs(1);
-/// The pause before a fetch looks again, if the node lacks the room for a wait or the memory for a reply.
+/// The pause before a fetch looks again, if the node lacks the room for a wait or the memory for records.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
+/// How long a fetch waits for memory before it is answered without records. Clients give up after 30 s.
+const RECORDS_WITHIN: Duration = Duration::from_secs(5);
 const TOPIC_IDS_VERSION: i16 = 13;
 
 /// One partition of a request.
@@ -61,7 +66,7 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
     let catalog = cx.catalog_that(is_known).await;
     let checked_at = cx.session.service.users.version();
     let wanted = wanted(cx, &catalog, &request);
-    let bytes_max = bytes(request.max_bytes).min(RESPONSE_BYTES_MAX);
+    let bytes_max = bytes(request.max_bytes).min(response_bytes_max(cx));
     let is_committed = request.isolation_level == READ_COMMITTED;
     let found = loop {
         let mut found = find(cx, &wanted, is_committed).await;
@@ -87,7 +92,7 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
         let limit = bytes(partition.partition_max_bytes).min(bytes_max.saturating_sub(taken));
         let mut data = PartitionData { partition_index: partition.partition, ..Default::default() };
         data.aborted_transactions = is_committed.then(Vec::new);
-        match read(cx, found, (limit, taken), &mut data).await {
+        match read(cx, found, (limit, taken, has_memory), &mut data).await {
             Ok(fits) => has_memory &= fits,
             Err(code) => data.error_code = code,
         }
@@ -161,7 +166,7 @@ async fn find(
 ) -> Vec<Result<Found, ErrorCode>> {
     let command = |partition: &FetchPartition| Command::Fetch {
         offset: partition.fetch_offset,
-        bytes_max: bytes(partition.partition_max_bytes).min(RESPONSE_BYTES_MAX) as u32,
+        bytes_max: bytes(partition.partition_max_bytes).min(response_bytes_max(cx)) as u32,
         leader_epoch: partition.current_leader_epoch,
     };
     let mut by_loop = BTreeMap::<_, Vec<_>>::new();
@@ -235,17 +240,20 @@ async fn wait(
 async fn read(
     cx: &Context,
     found: Result<Found, ErrorCode>,
-    (limit, taken): (usize, usize),
+    (limit, taken, may_wait): (usize, usize, bool),
     data: &mut PartitionData,
 ) -> Result<bool, ErrorCode> {
     let Found { start_offset, end_offset, records } = found?;
     let (is_first, is_committed) = (taken == 0, data.aborted_transactions.is_some());
     let stable_offset = records.stable_offset();
-    // Records are in memory twice while the response is encoded.
-    let reserve = |more: usize| cx.reserve(2 * (taken + more), 2 * taken);
     let mut fits = true;
     if !records.is_empty() && (is_first || limit > 0) {
-        fits = reserve(limit.min(records.bytes() as usize));
+        let expected = (records.bytes() as usize).min(if is_first {
+            limit.max(USUAL_BATCH_BYTES)
+        } else {
+            limit
+        });
+        fits = reserve(cx, taken + expected, is_first && may_wait).await;
         if fits {
             let is_in_memory = records.is_in_memory();
             let read = move || match is_committed {
@@ -254,8 +262,8 @@ async fn read(
             };
             let read = if is_in_memory { read() } else { off_loop(cx, read).await? };
             let (bytes, aborted) = read.map_err(|error| unreadable(cx, &error))?;
-            fits = reserve(bytes.len());
-            if let Some(all) = data.aborted_transactions.as_mut().filter(|_| fits) {
+            cx.reply_memory().force(memory_for(taken + bytes.len()));
+            if let Some(all) = data.aborted_transactions.as_mut() {
                 all.extend(aborted.into_iter().map(
                     |Aborted { producer_id, first_offset, .. }| AbortedTransaction {
                         producer_id,
@@ -263,12 +271,37 @@ async fn read(
                     },
                 ));
             }
-            data.records = Some(if fits { bytes } else { Bytes::new() });
+            data.records = Some(bytes);
         }
     }
     (data.high_watermark, data.last_stable_offset) = (end_offset, stable_offset);
     data.log_start_offset = start_offset;
     Ok(fits)
+}
+
+/// Reserves for so many bytes of records in all. Only a fetch without records may wait, so no two wait for each other.
+async fn reserve(cx: &Context, bytes: usize, may_wait: bool) -> bool {
+    let bytes = memory_for(bytes);
+    if bytes == 0 || !may_wait {
+        return cx.reply_memory().grow_to(bytes).is_ok();
+    }
+    let empty = cx.session.service.reply_memory.reservation();
+    let mut memory = std::mem::replace(&mut *cx.reply_memory(), empty);
+    // A batch that was accepted must be readable, however small the pool is.
+    let bytes = bytes.min(memory.pool().bytes());
+    let fits = memory.wait_for(bytes, RECORDS_WITHIN).await.is_ok();
+    *cx.reply_memory() = memory;
+    fits
+}
+
+/// Records are in memory twice while the response is encoded.
+fn memory_for(record_bytes: usize) -> usize {
+    if record_bytes > SMALL_BYTES { 2 * record_bytes } else { 0 }
+}
+
+/// A node with little memory gives shorter responses, so that several consumers are served at a time.
+fn response_bytes_max(cx: &Context) -> usize {
+    RESPONSE_BYTES_MAX.min(cx.session.service.reply_memory.bytes() / 16)
 }
 
 /// A request names a topic by one of the two, and the other is empty.

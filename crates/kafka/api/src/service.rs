@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_access::users::UserSource;
 use quorate_core::NodeId;
 use quorate_frontend::listener::KeepAlive;
-use quorate_frontend::memory_budget::MemoryBudget;
+use quorate_frontend::memory::MemoryPool;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::request_stats::RequestStats;
 use quorate_frontend::vitals::Vitals;
@@ -19,10 +19,9 @@ use crate::audit::AuditLog;
 use crate::backpressure::Backpressure;
 use crate::errors::{self, Close};
 
-/// The memory for the requests of all clients together, and the same again for their replies.
-const MEMORY_BYTES: usize = 512 << 20;
-/// How many batches are decompressed at one time. Each may take 128 MiB for a moment.
+/// The most batches that are decompressed at one time, and the memory that each may take for a moment.
 const DECOMPRESSIONS_MAX: usize = 4;
+const DECOMPRESSION_BYTES: usize = 128 << 20;
 
 /// The settings of the API on one node.
 #[derive(Clone, Debug)]
@@ -55,8 +54,8 @@ pub struct Service {
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) decompressions: Arc<Semaphore>,
     pub(crate) backpressure: Backpressure,
-    pub(crate) request_memory: Arc<MemoryBudget>,
-    pub(crate) reply_memory: Arc<MemoryBudget>,
+    pub(crate) request_memory: Arc<MemoryPool>,
+    pub(crate) reply_memory: Arc<MemoryPool>,
     pub(crate) stats: Arc<RequestStats>,
     pub(crate) log_throttle: Arc<LogThrottle>,
 }
@@ -69,6 +68,9 @@ impl Service {
         table: Arc<dyn UserTable>,
         config: Config,
     ) -> Self {
+        let memory = node.memory().clone();
+        let decompressions =
+            (memory.requests.bytes() / DECOMPRESSION_BYTES).clamp(1, DECOMPRESSIONS_MAX);
         Service {
             topics: KafkaClient::new(&node),
             node,
@@ -76,10 +78,10 @@ impl Service {
             table,
             permits: Arc::new(Semaphore::new(config.connections_max)),
             config,
-            decompressions: Arc::new(Semaphore::new(DECOMPRESSIONS_MAX)),
+            decompressions: Arc::new(Semaphore::new(decompressions)),
             backpressure: Backpressure::new(),
-            request_memory: Arc::new(MemoryBudget::new(MEMORY_BYTES)),
-            reply_memory: Arc::new(MemoryBudget::new(MEMORY_BYTES)),
+            request_memory: memory.requests.for_api(),
+            reply_memory: memory.replies.for_api(),
             stats: Arc::new(RequestStats::new(errors::labels())),
             log_throttle: Arc::default(),
         }

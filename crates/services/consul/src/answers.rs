@@ -3,11 +3,12 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_agent::Agent;
-use quorate_frontend::memory_budget::{MemoryBudget, Reservation};
+use quorate_frontend::memory::{MEMORY_WITHIN, MemoryPool, SMALL_BYTES, guarded};
 use quorate_kv::request::Revision;
 use quorate_registry::topic::Topic;
 use quorate_registry::view::View;
@@ -19,8 +20,8 @@ use crate::select::{Selection, select};
 
 /// A longer answer is encoded on another thread than the event loop.
 const SHORT_BYTES: usize = 512 << 10;
-/// The memory for all answers that clients have not read yet.
-const UNSENT_BYTES_MAX: usize = 1 << 30;
+/// How often a large cached answer checks whether clients need its memory.
+const CHECK_MEMORY_EVERY: Duration = Duration::from_secs(1);
 
 /// The queries in flight.
 #[derive(Debug)]
@@ -29,7 +30,7 @@ pub(crate) struct Answers {
     pub(crate) node: Arc<Node>,
     /// Each with the number of its requests.
     queries: Mutex<HashMap<Query, (Arc<Cache>, usize)>>,
-    budget: Arc<MemoryBudget>,
+    replies: Arc<MemoryPool>,
     /// How many answers were encoded.
     pub(crate) encoded: AtomicU64,
 }
@@ -56,25 +57,13 @@ pub(crate) struct Answer {
     pub(crate) body: Option<Bytes>,
 }
 
-/// A body that counts against the budget until its last client has it.
-struct Counted {
-    bytes: Vec<u8>,
-    _reservation: Reservation,
-}
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
 impl Answers {
     pub(crate) fn new(agent: Arc<Agent>, node: Node) -> Self {
         Answers {
+            replies: agent.node().memory().replies.for_api(),
             agent,
             node: Arc::new(node),
             queries: Mutex::default(),
-            budget: Arc::new(MemoryBudget::new(UNSENT_BYTES_MAX)),
             encoded: AtomicU64::new(0),
         }
     }
@@ -87,21 +76,22 @@ impl Answers {
     }
 
     async fn encode(&self, Selection { bytes, encode }: Selection) -> Result<Bytes, ConsulError> {
-        let (mut reservation, node) = (self.budget.reservation(), self.node.clone());
-        reservation.grow_to(bytes)?;
+        let (mut reservation, node) = (self.replies.reservation(), self.node.clone());
+        if bytes > SMALL_BYTES {
+            reservation.wait_for(bytes, MEMORY_WITHIN).await?;
+        }
         self.encoded.fetch_add(1, Relaxed);
         let work = move || {
             let mut bytes = encode(&node);
             bytes.shrink_to_fit();
-            reservation.shrink_to(bytes.len());
-            reservation.grow_to(bytes.len())?;
-            Ok(Bytes::from_owner(Counted { bytes, _reservation: reservation }))
+            reservation.force(if bytes.len() > SMALL_BYTES { bytes.len() } else { 0 });
+            guarded(bytes.into(), Box::new(reservation))
         };
         if bytes <= SHORT_BYTES {
-            return work();
+            return Ok(work());
         }
         let readers = self.agent.node().readers();
-        readers.run(readers.begin_to_read().await?, work).await?
+        Ok(readers.run(readers.begin_to_read().await?, work).await?)
     }
 }
 
@@ -118,12 +108,18 @@ impl Share<'_> {
         if let Some(answer) = cached.as_ref().filter(|answer| answer.index >= needed) {
             return Ok(answer.clone());
         }
+        // The new answer may need the memory of the old one.
+        *cached = None;
         let agent = &self.answers.agent;
         let (index, selection) = agent.read(|view| (self.index_in(view), select(view, self.query)));
         let body = match selection {
             Some(selection) => Some(self.answers.encode(selection).await?),
             None => None,
         };
+        if body.as_ref().is_some_and(|body| body.len() > SMALL_BYTES) {
+            let (cache, replies) = (Arc::downgrade(&self.cache), self.answers.replies.clone());
+            tokio::spawn(evict_in_shortage(cache, index, replies));
+        }
         Ok(cached.insert(Answer { index, body }).clone())
     }
 
@@ -144,6 +140,19 @@ impl Drop for Share<'_> {
             if *requests == 0 {
                 queries.remove(self.query);
             }
+        }
+    }
+}
+
+/// Drops a cached answer when memory is short. Blocking queries would keep it for minutes.
+async fn evict_in_shortage(cache: Weak<Cache>, index: u64, replies: Arc<MemoryPool>) {
+    loop {
+        tokio::time::sleep(CHECK_MEMORY_EVERY).await;
+        let Some(cache) = cache.upgrade() else { return };
+        let mut cached = cache.answer.lock().await;
+        cached.take_if(|answer| answer.index == index && replies.is_short());
+        if cached.as_ref().is_none_or(|answer| answer.index != index) {
+            return;
         }
     }
 }

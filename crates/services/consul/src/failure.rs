@@ -4,6 +4,7 @@ use std::fmt;
 
 use http::StatusCode;
 use quorate_agent::WriteError;
+use quorate_frontend::memory::MemoryRefusal;
 use quorate_kv::error::Error as StoreError;
 use quorate_registry::write::Refusal;
 use quorate_root::error::Certainty;
@@ -63,6 +64,12 @@ impl From<Error> for ConsulError {
             ),
             other => ConsulError::internal(other.to_string()),
         }
+    }
+}
+
+impl From<MemoryRefusal> for ConsulError {
+    fn from(refusal: MemoryRefusal) -> Self {
+        ConsulError::new(StatusCode::TOO_MANY_REQUESTS, refusal.to_string())
     }
 }
 

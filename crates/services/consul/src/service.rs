@@ -98,8 +98,9 @@ impl Service {
         })?;
         let token = access::token(&head);
         let span = self.agent.node().spans().and_then(|spans| span::begin(spans, &head));
-        // A blocking query must not keep them for minutes.
-        drop((head, body));
+        // A blocking query must not keep them for minutes. The body of a write carries its reservation.
+        drop(head);
+        let _body = matches!(call, Call::Write(_)).then_some(body);
         let is_blocking = matches!(call, Call::Read(_, ReadOptions { seen: Some(_), .. }));
         let began = Instant::now();
         let response = match span {

@@ -203,7 +203,7 @@ fn matching<'a>(table: &'a AuthTable, filter: &DeleteAclsFilter) -> Result<Vec<&
 /// Reserves memory for more ACLs in a response that has `bytes`.
 fn reserve(cx: &Context, bytes: &mut usize, acls: &[&Acl]) -> Result<(), Close> {
     *bytes += acls.iter().map(|it| ACL_BYTES + it.name.len() + it.principal.len()).sum::<usize>();
-    if cx.reserve(*bytes, 0) { Ok(()) } else { Err(Close::NoMemory) }
+    Ok(cx.reserve(*bytes)?)
 }
 
 fn acl_of(creation: AclCreation) -> Acl {

@@ -105,7 +105,7 @@ pub(crate) async fn bare_token(
 ) -> Result<Option<Reply>, Close> {
     let answer = take_token(&session, &token).await?.map_err(|_| Close::LoginFailed)?;
     let frame = [&(answer.len() as u32).to_be_bytes()[..], answer.as_bytes()].concat().into();
-    Ok(Some(Reply { frame, _memory: session.service.reply_memory.reservation() }))
+    Ok(Some(Reply { frame, memory: session.service.reply_memory.reservation() }))
 }
 
 /// The server's answer to a token. A password that could not be checked is no wrong one: the client tries again.

@@ -128,7 +128,7 @@ pub(crate) async fn send(cx: &Context, request: Request) -> Result<Reply, ErrorC
 /// Fails unless a response that has so many bytes may take another group.
 pub(crate) fn check_room(cx: &Context, bytes: usize) -> Result<(), ErrorCode> {
     match bytes < RESPONSE_BYTES_MAX {
-        true if cx.reserve(bytes, 0) => Ok(()),
+        true if cx.reserve(bytes).is_ok() => Ok(()),
         true => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
         false => Err(ErrorCode::MESSAGE_TOO_LARGE),
     }
