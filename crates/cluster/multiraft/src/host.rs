@@ -7,12 +7,15 @@
 //! handle their events, and calls [`Context::end_step`].
 
 mod backlogs;
+pub mod busy;
 mod dispatch;
 pub mod drain;
 mod effects;
 mod guest;
+pub mod handover;
 pub(crate) mod leaders;
 mod load;
+mod loops;
 mod outbox;
 mod peers;
 pub mod readiness;
@@ -30,12 +33,15 @@ use quorate_raft::{self as raft, Membership};
 
 use crate::activity::{Activity, Observer};
 use crate::directory::{Directory, Kind};
+use crate::disk_pressure::DiskPressure;
+use crate::repair_rate::{RepairRate, RepairTurn};
 use crate::router::sessions::KeptBytes;
-use crate::{Config, LEVEL, Notice};
+use crate::{Config, EventLoop, LEVEL, LoopLayout, Notice};
 use backlogs::Backlogs;
 pub use dispatch::{Groups, Owners, Signal};
 use drain::Drain;
 pub use effects::{Context, Effects};
+use handover::Siblings;
 pub use leaders::Leader;
 use leaders::Leaders;
 use outbox::Outbox;
@@ -147,6 +153,14 @@ pub struct Host {
     pub(crate) leaders: Leaders,
     pub(crate) kept_replies: KeptBytes,
     peers: Peers,
+    layout: Option<LoopLayout>,
+    siblings: Siblings,
+    busy: busy::BusyNodes,
+    /// The node's limit for repairs. A new host has none.
+    pub repair_rate: Arc<RepairRate>,
+    guest_repair_turn: RepairTurn,
+    /// What the process last said about the disk.
+    pub disk_pressure: DiskPressure,
     releases: Releases,
     backlogs: Backlogs,
     sleepers: Sleepers,
@@ -161,18 +175,20 @@ pub struct Host {
 }
 
 impl RootState {
-    /// Among how many event loops the shards are divided; none while that is not [fixed](Directory::has_event_loops).
-    pub fn event_loops(&self) -> Option<u32> {
-        let directory = Directory::read(self.directory.clone()).ok()?;
-        directory.has_event_loops().then(|| directory.event_loops())
+    /// Whether both are the same state of one replica. Unlike `==`, this is cheap enough for each step.
+    pub fn is_same(&self, other: &RootState) -> bool {
+        let numbers = |it: &RootState| {
+            (it.incarnation, it.run, it.is_run_durable, it.level, it.directory_version)
+        };
+        numbers(self) == numbers(other) && Arc::ptr_eq(&self.members, &other.members)
     }
 
     /// Whether a node is the only voter, and has data in an event loop that no data node has.
-    pub fn has_only_copy(&self, node: NodeId, event_loop: crate::EventLoop) -> bool {
+    pub fn has_only_copy(&self, node: NodeId, layout: &LoopLayout, event_loop: EventLoop) -> bool {
         self.members.voters().iter().eq([&node])
             && Directory::read(self.directory.clone())
                 .ok()
-                .is_none_or(|it| it.has_only_replica(node, event_loop))
+                .is_none_or(|it| it.has_only_replica(node, layout, event_loop))
     }
 }
 
@@ -206,6 +222,12 @@ impl Host {
             leaders: Leaders::default(),
             kept_replies: KeptBytes::default(),
             peers: Peers::default(),
+            layout: Some(LoopLayout::Uniform),
+            siblings: Siblings::default(),
+            busy: busy::BusyNodes::default(),
+            repair_rate: Arc::default(),
+            guest_repair_turn: RepairTurn::default(),
+            disk_pressure: DiskPressure::default(),
             releases: Releases::new(logs),
             backlogs: Backlogs::default(),
             sleepers: Sleepers::default(),

@@ -61,7 +61,7 @@ mod output;
 mod parse;
 pub mod plugin;
 mod port;
-mod registration;
+mod quota;
 mod resp;
 mod router;
 mod scripting;
@@ -72,6 +72,7 @@ mod session;
 pub mod settings;
 mod transaction_size;
 mod unread;
+mod wait_host;
 mod walk;
 
 pub use answer::{REDIS_VERSION, is_about_size};

@@ -17,11 +17,13 @@ mod requests;
 pub use quorate_duties::{event_loops, service};
 pub use quorate_engine::{Effort, EngineError, Reclaim};
 pub use quorate_etcd_keyspace as ranges;
-pub use quorate_multiraft::host::{drain, readiness};
+pub use quorate_multiraft::host::{drain, handover, readiness};
+pub use quorate_multiraft::repair_rate::RepairRate;
 pub use quorate_multiraft::router::{Forward, Outcome, Relay};
 pub use quorate_multiraft::{
-    Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody, Timer,
-    Traced, TracedPart, VolumeFactory, activity, care, clock, directory, health, recovery, wire,
+    Envelope, Failure, Fill, GUEST, Notice, ROOT as DEFAULT_GROUP, Record, RecordBody,
+    ReplicaMemory, Timer, Traced, TracedPart, VolumeFactory, activity, care, clock, directory,
+    health, recovery, wire,
 };
 pub use quorate_redis_keyspace::{
     CLOCK_MUTANTS, EVENT_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS,
@@ -35,3 +37,4 @@ pub use quorate_root::{
 pub use config::Config;
 pub use durable::{Durable, membership_in};
 pub use node::{MUTANTS, Node, REMOVAL_CHECKS};
+pub use requests::is_urgent;

@@ -141,7 +141,7 @@ impl MemoryPool {
     /// Counts and logs a shortage, which evicts the stalled clients.
     pub fn refuse(&self) -> MemoryRefusal {
         self.accounts().shortages += 1;
-        self.log("large requests or replies wait, or are refused")
+        self.log("further large ones wait, or are refused")
     }
 
     /// Ends after a period with a shortage. Call it again after each progress of the client.
