@@ -1,0 +1,117 @@
+"""When clients need more than the node's pools have, those that read wait, and those that stall are cut off."""
+
+import base64
+import json
+import os
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException, HTTPResponse
+
+import pytest
+from clusters import Cluster, http
+from kafka_connection import Connection as KafkaConnection
+from kafka_protocol import batch, batches
+from nodes import WITHIN_S, Node
+from wire import Error, Status, encode
+
+MIB = 1 << 20
+FLAGS = ("--redis", "--memory", "256MiB")
+EVICTION = "(--memory 256MiB): clients that have stopped"
+
+
+def b64(data: bytes) -> str:
+    return base64.b64encode(data).decode()
+
+
+def call(node: Node, path: str, **request: object) -> dict:
+    status, body = http(node, f"/v3/kv/{path}", json.dumps(request).encode())
+    assert status == 200, body
+    return json.loads(body)
+
+
+def narrow_socket(cluster: Cluster, port: int) -> socket.socket:
+    """A connection whose kernel takes little that the client has not read."""
+    client = cluster.cleanup.enter_context(socket.socket())
+    client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
+    client.settimeout(WITHIN_S)
+    client.connect(("127.0.0.1", port))
+    return client
+
+
+def test_stalled_redis_readers_make_room_for_one_that_reads(cluster: Cluster) -> None:
+    (node,) = cluster.start(1, FLAGS)
+    reader, value = cluster.connect(node), os.urandom(15 * MIB)
+    assert reader.ask("SET", "report", value) == Status("OK")
+    for _ in range(2):
+        stalled = narrow_socket(cluster, node.redis_port)
+        stalled.sendall(encode("GET", "report"))
+        assert stalled.recv(1) == b"$"
+    assert reader.pipeline([("INCR", "small"), ("GET", "small")]) == [1, b"1"]
+    assert EVICTION not in node.log.read_text()
+    replies = reader.pipeline([("GET", "report")] * 3 + [("MULTI",), ("GET", "report"), ("EXEC",)])
+    are_right = replies == [value] * 3 + [Status("OK"), Status("QUEUED"), [value]]
+    assert are_right and EVICTION in node.log.read_text()
+
+
+def test_an_unfinished_request_makes_room_and_is_told_the_limit(cluster: Cluster) -> None:
+    (node,) = cluster.start(1, FLAGS)
+    stalled, value = cluster.connect(node), bytes(12 * MIB)
+    stalled.socket.sendall(encode("SET", "stalled", value)[:MIB])
+    cluster.until("the request has begun", lambda: node.metric('quorate_memory_pool_reserved_bytes{pool="requests"}') > MIB)
+    assert cluster.connect(node).ask("SET", "whole", value) == Status("OK")
+    refusal = stalled.read()
+    assert isinstance(refusal, Error) and "--memory 256MiB" in refusal.text
+
+
+def test_simultaneous_large_writes_and_ranges_of_the_gateway_wait_and_arrive_whole(cluster: Cluster) -> None:
+    (node,) = cluster.start(1, FLAGS)
+    pairs = [(b64(b"file/%02d" % number), b64(os.urandom(MIB))) for number in range(12)]
+
+    def is_whole(limit: int) -> bool:
+        answer = call(node, "range", key=b64(b"file/"), range_end=b64(b"file0"), limit=limit)
+        assert list(answer) == ["header", "kvs", "more", "count"] and answer["count"] == "12"
+        return [(it["key"], it["value"]) for it in answer["kvs"]] == pairs[:limit]
+
+    with ThreadPoolExecutor(12) as threads:
+        list(threads.map(lambda pair: call(node, "put", key=pair[0], value=pair[1]), pairs))
+        assert all(threads.map(is_whole, range(1, 12)))
+
+
+@pytest.mark.full
+def test_a_paused_watcher_gets_its_events_without_a_gap_until_it_is_cut_off(cluster: Cluster) -> None:
+    (node,) = cluster.start(1, FLAGS)
+    written = [call(node, "put", key=b64(b"k"), value=b64(os.urandom(MIB)))["header"]["revision"] for _ in range(10)]
+
+    def watch() -> HTTPResponse:
+        connection = HTTPConnection("127.0.0.1", node.port)
+        connection.sock = narrow_socket(cluster, node.port)
+        connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": b64(b"k"), "start_revision": 1}}))
+        return connection.getresponse()
+
+    def revisions(response: HTTPResponse) -> list[str]:
+        seen = []
+        with closing(response), suppress(HTTPException, ConnectionError):
+            while len(seen) < len(written) and (line := response.readline()).endswith(b"\n"):
+                seen += [it["kv"]["mod_revision"] for it in json.loads(line)["result"].get("events", [])]
+        return seen
+
+    paused = [watch() for _ in range(24)]
+    cluster.until("a watcher is cut off", lambda: EVICTION in node.log.read_text())
+    assert revisions(watch()) == written
+    for seen in map(revisions, paused):
+        assert seen == written[: len(seen)]
+
+
+@pytest.mark.full
+def test_stalled_fetchers_make_room_for_a_consumer(cluster: Cluster) -> None:
+    (node,) = cluster.start_kafka(1, FLAGS)
+    consumer, *stalled = (cluster.cleanup.enter_context(closing(KafkaConnection(node.kafka_port))) for _ in range(25))
+    consumer.create_topic("large")
+    for _ in range(4):
+        assert consumer.produce("large", batch(bytes(1_000_000)))["ErrorCode"] == 0
+    for client in stalled * 10:
+        with suppress(ConnectionError):
+            client.send("Fetch", 12, MaxBytes=16 * MIB, **client.fetch_request("large", 0, PartitionMaxBytes=16 * MIB))
+    cluster.until("a fetcher is cut off", lambda: EVICTION in node.log.read_text())
+    cluster.until("records arrive", lambda: [offset for offset, _ in batches(consumer.fetch("large", 3)["Records"] or b"")] == [3])
