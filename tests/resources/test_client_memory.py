@@ -58,7 +58,9 @@ def test_an_unfinished_request_makes_room_and_is_told_the_limit(cluster: Cluster
     (node,) = cluster.start(1, FLAGS)
     stalled, value = cluster.connect(node), bytes(12 * MIB)
     stalled.socket.sendall(encode("SET", "stalled", value)[:MIB])
-    cluster.until("the request has begun", lambda: node.metric('quorate_memory_pool_reserved_bytes{pool="requests"}') > MIB)
+    cluster.until(
+        "the request has begun", lambda: node.metric('quorate_memory_pool_reserved_bytes{pool="requests"}') > MIB
+    )
     assert cluster.connect(node).ask("SET", "whole", value) == Status("OK")
     refusal = stalled.read()
     assert isinstance(refusal, Error) and "--memory 256MiB" in refusal.text
@@ -114,4 +116,6 @@ def test_stalled_fetchers_make_room_for_a_consumer(cluster: Cluster) -> None:
         with suppress(ConnectionError):
             client.send("Fetch", 12, MaxBytes=16 * MIB, **client.fetch_request("large", 0, PartitionMaxBytes=16 * MIB))
     cluster.until("a fetcher is cut off", lambda: EVICTION in node.log.read_text())
-    cluster.until("records arrive", lambda: [offset for offset, _ in batches(consumer.fetch("large", 3)["Records"] or b"")] == [3])
+    cluster.until(
+        "records arrive", lambda: [offset for offset, _ in batches(consumer.fetch("large", 3)["Records"] or b"")] == [3]
+    )
