@@ -71,6 +71,7 @@ mod service;
 mod session;
 pub mod settings;
 mod transaction_size;
+mod unread;
 mod wait_host;
 mod walk;
 
