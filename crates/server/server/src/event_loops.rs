@@ -1,6 +1,6 @@
 //! The threads of the event loops beside the first.
 //!
-//! [`quorate_node::event_loops`] says what the loops are, and `layout.rs` where their data is. A node without a layout chooses one
+//! [`quorate_node::event_loops`] says what the loops are, and `layout.rs` has their files. A node without a layout chooses one
 //! when its replica of root first shows shards that need it.
 
 use std::io;

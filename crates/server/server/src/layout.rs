@@ -1,7 +1,7 @@
 //! A node's [`LoopLayout`] on its disk, and the migration to another layout at a start.
 //!
 //! The first loop uses the data directory, and loop N uses its folder `loop-N`, which is laid out as a data directory itself.
-//! A loop whose folder was removed would begin its shards again, and vote as if it had never voted. So the folders are made before
+//! A loop whose folder was removed would begin its shards again, and vote as if it had never voted. So folders are made before
 //! the layout is stored, and a node that lacks one of them does not run.
 //!
 //! A migration has four steps:
