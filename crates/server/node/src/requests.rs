@@ -214,7 +214,7 @@ impl Models {
             Some(())
         });
         call.on(|GetDueDirectory| Some(self.due_directory(cx.host)));
-        call.on(|CountUnusable| Some([cx.host.unread(), self.invalid_messages(cx.host)]));
+        call.on(|CountUnusable| Some([cx.host.unread(), cx.host.invalid_inputs()]));
     }
 
     fn call_loop(&mut self, id: RequestId, call: &mut Dispatch, cx: &mut Context<'_>) {

@@ -18,6 +18,7 @@ use std::time::Duration;
 use quorate_admin::spans::SpanConfig;
 use quorate_core::NodeId;
 use quorate_frontend::flags::{check_range, count, duration};
+use quorate_frontend::memory_size;
 use quorate_frontend::port_tls::{TlsConfig, TlsSide};
 use quorate_frontend::version::BuildVersion;
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
@@ -125,14 +126,18 @@ pub struct Config {
     pub listen_metrics: Vec<Listener>,
     /// The keyspaces' configurations.
     pub keyspaces: KeyspaceConfigs,
-    /// How many event loops the cluster gets if this node creates the first shards.
+    /// The number of loops that the directory notes if this node creates the first shards: `--event-loops`, or else 1.
     pub event_loops: u32,
+    /// How many event loops this node should have beside root's, from feature level 17 on.
+    pub data_loops: u32,
     /// What clients are told to connect to.
     pub advertise_client_urls: Vec<String>,
     /// How often a leader lets its followers know that it lives.
     pub heartbeat_interval: Duration,
     /// How long a follower waits for its leader, at least, before it stands for election.
     pub election_timeout: Duration,
+    /// The memory budget of the process.
+    pub memory_bytes: usize,
     /// The largest request that a client may send.
     pub max_request_bytes: usize,
     /// After how many entries the store is made durable, at the latest, and the log before it let go.
@@ -266,6 +271,7 @@ impl Config {
         let Founders { members, node, peer_url } = members::founders(&settings, &peer_urls)?;
         let txn_operations_max = check_range("max-txn-ops", settings.max_txn_ops, 1, 1 << 20)?;
         Ok(Config {
+            data_loops: count("event-loops", settings.data_loops(), EVENT_LOOPS_MAX)?,
             election_timeout: Duration::from_millis(settings.election_timeout_ms()),
             node,
             peer_url,
@@ -285,9 +291,10 @@ impl Config {
             listen_peer: peer,
             listen_metrics: metrics,
             keyspaces,
-            event_loops: count("event-loops", settings.event_loops, EVENT_LOOPS_MAX)?,
+            event_loops: count("event-loops", settings.event_loops.unwrap_or(1), EVENT_LOOPS_MAX)?,
             advertise_client_urls,
             heartbeat_interval: Duration::from_millis(settings.heartbeat_interval_ms),
+            memory_bytes: memory_size::budget(settings.memory.as_deref())?,
             max_request_bytes,
             snapshot_count: settings.snapshot_count,
             quota_bytes: u64::try_from(settings.quota_backend_bytes).ok().filter(|it| *it > 0),

@@ -25,6 +25,8 @@ pub(super) const DATA_DIR: &str = "redis.quorate";
 /// The socket within `dir` for `quorate snapshot save` and the other commands. Its path stays relative, because the path of a
 /// socket has at most 107 bytes.
 const ADMIN_SOCKET: &str = "quorate.sock";
+/// The memory budget is `maxmemory` plus this overhead.
+const OVERHEAD_BYTES: u64 = 192 << 20;
 /// The flags of `quorate serve` that `redis.conf` replaces.
 const REPLACED_FLAGS: [&str; 4] =
     ["data-dir", "redis-port-offset", "redis-socket", "redis-socket-mode"];
@@ -61,6 +63,8 @@ impl Node {
             ["listen-peer-urls", "initial-cluster"].iter().any(|it| args.sources.has(it));
         let data_dir = Some(options.dir.join(DATA_DIR));
         let mut settings = Settings { data_dir, ..args.settings.clone() };
+        // As in Redis, one thread executes the commands. Further loops would cost memory and disk space.
+        settings.event_loops.get_or_insert(1);
         let flags = &mut settings.keyspaces.redis;
         (flags.redis, flags.redis_socket) = (false, None);
         let sentinel_names = flags.redis_sentinel_names.clone();
@@ -68,6 +72,13 @@ impl Node {
             settings.listen_client_urls = vec![format!("unix://{ADMIN_SOCKET}")];
         }
         let mut config = args.config(settings)?;
+        if !args.sources.has("memory")
+            && let Some(&Setting::MemoryLimit(limit @ 1..)) = options.settings.get("maxmemory")
+        {
+            // The data is on disk, so `maxmemory` may be more than the machine has.
+            let bytes = limit.saturating_add(OVERHEAD_BYTES).min(config.memory_bytes as u64);
+            config.memory_bytes = bytes as usize;
+        }
         // The standalone node opens it, with its permissions.
         config.listen_client_sockets.retain(|path| path != Path::new(ADMIN_SOCKET));
         for url in &mut config.advertise_client_urls {
