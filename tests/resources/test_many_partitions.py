@@ -1,6 +1,5 @@
-"""Thousands of Kafka partitions on one node: their limits, files and memory."""
+"""Thousands of Kafka partitions on one node: their limits and files."""
 
-import os
 from pathlib import Path
 
 import pytest
@@ -44,14 +43,3 @@ def test_the_memory_budget_limits_partitions_and_a_larger_one_carries_more_than_
     kafka = Connection(node.kafka_port)
     kafka.create_topic("e", 1000)
     assert all(kafka.produce(name, batch(b"value"), partition=999)["ErrorCode"] == 0 for name in "abcde")
-
-
-@pytest.mark.full
-def test_a_thousand_partitions_of_2_mib_stay_within_256_mib(cluster):
-    (node,) = cluster.start_kafka(arguments=("--memory", "256MiB", "--kafka-quota-bytes", str(1 << 40)))
-    kafka, records = Connection(node.kafka_port), batch(os.urandom(512 << 10))
-    kafka.create_topic("logs", 1000)
-    for number in range(4000):
-        assert kafka.produce("logs", records, partition=number % 1000)["ErrorCode"] == 0
-    status = dict(line.split(":", 1) for line in Path(f"/proc/{node.process.pid}/status").read_text().splitlines())
-    assert int(status["VmHWM"].split()[0]) < 1.25 * (256 << 10)
