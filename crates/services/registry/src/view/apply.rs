@@ -14,6 +14,9 @@ use crate::topic::{Changed, Topic, fold};
 
 /// Keeps the guess of replaced bytes from overflowing. So many versions are worth a compaction in any case.
 const MISSED_VERSIONS_MAX: i64 = 1 << 16;
+/// The guess for a missed value of a key: the largest that a client may write. A guess that is too high costs one compaction,
+/// and a guess that is too low would leave the garbage in place.
+const MISSED_VALUE_BYTES: usize = 512 << 10;
 /// The guess for a revision before the first load.
 const MISSED_REVISION_BYTES: u64 = 1 << 10;
 /// About what the maps take for each key, in bytes.
@@ -86,9 +89,11 @@ impl View {
         for ((section, name), kv) in &found {
             if self.stamp(*section, name).is_none_or(|it| it.modified != kv.mod_revision) {
                 self.change(*section, name, Some(kv), self.revision.next(), &mut batch);
-                // The view has missed the earlier versions, and guesses their size from this version.
+                // The view has missed the earlier versions, and must guess their size.
                 let missed = (kv.version.clamp(1, MISSED_VERSIONS_MAX) - 1).unsigned_abs();
-                self.replaced_bytes += missed * (KEY_OVERHEAD_BYTES + kv.value.len()) as u64;
+                let each =
+                    if *section == Section::Value { MISSED_VALUE_BYTES } else { kv.value.len() };
+                self.replaced_bytes += missed * (KEY_OVERHEAD_BYTES + each) as u64;
             }
         }
         if !self.is_loaded() {

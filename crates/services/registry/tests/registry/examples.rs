@@ -386,3 +386,12 @@ fn short_tags_count_with_the_memory_that_they_take() {
     registry.write(Write::Deregister("one".into())).unwrap();
     assert!(registry.view.bytes() < 10_000);
 }
+
+#[test]
+fn a_view_that_loads_late_counts_the_large_versions_behind_a_short_value() {
+    let (mut registry, large) = (Registry::new(), "x".repeat(400 << 10));
+    for data in [&*large, &large[1..], &large[2..], "last"] {
+        registry.write(Write::Keys(vec![key(Verb::Set, "busy", data)])).unwrap();
+    }
+    assert!(registry.restarted().replaced_bytes() > 1 << 20);
+}
