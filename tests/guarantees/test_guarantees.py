@@ -8,6 +8,7 @@ import os
 import random
 import re
 import shutil
+import time
 from base64 import b64encode
 from functools import partial
 
@@ -16,11 +17,13 @@ from clusters import NO_ELECTIONS
 from disks import data_directory, flip_a_bit, free_space_as_documented, on_a_small_disk, replace_disk
 from guarantee_clients import FAILURES
 from guarantee_columns import DAY_S, ROOT, EventualKeys, Feeds, Topics
+from guarantee_floods import FLOODS, long_redis_commands, prepare
 from guarantee_table import ALL_APIS, LAYOUTS, Table
 from kafka_connection import SECRET
 from nodes import ask
 from partitions import Network
 from restoring import at, b64, restore, run
+from steady_load import load
 from wrong_clocks import Clocks
 
 MIB = 1 << 20
@@ -222,6 +225,43 @@ def access(table):
     feeds.replace(root)
 
 
+def neighbours(table):
+    """A flood or a long request in one column costs the others no leader and no lease."""
+    cluster, nodes = table.cluster, table.start()
+    prepare(table, nodes[0])
+    table[Topics].topic.await_leaders(nodes)
+    cluster.settle_leaders()
+    table.serves(nodes)
+    holder, waits = table.client(nodes[1]), []
+    lease = holder.post("/v3/lease/grant", TTL=3)["ID"]
+
+    def hold_the_lease(_):
+        assert holder.post("/v3/lease/keepalive", ID=lease)["result"]["TTL"] == "3"
+        began = time.monotonic()
+        holder.post("/v3/kv/put", key=b64("holder"), lease=lease)
+        waits.append(time.monotonic() - began)
+        time.sleep(0.02)
+
+    def elections():
+        return [(it.metric("quorate_raft_term"), it.metric("quorate_shard_elections_total")) for it in nodes]
+
+    def check_leaders(what):
+        print(f"beside {what}, the longest put took {max(waits, default=0) * 1000:.0f} ms")
+        waits.clear()
+        assert elections() == before, f"{what} caused an election"
+
+    before = elections()
+    with load(cluster, [hold_the_lease]):
+        for kind in table.columns:
+            with load(cluster, [partial(FLOODS[kind], table.client(node)) for node in nodes * 2]) as await_progress:
+                await_progress()
+                table.write(nodes)
+            check_leaders(f"a flood of {kind.__name__}")
+        long_redis_commands(table.client(nodes[0]))
+        table.write(nodes)
+        check_leaders("long Redis commands")
+
+
 def backup(table):
     """A backup under load restores whole, with all that was acknowledged before it began."""
     nodes = table.start()
@@ -272,6 +312,7 @@ ROWS = {
     "damage": (damage, None),
     "one-wrong-clock": (one_wrong_clock, None),
     "access": (access, None),
+    "neighbours": (neighbours, None),
     "backup": (backup, None),
     "upgrade": (upgrade, None),
 }
