@@ -391,7 +391,7 @@ fn short_tags_count_with_the_memory_that_they_take() {
 fn a_view_that_loads_late_counts_the_large_versions_behind_a_short_value() {
     let (mut registry, large) = (Registry::new(), "x".repeat(400 << 10));
     for data in [&*large, &large[1..], &large[2..], "last"] {
-        registry.write(Write::Keys(vec![key(Verb::Set, "busy", data)])).unwrap();
+        registry.write(Write::Key(key(Verb::Set, "busy", data))).unwrap();
     }
     assert!(registry.restarted().replaced_bytes() > 1 << 20);
 }
