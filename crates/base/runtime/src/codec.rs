@@ -51,6 +51,10 @@ pub trait Roster<P: Protocol> {
     fn level(_state: &P) -> u32 {
         0
     }
+    /// How many event loops the node has, once that is decided. The first loop is asked every turn until then.
+    fn loops(_state: &P) -> Option<u32> {
+        None
+    }
     /// Whether this is the one timer for the end of a batch that may fire late, so that the batch is larger.
     fn is_paced(_timer: &P::Timer) -> bool {
         false
@@ -59,6 +63,15 @@ pub trait Roster<P: Protocol> {
     /// it was late before.
     fn catch_up(_timer: &P::Timer) -> Option<Duration> {
         None
+    }
+    /// Whether a request overtakes the others in an overloaded loop.
+    fn is_urgent(_request: &P::Request) -> bool {
+        false
+    }
+    /// Whether this timer concludes that a peer is gone. It stands still during a long turn, in which the loop hears no peer.
+    /// Safety must not depend on it.
+    fn judges_silence(_timer: &P::Timer) -> bool {
+        false
     }
     /// The node's load while its records are durable up to `durable`. It is asked every turn, and so must be cheap.
     fn load(_state: &P, _durable: u64) -> Load {

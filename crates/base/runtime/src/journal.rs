@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -15,12 +16,13 @@ use tracing::{info, warn};
 use crate::codec::Codec;
 use crate::error::DriverError;
 use crate::log_thread::{Done, Job, LogThread};
+use crate::memory::BUFFER_BYTES_KEPT;
 use crate::metrics::Metrics;
 
 /// How long after its last sync a log counts as resting.
 const REST_AFTER: Duration = Duration::from_millis(500);
-/// How often a resting log does a step of its work, at most.
-const REST_STEP_EVERY: Duration = Duration::from_millis(20);
+/// How often a resting log does a step of its work, at most. A log that fills up prepares its next segment at its own pace.
+const REST_STEP_EVERY: Duration = Duration::from_millis(250);
 /// How long after it found no room on the disk the log tries again.
 const ROOM_AFTER: Duration = Duration::from_millis(100);
 /// A sync that takes so long is remembered, for the traces of the messages that arrive meanwhile.
@@ -53,6 +55,8 @@ pub(crate) struct Journal<V: Vfs> {
     /// When to try again to write what there was no room for.
     retry_at: Option<Instant>,
     is_full: bool,
+    /// Whether this is the first event loop's log.
+    pub(crate) is_first: bool,
 }
 
 impl<V: Vfs> Journal<V> {
@@ -97,6 +101,7 @@ impl<V: Vfs> Journal<V> {
             last_slow_sync: None,
             retry_at: None,
             is_full: false,
+            is_first: false,
         };
         Ok((journal, durable))
     }
@@ -131,6 +136,9 @@ impl<V: Vfs> Journal<V> {
             records = rest;
         }
         self.buffer.clear();
+        if self.buffer.capacity() > BUFFER_BYTES_KEPT {
+            self.buffer = BytesMut::new();
+        }
         if let Some(before) = self.release_before.take() {
             // What is given up makes room.
             self.retry_at = self.retry_at.map(|_| Instant::now());
@@ -265,6 +273,9 @@ impl<V: Vfs> Journal<V> {
     fn note_room(&mut self, was_refused: bool) {
         let is_full = was_refused || self.log.as_ref().is_some_and(|log| log.is_full());
         if std::mem::replace(&mut self.is_full, is_full) != is_full {
+            if self.is_first {
+                self.metrics.is_first_log_full.store(is_full, Ordering::Relaxed);
+            }
             self.metrics.note_disk_full(is_full);
             if is_full {
                 warn!(

@@ -4,7 +4,6 @@ use quorate_admin_proto::shards as wire;
 use quorate_core::GroupId;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::error::Error as StoreError;
-use quorate_multiraft::directory::Directory;
 use quorate_multiraft::recovery::{self, Finding, Plan, Refusal, Request, Successor};
 use quorate_root::error::Error;
 
@@ -51,7 +50,7 @@ async fn try_once(
     // A node that is cut off from root would take all shards for lost.
     node.members(true).await?;
     let root = node.root_state().await?;
-    let directory = Directory::read(root.directory.clone()).unwrap_or_default();
+    let directory = root.directory.clone();
     let reports = endpoints.vitals.ask_members().await.ok_or(Error::NoLeader)?;
     let asked = Request {
         shards: &request.ids.iter().copied().map(GroupId).collect(),

@@ -35,6 +35,11 @@ impl Envelope {
         }
     }
 
+    /// Whether it is only a heartbeat between two nodes.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.is_empty() && self.relays.is_empty() && self.notices.is_empty()
+    }
+
     /// Whether it may take long on its way: see [`raft::Message::is_bulk`].
     pub fn is_bulk(&self) -> bool {
         self.messages.iter().any(|(_, message)| message.is_bulk())
@@ -73,6 +78,8 @@ pub enum Notice {
     },
     /// Answers a probe.
     ClockReply(ProbeReply),
+    /// An event loop of the sender is [busy](crate::host::busy) with a long turn.
+    Busy,
     /// The sender is about to stop.
     Stopping {
         /// The run that ends; earlier versions do not say.

@@ -64,6 +64,8 @@ pub struct LoopReport {
     pub directory: Arc<Directory>,
     /// The members of root.
     pub members: Arc<Membership>,
+    /// See [`Host::needs_loops`](crate::Host::needs_loops).
+    pub needs_loops: bool,
 }
 
 /// The outcome of asking a node for its replicas.
@@ -187,11 +189,19 @@ impl Context<'_> {
             replicas: owners.iter().flat_map(|owner| owner.report_replicas()).collect(),
             directory: self.host.directory().clone(),
             members: self.host.root().members.clone(),
+            needs_loops: self.host.needs_loops(),
         }
     }
 }
 
 impl Health {
+    /// The keyspaces that have unavailable or under-replicated shards.
+    pub fn troubled(&self) -> Health {
+        let is_troubled =
+            |it: &&KeyspaceHealth| !it.unavailable.is_empty() || !it.under_replicated.is_empty();
+        Health { keyspaces: self.keyspaces.iter().filter(is_troubled).cloned().collect() }
+    }
+
     /// The unavailable shards of all keyspaces.
     pub fn unavailable(&self) -> BTreeSet<GroupId> {
         self.keyspaces.iter().flat_map(|it| &it.unavailable).map(|it| GroupId(it.group)).collect()

@@ -7,12 +7,15 @@
 //! handle their events, and calls [`Context::end_step`].
 
 mod backlogs;
+pub mod busy;
 mod dispatch;
 pub mod drain;
 mod effects;
 mod guest;
+pub mod handover;
 pub(crate) mod leaders;
 mod load;
+mod loops;
 mod outbox;
 mod peers;
 pub mod readiness;
@@ -30,12 +33,15 @@ use quorate_raft::{self as raft, Membership};
 
 use crate::activity::{Activity, Observer};
 use crate::directory::{Directory, Kind};
+use crate::disk_pressure::DiskPressure;
+use crate::repair_rate::{RepairRate, RepairTurn};
 use crate::router::sessions::KeptBytes;
-use crate::{Config, LEVEL, Notice};
+use crate::{Config, EventLoop, LEVEL, LoopLayout, Notice};
 use backlogs::Backlogs;
 pub use dispatch::{Groups, Owners, Signal};
 use drain::Drain;
 pub use effects::{Context, Effects};
+use handover::Siblings;
 pub use leaders::Leader;
 use leaders::Leaders;
 use outbox::Outbox;
@@ -111,8 +117,8 @@ pub struct RootState {
     pub level: u32,
     /// The version of `directory`.
     pub directory_version: u64,
-    /// The encoded [`Directory`].
-    pub directory: Bytes,
+    /// The shards.
+    pub directory: Arc<Directory>,
 }
 
 /// See the [module](self).
@@ -122,8 +128,6 @@ pub struct Host {
     directory: Arc<Directory>,
     /// Counts the changes of root's members; 0 until root is known.
     members_version: u64,
-    /// The groups that have a volume here.
-    pub(crate) groups: Vec<GroupId>,
     /// The groups that wait for a heartbeat, each with how often [`Timer::Heartbeat`] fires until then.
     heartbeats: BTreeMap<GroupId, u32>,
     /// The groups that wait for the end of the batch.
@@ -147,7 +151,15 @@ pub struct Host {
     pub(crate) leaders: Leaders,
     pub(crate) kept_replies: KeptBytes,
     peers: Peers,
-    releases: Releases,
+    layout: Option<LoopLayout>,
+    siblings: Siblings,
+    busy: busy::BusyNodes,
+    /// The node's limit for repairs. A new host has none.
+    pub repair_rate: Arc<RepairRate>,
+    guest_repair_turn: RepairTurn,
+    /// What the process last said about the disk.
+    pub disk_pressure: DiskPressure,
+    pub(crate) releases: Releases,
     backlogs: Backlogs,
     sleepers: Sleepers,
     time: time::Timekeeping,
@@ -156,23 +168,23 @@ pub struct Host {
     /// The shards that had no replica here when root had first caught up. Readiness does not wait for them.
     elsewhere_at_start: Option<BTreeSet<GroupId>>,
     observer: RefCell<Option<Observer>>,
-    strays: u64,
+    pub(crate) invalid_inputs: u64,
     unread: u64,
 }
 
 impl RootState {
-    /// Among how many event loops the shards are divided; none while that is not [fixed](Directory::has_event_loops).
-    pub fn event_loops(&self) -> Option<u32> {
-        let directory = Directory::read(self.directory.clone()).ok()?;
-        directory.has_event_loops().then(|| directory.event_loops())
+    /// Whether both are the same state of one replica. Unlike `==`, this is cheap enough for each step.
+    pub fn is_same(&self, other: &RootState) -> bool {
+        let numbers = |it: &RootState| {
+            (it.incarnation, it.run, it.is_run_durable, it.level, it.directory_version)
+        };
+        numbers(self) == numbers(other) && Arc::ptr_eq(&self.members, &other.members)
     }
 
     /// Whether a node is the only voter, and has data in an event loop that no data node has.
-    pub fn has_only_copy(&self, node: NodeId, event_loop: crate::EventLoop) -> bool {
+    pub fn has_only_copy(&self, node: NodeId, layout: &LoopLayout, event_loop: EventLoop) -> bool {
         self.members.voters().iter().eq([&node])
-            && Directory::read(self.directory.clone())
-                .ok()
-                .is_none_or(|it| it.has_only_replica(node, event_loop))
+            && self.directory.has_only_replica(node, layout, event_loop)
     }
 }
 
@@ -191,7 +203,6 @@ impl Host {
             root: RootState::default(),
             directory: Arc::default(),
             members_version: 0,
-            groups,
             heartbeats: BTreeMap::new(),
             flushes: BTreeSet::new(),
             batches: BTreeSet::new(),
@@ -206,13 +217,19 @@ impl Host {
             leaders: Leaders::default(),
             kept_replies: KeptBytes::default(),
             peers: Peers::default(),
-            releases: Releases::new(logs),
+            layout: Some(LoopLayout::Uniform),
+            siblings: Siblings::default(),
+            busy: busy::BusyNodes::default(),
+            repair_rate: Arc::default(),
+            guest_repair_turn: RepairTurn::default(),
+            disk_pressure: DiskPressure::default(),
+            releases: Releases::new(logs, groups),
             backlogs: Backlogs::default(),
             sleepers: Sleepers::default(),
             drain: None,
             elsewhere_at_start: None,
             observer: RefCell::default(),
-            strays: 0,
+            invalid_inputs: 0,
             unread: 0,
         }
     }
@@ -237,9 +254,9 @@ impl Host {
         &self.peers
     }
 
-    /// The number of inputs for groups that have no replica here.
-    pub fn strays(&self) -> u64 {
-        self.strays
+    /// The number of inputs that a Raft member found invalid, or that were for groups without a replica here.
+    pub fn invalid_inputs(&self) -> u64 {
+        self.invalid_inputs
     }
 
     /// The number of messages of a kind that this version does not know.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_frontend::access::{OpenTo, RedisLogin};
 use quorate_frontend::backups::{BackupScope, Cut, Order};
-use quorate_frontend::store_readers::StoreReaders;
+use quorate_frontend::node_client::NodeClient;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::store::dump::MEMORY_BYTES;
 use sha2::{Digest, Sha256};
@@ -56,7 +56,7 @@ impl EtcdService {
         let (messages, taken) = channel(QUEUED_MAX);
         let face = self.clone();
         tokio::spawn(async move {
-            let share = Share::take();
+            let share = Share::take(face.node.memory().bytes());
             let header = face.header(local.revision(), local.term());
             // The hashes of Redis passwords are only for a client that the server has admitted to Redis data.
             let (mut cut, has_redis_users) =
@@ -71,7 +71,8 @@ impl EtcdService {
                 cut = Some(taken);
             }
             let backup = cut.as_ref().map_or(local, |cut| cut.root.clone());
-            let contents = backup.contents(share.memory_bytes);
+            let contents =
+                backup.contents(share.memory_bytes.min(face.admin.port.replies.bytes() / 2));
             let sending = Sending {
                 file: BackendWriter::new(contents, face.config.member_id, has_redis_users),
                 // The pages of shards are read in the event loop, so only one such backup goes on at a time.
@@ -85,7 +86,7 @@ impl EtcdService {
                 said_at: Instant::now(),
             };
             let _held = (under_way, share);
-            let rest = send(sending, cut, &readers, messages).await;
+            let rest = send(sending, cut, &face.node, messages).await;
             // Its many small allocations take too long to free in the event loop. This fails only if the process is ending.
             let _ = readers.run(TURNS.acquire().await, move || drop(rest)).await;
         });
@@ -124,9 +125,10 @@ async fn wait_for<T>(
 async fn send(
     mut sending: Sending,
     mut cut: Option<Cut>,
-    readers: &StoreReaders,
+    node: &NodeClient,
     messages: Messages,
 ) -> Option<Sending> {
+    let readers = node.readers();
     // The next piece is made once the queue has room. The reservation fails if the client has left.
     while let Ok(room) = messages.reserve().await {
         let permits = (TURNS.acquire_many(sending.turns).await, readers.await_permit().await);
@@ -140,7 +142,11 @@ async fn send(
             }
         };
         match next {
-            Ok(Next::Message(message)) => room.send(Ok(message)),
+            Ok(Next::Message(message)) => {
+                let bytes = message.len();
+                room.send(Ok(message));
+                node.pace_repair(bytes).await;
+            }
             Ok(Next::Nothing) => {}
             Ok(Next::Appendix) => {
                 drop(room);
@@ -159,7 +165,7 @@ async fn send(
     Some(sending)
 }
 
-/// The memory that one backup may use: all of [`MEMORY_BYTES`], or half of it if it is the second that runs, and so on.
+/// The memory that one backup may use: at most [`MEMORY_BYTES`], or half as much if it is the second that runs, and so on.
 struct Share {
     memory_bytes: usize,
 }
@@ -168,9 +174,10 @@ struct Share {
 static SHARES: AtomicUsize = AtomicUsize::new(0);
 
 impl Share {
-    fn take() -> Self {
+    fn take(budget_bytes: usize) -> Self {
         let others = SHARES.fetch_add(1, Ordering::Relaxed);
-        Share { memory_bytes: MEMORY_BYTES / (others + 1) }
+        // Later passes over a large store take up to sixteen times as much.
+        Share { memory_bytes: MEMORY_BYTES.min(budget_bytes / 128) / (others + 1) }
     }
 }
 

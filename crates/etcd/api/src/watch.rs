@@ -9,13 +9,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use hyper::body::Body;
 use prost::Message;
-use quorate_frontend::watch_server::Order;
+use quorate_access::quotas::QuotaMeter;
+use quorate_frontend::memory::{MEMORY_WITHIN, Reservation, SMALL_BYTES, guarded};
+use quorate_frontend::watch_server::{Order, UNCOUNTED_NOTICE_BYTES};
 use quorate_kv::auth::{Denial, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KEY_BYTES_MAX, Revision};
 use quorate_kv::watch::{Notice, Refusal, StreamId, Watch};
 use quorate_root::error::Error as NodeError;
 use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver, channel};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::convert;
 use crate::error::Error;
@@ -43,7 +46,9 @@ impl EtcdService {
     {
         let (messages, sent) = channel(QUEUED_MAX);
         let (stream, notices) = self.watch_server.open();
-        let call = Call { face: self.clone(), metadata, stream, messages, term: 0 };
+        let window = Arc::new(Semaphore::new(SMALL_BYTES));
+        let call =
+            Call { face: self.clone(), metadata, stream, messages, window, term: 0, meter: None };
         tokio::spawn(call.run(inbound, notices));
         sent
     }
@@ -56,8 +61,12 @@ struct Call {
     metadata: Metadata,
     stream: StreamId,
     messages: Sender<Result<Bytes, Error>>,
+    /// Limits the bytes that the socket has not taken. So a paused client holds one large notice at most.
+    window: Arc<Semaphore>,
     /// The term of the node when it was last asked.
     term: u64,
+    /// Counts the call for its user's quota, from its first watch on.
+    meter: Option<Arc<QuotaMeter>>,
 }
 
 impl Drop for Call {
@@ -128,6 +137,7 @@ impl Call {
         self.term = history.term;
         let mut next = Some(first);
         while let Some(message) = next {
+            let bytes = message.len();
             let request = wire::WatchRequest::decode(message).map_err(Error::from)?;
             let stream = self.stream;
             let order = match request.request_union {
@@ -142,6 +152,9 @@ impl Call {
                     let history = history.clone();
                     match self.face.principal_of(&self.metadata).await {
                         Ok(principal) => {
+                            self.meter.get_or_insert_with(|| {
+                                QuotaMeter::of_user(&self.face.quotas, principal.as_ref())
+                            });
                             let (id, watch) = (create.watch_id, watch(create, principal));
                             Order::Create { stream, id, watch, history }
                         }
@@ -165,20 +178,64 @@ impl Call {
                     continue;
                 }
             };
+            self.meter().inspect(|meter| meter.charge(1, bytes));
             self.face.watch_server.order(order);
             next = inbound.next_arrived()?;
         }
         Ok(())
     }
 
+    fn meter(&self) -> Option<&QuotaMeter> {
+        self.meter.as_deref().filter(|_| self.face.quotas.is_active())
+    }
+
+    /// Waits while the user is over its quota, and counts a notice. The watches fall behind, as those of a slow client do.
+    async fn await_quota(&self, bytes: usize) -> Result<(), End> {
+        let Some(meter) = self.meter() else { return Ok(()) };
+        tokio::select! {
+            () = meter.unmuted() => meter.charge(0, bytes),
+            () = self.messages.closed() => return Err(End::Gone),
+        }
+        Ok(())
+    }
+
     async fn pass_on(&self, notice: Notice) -> Result<(), End> {
         let bytes = notice.bytes();
+        self.await_quota(bytes).await?;
+        let memory = match bytes > UNCOUNTED_NOTICE_BYTES {
+            true => Some(Arc::new(Box::pin(self.reserve(bytes)).await?)),
+            false => None,
+        };
         for response in self.responses(notice) {
-            let framed = grpc::frame(&response)?;
+            let mut framed = grpc::frame(&response)?;
+            if let Some(memory) = &memory {
+                framed = guarded(framed, Box::new(memory.clone()));
+            }
             self.messages.send(Ok(framed)).await.map_err(|_| End::Gone)?;
         }
         self.face.watch_server.order(Order::Sent { stream: self.stream, bytes });
         Ok(())
+    }
+
+    /// Waits until a notice may be encoded, for as long as the client stays. Its watches fall behind meanwhile.
+    async fn reserve(&self, bytes: usize) -> Result<(OwnedSemaphorePermit, Reservation), End> {
+        let replies = &self.face.admin.port.replies;
+        // The gateway keeps the message beside its line in base64.
+        let needed = if self.metadata.is_json { bytes / 2 * 5 } else { bytes }.min(replies.bytes());
+        let reserving = async {
+            let share = self.window.clone().acquire_many_owned(bytes.min(SMALL_BYTES) as u32).await;
+            let mut memory = replies.reservation();
+            while bytes.min(needed) > SMALL_BYTES
+                && memory.wait_for(needed, MEMORY_WITHIN).await.is_err()
+            {}
+            memory.force(needed);
+            Ok((share.map_err(|_| End::Gone)?, memory))
+        };
+        tokio::select! {
+            biased;
+            reserved = reserving => reserved,
+            () = self.messages.closed() => Err(End::Gone),
+        }
     }
 
     /// What the client is sent: one response, or more if the notice is too long for one and may be parted.

@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_access::quotas::QuotaMeter;
 use quorate_access::users::{AccessDenial, AccessGrant, VerifiedLogin};
-use quorate_frontend::memory_budget::Reservation;
+use quorate_frontend::memory::{MemoryRefusal, Reservation};
 use quorate_frontend::request_stats::OpenConnection;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::TopicCatalog;
@@ -21,6 +22,7 @@ use crate::audit::{Audited, Entry};
 use crate::errors::{self, Close, Refused};
 use crate::frames::SMALL_BYTES;
 use crate::service::{Config, Service};
+use crate::throttle::ConnectionThrottle;
 
 const LOGIN_WITHIN: Duration = Duration::from_secs(30);
 /// How long a request waits for root to confirm the catalog. That is about one election.
@@ -38,6 +40,7 @@ const OBJECT_BYTES_MAX: usize = 1024;
 pub(crate) struct Session {
     pub(crate) service: Arc<Service>,
     pub(crate) admission: AccessGrant,
+    pub(crate) throttle: ConnectionThrottle,
     /// Whether ApiVersions has named Kafka's own Java client.
     pub(crate) is_java: AtomicBool,
     address: SocketAddr,
@@ -55,6 +58,8 @@ pub(crate) struct Context {
     /// The version of the request and of its response.
     pub(crate) version: i16,
     pub(crate) client_id: String,
+    /// None unless the request counts for quotas.
+    pub(crate) meter: Option<Arc<QuotaMeter>>,
     pub(crate) address: SocketAddr,
     correlation_id: i32,
     reply_memory: Mutex<Reservation>,
@@ -63,13 +68,14 @@ pub(crate) struct Context {
 /// An encoded response, with its share of the node's memory for replies.
 pub(crate) struct Reply {
     pub(crate) frame: Bytes,
-    pub(crate) _memory: Reservation,
+    pub(crate) memory: Reservation,
 }
 
 impl Session {
     pub(crate) fn new(service: Arc<Service>, address: SocketAddr) -> Self {
         Session {
             admission: AccessGrant::new(Some(service.users.clone())),
+            throttle: ConnectionThrottle::default(),
             is_java: AtomicBool::new(false),
             address,
             login_state: Mutex::default(),
@@ -159,6 +165,7 @@ impl Context {
         Context {
             version: header.api_version,
             client_id: header.client_id.unwrap_or_default(),
+            meter: None,
             address: session.address,
             correlation_id: header.correlation_id,
             reply_memory: Mutex::new(session.service.reply_memory.reservation()),
@@ -217,25 +224,31 @@ impl Context {
         if count > ITEMS_MAX {
             return Err(Close::TooManyItems);
         }
-        if self.reserve(count * ITEM_BYTES, 0) { Ok(()) } else { Err(Close::NoMemory) }
+        Ok(self.reserve(count * ITEM_BYTES)?)
     }
 
-    /// Sets the memory that the reply holds. False if the node has too little: it then holds `fallback_bytes`.
-    pub(crate) fn reserve(&self, bytes: usize, fallback_bytes: usize) -> bool {
-        let mut memory = self.reply_memory.lock().unwrap_or_else(PoisonError::into_inner);
-        let fits = memory.grow_to(bytes).is_ok() || bytes <= SMALL_BYTES;
-        memory.shrink_to(if fits { bytes } else { fallback_bytes });
-        fits
+    /// Sets the memory that the reply holds. It may pass the API's limit, so that fetches cannot shut out other requests.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), MemoryRefusal> {
+        let (mut memory, bytes) =
+            (self.reply_memory(), if bytes > SMALL_BYTES { bytes } else { 0 });
+        if bytes > memory.bytes() && memory.pool().is_overdrawn() {
+            return Err(memory.pool().refuse());
+        }
+        memory.force(bytes);
+        Ok(())
+    }
+
+    /// The reply's reservation.
+    pub(crate) fn reply_memory(&self) -> MutexGuard<'_, Reservation> {
+        self.reply_memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Encodes the response.
     pub(crate) fn reply(self, response: &impl Response) -> Result<Option<Reply>, Close> {
         let frame = response.to_frame(self.version, self.correlation_id);
-        if !self.reserve(frame.len(), 0) {
-            return Err(Close::NoMemory);
-        }
-        let _memory = self.reply_memory.into_inner().unwrap_or_else(PoisonError::into_inner);
-        Ok(Some(Reply { frame, _memory }))
+        self.reserve(frame.len())?;
+        let memory = self.reply_memory.into_inner().unwrap_or_else(PoisonError::into_inner);
+        Ok(Some(Reply { frame, memory }))
     }
 }
 

@@ -73,8 +73,9 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
             }
         }
     }
-    let topics = if named.is_some() { &found } else { &catalog.topics };
-    let topics: Vec<_> = topics.values().filter(|topic| is_visible(cx, &topic.name)).collect();
+    let mut topics: Vec<_> =
+        if named.is_some() { found.values().collect() } else { catalog.topics.values().collect() };
+    topics.retain(|topic| is_visible(cx, &topic.name));
     let shards: Vec<&KafkaShard> = topics.iter().flat_map(|topic| &topic.partitions).collect();
     let leaders = cx.node().leaders(shards).await;
     let broken = broken_replicas(cx);
@@ -126,7 +127,7 @@ fn find<'a>(
 /// The replicas that the last survey found not to work, such as those that are getting a snapshot.
 fn broken_replicas(cx: &Context) -> BTreeSet<(GroupId, NodeId)> {
     let survey = cx.config().vitals.survey.borrow();
-    let keyspaces = survey.health.keyspaces.iter();
+    let keyspaces = survey.troubled.keyspaces.iter();
     let shards = keyspaces.flat_map(|it| it.under_replicated.iter().chain(&it.unavailable));
     shards.flat_map(|it| it.missing.iter().map(|node| (GroupId(it.group), NodeId(*node)))).collect()
 }

@@ -1,6 +1,6 @@
 //! The partitions of one event loop: requests, long polls, and the entries that leaders propose by themselves.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use quorate_core::{GroupId, RequestId, UnixMillis};
 use quorate_kafka_catalog::{FeedDirectory, TopicDirectory};
 use quorate_kafka_groups::transactions::{Producer, Ticket};
 use quorate_kafka_wire::batch::set_log_append_time;
+use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{
     Config, Context, Event, Failure, Fill, Host, Replica, SURVEY_TICKS, Shards, Volumes,
@@ -41,10 +42,12 @@ pub struct Partitions {
     clients: BTreeMap<RequestId, RequestId>,
     answers: VecDeque<(RequestId, Answer)>,
     waits: Waits,
+    /// The partitions that had an open transaction lately.
+    transacting: BTreeSet<GroupId>,
     /// The trims and compactions in flight.
     maintenance: BTreeMap<GroupId, RequestId>,
-    /// The settings of all partitions, and the version of the directory that they are from.
-    settings: (BTreeMap<GroupId, Arc<Settings>>, u64),
+    /// The settings of all partitions, and the directory that they are from.
+    settings: (BTreeMap<GroupId, Arc<Settings>>, Arc<Directory>),
     /// The first producer id that this directory has not given out.
     next_producer: i64,
     /// The cluster time at the last tick or request, for the requests of other nodes.
@@ -61,8 +64,9 @@ impl Partitions {
             clients: BTreeMap::new(),
             answers: VecDeque::new(),
             waits: Waits::default(),
+            transacting: BTreeSet::new(),
             maintenance: BTreeMap::new(),
-            settings: (BTreeMap::new(), 0),
+            settings: Default::default(),
             next_producer: 0,
             now: None,
             overdraft: Overdraft::default(),
@@ -106,7 +110,10 @@ impl Partitions {
     /// The transactions whose marker is in doubt, with the partitions that are led from here.
     pub fn doubts(&self) -> Vec<(GroupId, Ticket)> {
         let mut doubts = Vec::new();
-        for (group, replica) in self.shards.iter().filter(|(_, it)| it.raft.is_leader()) {
+        for &group in &self.transacting {
+            let Some(replica) = self.shards.get(group).filter(|it| it.raft.is_leader()) else {
+                continue;
+            };
             let log = replica.state.volume.log();
             doubts.extend(
                 self.now.into_iter().flat_map(|now| log.doubts(now.0)).map(|it| (group, it)),
@@ -132,6 +139,9 @@ impl Partitions {
                 Event::Tick(group) => {
                     if let Some(replica) = self.shards.get(group) {
                         replica.state.volume.folder.set_cached(replica.raft.is_leader());
+                        if replica.state.volume.log().has_open_transactions() {
+                            self.transacting.insert(group);
+                        }
                     }
                 }
             }
@@ -148,10 +158,16 @@ impl Partitions {
         let lost = self.clients.extract_if(.., |id, _| self.shards.origin(*id).is_none());
         self.answers.extend(lost.map(|(_, client)| (client, Err(Failure::Unknown))));
         if self.shards.ticks().is_multiple_of(SURVEY_TICKS) {
+            self.transacting.retain(|group| {
+                self.shards
+                    .get(*group)
+                    .is_some_and(|it| it.state.volume.log().has_open_transactions())
+            });
             self.waits.groups().into_iter().for_each(|group| self.end_waits(group));
             self.overdraft.survey(&self.shards);
             self.maintenance.retain(|_, id| self.shards.origin(*id).is_some());
-            let groups: Vec<GroupId> = self.shards.iter().map(|(group, _)| group).collect();
+            let mut groups = self.shards.surveyed().to_vec();
+            groups.retain(|group| self.shards.get(*group).is_some());
             groups.into_iter().for_each(|group| self.survey(group, now, cx));
         }
     }
@@ -165,12 +181,22 @@ impl Partitions {
 
     fn settings(&mut self, group: GroupId, host: &Host) -> Option<Settings> {
         let directory = host.directory();
-        if self.settings.1 != directory.version {
-            let all = directory.topics().flat_map(|topic| {
+        if self.settings.1.version != directory.version {
+            let earlier = std::mem::replace(&mut self.settings.1, directory.clone());
+            for shard in earlier.partitioned_unlike(directory).into_iter().flat_map(|it| &it.shards)
+            {
+                self.settings.0.remove(&shard.group());
+            }
+            for topic in directory
+                .partitioned_unlike(&earlier)
+                .into_iter()
+                .filter(|it| it.kind() == Kind::TOPIC)
+            {
                 let settings = Arc::new(Settings::of(topic));
-                topic.shards.iter().map(move |shard| (shard.group(), settings.clone()))
-            });
-            self.settings = (all.collect(), directory.version);
+                self.settings
+                    .0
+                    .extend(topic.shards.iter().map(|it| (it.group(), settings.clone())));
+            }
             self.next_producer =
                 directory.take_producer_ids(0).1.start.try_into().unwrap_or(i64::MAX);
         }

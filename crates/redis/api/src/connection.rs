@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
-use quorate_frontend::memory_budget::Reservation;
+use quorate_access::quotas::QuotaMeter;
+use quorate_frontend::memory::{MEMORY_WITHIN, MemoryRefusal, Reservation};
 use quorate_frontend::spans::{self, Attribute, OpenSpan, Operation};
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_tls::Stream;
@@ -27,10 +28,12 @@ use crate::clients::Gauge;
 use crate::commands::table;
 use crate::monitoring::pause::Pause;
 use crate::output::Output;
+use crate::quota::{self, ConnectionQuota};
 use crate::resp::request::{Limits, ProtocolError, RequestReader};
 use crate::resp::value::Value;
 use crate::service::Service;
 use crate::session::state::Session;
+use crate::transaction_size::no_memory;
 
 /// The most commands and bytes that are carried out together.
 const TOGETHER_COMMANDS: usize = 1024;
@@ -42,6 +45,8 @@ const READ_BYTES: usize = 4 << 10;
 const READ_BYTES_BUSY: usize = 64 << 10;
 /// For how long a killed client may go on sending before its socket is closed.
 const LINGER: Duration = Duration::from_secs(1);
+/// How long a request waits for memory if its transaction holds some. Such connections may be waiting for each other.
+const HOLDER_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What a client may send. A request fits into an entry of the log.
 const LIMITS: Limits =
@@ -57,13 +62,14 @@ pub(crate) struct Connection {
     /// How many bytes the last two reads have brought. The last alone may be the short rest of a long pipeline.
     last_reads: [usize; 2],
     requests: RequestReader,
-    /// Requests that wait while the session is blocked or paused.
+    /// Requests that wait while the session is blocked, paused or over its quota.
     postponed: Vec<Vec<Bytes>>,
+    quota: ConnectionQuota,
     /// The span of the sampled command that the session is blocked by.
     blocked_span: Option<OpenSpan>,
     /// Why nothing more can be read, once everything before is answered.
     broken: Option<ProtocolError>,
-    /// The memory of the request that has not arrived whole.
+    /// The memory of a large request, until it is answered.
     reservation: Reservation,
     output: Output,
     /// Whether no more requests come: the client has said so, or the node stops.
@@ -87,6 +93,7 @@ impl Connection {
         let (config, client) = (&service.config, session.client.clone());
         Connection {
             users_changed: session.access.next_change().boxed(),
+            quota: ConnectionQuota::new(&session),
             session,
             reader,
             input: BytesMut::new(),
@@ -100,7 +107,7 @@ impl Connection {
                 writer,
                 config.unread_bytes_max,
                 config.unread_timeout,
-                service.reply_memory.reservation(),
+                service.reply_memory.clone(),
                 service.stats.open_connection(),
             )
             .counted_for(client),
@@ -138,6 +145,12 @@ impl Connection {
                     postponed => postponed,
                 };
                 if !requests.is_empty() {
+                    let batch = self.quota.begin(&self.session, &requests);
+                    if let Some(batch) = batch.as_ref().filter(|it| it.meter.delay().is_some()) {
+                        self.postponed = requests;
+                        Box::pin(self.await_quota(&batch.meter)).await?;
+                        continue;
+                    }
                     let began = Instant::now();
                     let spans = self.session.service.spans.as_ref();
                     let span = spans.and_then(|spans| spans.sample(None, || operation(&requests)));
@@ -146,6 +159,9 @@ impl Connection {
                         Some(span) => Box::pin(self.serve_sampled(requests, span)).await?,
                     };
                     self.session.service.stats.durations.add(began.elapsed());
+                    if let Some(batch) = batch {
+                        batch.end(&self.session, &self.postponed);
+                    }
                     self.follow_change()?;
                     continue;
                 }
@@ -184,6 +200,31 @@ impl Connection {
             () = client.inbox.news() => {}
             _ = timeout_at(until, service.monitoring.pauses.changed(pause)) => self.session.set_pause(None),
         }
+        self.session.is_over |= self.is_read;
+        Ok(())
+    }
+
+    /// As [`Connection::sit_out`], for a user that is over its quota.
+    async fn await_quota(&mut self, meter: &QuotaMeter) -> io::Result<()> {
+        let (client, access) = (self.session.client.clone(), self.session.access.clone());
+        let transfer = async {
+            if self.input.len() < READ_BYTES_BUSY {
+                return self.read().await;
+            }
+            tokio::select! {
+                written = self.output.write(), if !self.output.is_done() => written?,
+                () = &mut self.stopped => self.is_read = true,
+                () = access.revoked() => {}
+                () = client.inbox.news() => {}
+            }
+            Ok(())
+        };
+        client.about().is_paused = true;
+        tokio::select! {
+            transferred = transfer => transferred?,
+            () = meter.unmuted() => {}
+        }
+        client.about().is_paused = false;
         self.session.is_over |= self.is_read;
         Ok(())
     }
@@ -258,7 +299,12 @@ impl Connection {
                 drop(chance);
                 let Some(due) = self.session.unless_paused(due) else { return Ok(()) };
                 self.session.track_again();
-                return self.session.try_again(due, &mut self.output).await;
+                let batch = self.quota.begin(&self.session, &[]);
+                self.session.try_again(due, &mut self.output).await?;
+                if let Some(batch) = batch {
+                    batch.end(&self.session, &[]);
+                }
+                return Ok(());
             }
             if !self.session.is_over && client.inbox.has_news() {
                 self.session.push(&mut self.output).await?;
@@ -272,6 +318,7 @@ impl Connection {
     async fn take_requests(&mut self) -> io::Result<Vec<Vec<Bytes>>> {
         let mut found = Vec::with_capacity(if self.input.is_empty() { 0 } else { USUAL_COMMANDS });
         let mut bytes = 0;
+        let batch_max = self.quota.batch_max(&self.session);
         while found.len() < TOGETHER_COMMANDS && bytes < TOGETHER_BYTES && self.broken.is_none() {
             let may_ask = self.session.may_ask();
             let limits = if may_ask { &LIMITS } else { &STRANGER_LIMITS };
@@ -285,6 +332,9 @@ impl Connection {
             }
             if !may_ask {
                 // The limits change if this request logs the client in.
+                break;
+            }
+            if batch_max.is_some_and(|max| quota::is_batch_full(&found, max)) {
                 break;
             }
         }
@@ -304,6 +354,13 @@ impl Connection {
 
     /// Reads more, and meanwhile writes what the client takes.
     async fn read(&mut self) -> io::Result<()> {
+        let kept = if self.postponed.is_empty() { 0 } else { self.reservation.bytes() };
+        let needed = self.needed_memory().max(kept);
+        if needed != self.reservation.bytes()
+            && let Err(refusal) = Box::pin(self.reserve(needed)).await?
+        {
+            return self.refuse(no_memory(refusal)).await;
+        }
         let is_busy = self.last_reads.iter().any(|read| *read >= READ_BYTES);
         let room = if is_busy { READ_BYTES_BUSY } else { READ_BYTES };
         if self.input.is_empty() && self.input.capacity() > room {
@@ -326,6 +383,8 @@ impl Connection {
         client.set(Gauge::InputRoom, self.input.capacity() - self.input.len());
         client.set(Gauge::Arguments, self.requests.memory());
         let is_writing = !self.output.is_done();
+        let (pool, is_holder) =
+            (self.reservation.pool(), needed > 0 || self.session.holds_request_memory());
         let read = tokio::select! {
             biased;
             written = self.output.write(), if is_writing => return written,
@@ -336,19 +395,50 @@ impl Connection {
                 return Ok(());
             }
             () = self.session.client.inbox.news() => return Ok(()),
+            refusal = async { Box::pin(pool.evicts_stalled()).await }, if is_holder => {
+                return self.refuse(no_memory(refusal)).await;
+            }
         };
         self.is_read = read == 0;
         self.session.client.count_read(read);
         self.last_reads = [self.last_reads[1], read];
-        let unfinished = self.input.len() + self.requests.memory();
-        if unfinished <= 2 * READ_BYTES_BUSY {
-            // What arrives in one piece needs no reservation.
-            self.reservation.clear();
-        } else if self.reservation.grow_to(unfinished).is_err() {
-            let why = "ERR the node has no memory for more unfinished requests; try again later";
-            self.refuse(why.into()).await?;
-        }
         Ok(())
+    }
+
+    /// The memory for the request that is arriving. A request that arrives in a few reads needs no reservation.
+    fn needed_memory(&self) -> usize {
+        if self.input.len() + self.requests.memory() <= 2 * READ_BYTES_BUSY {
+            return 0;
+        }
+        let bytes = self.requests.memory() + self.input.len().max(self.requests.awaited_bytes());
+        // The second copy is the entry of the log. A transaction reserves that itself.
+        let copies = if self.session.is_in_transaction() { 1 } else { 2 };
+        (copies * bytes).min(self.reservation.pool().bytes())
+    }
+
+    /// Sets the reservation. While it waits, nothing is read, and earlier replies are still written.
+    async fn reserve(&mut self, bytes: usize) -> io::Result<Result<(), MemoryRefusal>> {
+        if bytes < self.reservation.bytes() {
+            // The rest of the input would keep the buffer of the answered request.
+            self.input = BytesMut::from(&self.input[..]);
+            self.reservation.shrink_to(bytes);
+        }
+        let patience =
+            if self.session.holds_request_memory() { HOLDER_PATIENCE } else { MEMORY_WITHIN };
+        let mut waiting = self.reservation.wait_for(bytes, patience);
+        let reserved = loop {
+            let is_writing = !self.output.is_done();
+            tokio::select! {
+                biased;
+                reserved = &mut waiting => break reserved,
+                written = self.output.write(), if is_writing => written?,
+            }
+        };
+        if bytes > 0 && reserved.is_ok() {
+            let missing = self.requests.awaited_bytes().saturating_sub(self.input.len());
+            self.input.reserve(missing + READ_BYTES_BUSY);
+        }
+        Ok(reserved)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Runs the machine of eventual keys in the first event loop: behind the node's log, and outside Raft.
+//! Runs the machine of eventual keys in one event loop: behind the node's log, and outside Raft.
 //!
 //! The machine and its engine begin with the first declaration. Until then the node writes, sends and draws nothing for them.
 
@@ -14,8 +14,8 @@ use quorate_duties::Call;
 use quorate_duties::service::NodeResponse;
 use quorate_engine::AnyEngine;
 use quorate_eventual::{
-    self as eventual, Durable, Eventual, Log, Member, Message, Prefix, PrefixId, Quorums, Record,
-    Response, Topology,
+    self as eventual, Body, Durable, Eventual, Log, Member, Message, Prefix, PrefixId, Purpose,
+    Quorums, Record, Response, Topology,
 };
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::{Context, Host, Timer, Volumes};
@@ -99,6 +99,11 @@ impl EventualHost {
             host.start(engine, cx);
         }
         host
+    }
+
+    /// Activates the machine if the node's first layout puts it into this loop.
+    pub fn on_layout(&mut self, host: &Host) {
+        self.is_active = host.is_home_of_guest() && self.unread_record.is_none();
     }
 
     /// Why the node must stop: its log has a record of a later version.
@@ -208,6 +213,7 @@ impl EventualHost {
     /// Returns whether there is a machine that takes input.
     fn step(&mut self, input: Input<Eventual>, cx: &mut Context<'_>) -> bool {
         let Some(machine) = self.machine.as_mut().filter(|_| self.is_active) else { return false };
+        machine.hold_repairs(!cx.may_guest_repair());
         machine.step(
             &self.config,
             input,
@@ -228,6 +234,10 @@ impl Sink<Eventual> for HostSink<'_, '_> {
             Effect::Send { to, message, gate } => {
                 let mut bytes = Vec::with_capacity(message.size());
                 message.encode(&mut bytes);
+                if matches!(&message.body, Body::Store(_, it) if matches!(it.purpose, Purpose::Repair | Purpose::Handoff))
+                {
+                    self.cx.count_guest_repair(bytes.len());
+                }
                 self.cx.send_guest(to, bytes.into(), gate);
             }
             Effect::Reply { id, response } => {

@@ -10,8 +10,8 @@ use quorate_placement::balancer::{self, Health, Step};
 use quorate_raft::Membership;
 
 use super::{Directory, Kind, ShardEntry};
-use crate::EventLoop;
 use crate::member::holders;
+use crate::{EventLoop, LoopLayout};
 
 /// How many replicas a shard has, unless the operator says otherwise.
 pub const REPLICAS: u32 = 5;
@@ -137,8 +137,8 @@ impl Directory {
             }
             PlacementChange::Undrain(node) => placement.draining.retain(|other| *other != node.0),
             PlacementChange::Unpin(group) => {
-                let shard = next.placed_mut().find(|shard| shard.group == group.0);
-                shard.ok_or("a shard that does not exist")?.is_pinned = false;
+                self.placed_shard(group).ok_or("a shard that does not exist")?;
+                next.change_shard(group, &mut |shard| shard.is_pinned = false);
             }
         }
         next.version += 1;
@@ -192,8 +192,8 @@ impl Directory {
             && !members.iter().any(|it| root.is_voter(it.node) && is_draining(it.node));
         members.retain(|it| !is_draining(it.node) && (!starts_on_voters || root.is_voter(it.node)));
         let replicas = if replicas == 0 { members.len() } else { replicas as usize };
-        let (shards, servers) = (self.for_balancer(), self.catalog().servers_of(kind));
-        let placed = balancer::place_new(&members, &shards, count, replicas, &servers);
+        let (loads, servers) = (self.loads(), self.catalog().servers_of(kind));
+        let placed = balancer::place_new(&members, &loads, count, replicas, &servers);
         if starts_on_voters && placed.iter().all(|nodes| nodes.len() == members.len()) {
             return placed;
         }
@@ -202,7 +202,7 @@ impl Directory {
         let is_full =
             |nodes: &Vec<Vec<NodeId>>| nodes.first().map(Vec::len) == placed.first().map(Vec::len);
         let on_first =
-            |so_many| balancer::place_new(&members[..so_many], &shards, count, replicas, &servers);
+            |so_many| balancer::place_new(&members[..so_many], &loads, count, replicas, &servers);
         (available..members.len()).map(on_first).find(is_full).unwrap_or(placed)
     }
 
@@ -218,17 +218,24 @@ impl Directory {
     }
 
     /// Whether an event loop has a shard of which no node but this one is known to have a whole replica.
-    pub(crate) fn has_only_replica(&self, node: NodeId, event_loop: EventLoop) -> bool {
-        let mut own =
-            self.placed().filter(|it| it.is_at(node) && self.event_loop_of(it) == event_loop);
+    pub(crate) fn has_only_replica(
+        &self,
+        node: NodeId,
+        layout: &LoopLayout,
+        event_loop: EventLoop,
+    ) -> bool {
+        let all =
+            self.keyspaces().flat_map(|it| it.shards.iter().map(move |shard| (it.kind, shard)));
+        let here = all.filter(|(kind, it)| layout.of_shard(self, *kind, it) == event_loop);
+        let mut own = here.map(|(_, shard)| shard).filter(|it| it.is_at(node));
         own.any(|shard| shard.nodes().all(|it| it == node || Some(it) == shard.joining()))
     }
 
     /// The next directory, with new sizes of some shards.
     pub(crate) fn with_sizes(&self, sizes: &BTreeMap<GroupId, u64>) -> Directory {
         let mut next = self.clone();
-        for shard in next.placed_mut() {
-            shard.bytes = sizes.get(&shard.group()).copied().unwrap_or(shard.bytes);
+        for (group, bytes) in sizes {
+            next.change_shard(*group, &mut |shard| shard.bytes = *bytes);
         }
         next.version += 1;
         next
@@ -238,9 +245,9 @@ impl Directory {
     pub fn begin_steps(&self, steps: &[(usize, Step)], root: &Membership) -> Option<Directory> {
         let mut next = self.clone();
         next.placement.as_mut()?.draining.retain(|node| root.get(NodeId(*node)).is_some());
-        let mut shards: Vec<&mut ShardEntry> = next.placed_mut().collect();
+        let groups: Vec<GroupId> = self.placed().map(ShardEntry::group).collect();
         for (place, step) in steps {
-            shards.get_mut(*place)?.begin(*step);
+            next.change_shard(*groups.get(*place)?, &mut |shard| shard.begin(*step));
         }
         (next != *self).then(|| Directory { version: self.version + 1, ..next })
     }
@@ -421,7 +428,9 @@ mod tests {
 
     #[test]
     fn a_replica_is_the_only_one_until_a_copy_in_its_event_loop_is_complete() {
-        let is_only = |it: &Directory| [0, 1].map(|n| it.has_only_replica(NodeId(1), EventLoop(n)));
+        let is_only = |it: &Directory| {
+            [0, 1].map(|n| it.has_only_replica(NodeId(1), &LoopLayout::Uniform, EventLoop(n)))
+        };
         let mut directory = Directory::default().with_event_loops(2).create_slots(2, 3, &root(1));
         directory.shards[0].begin(Step::Add(NodeId(2)));
         assert_eq!(is_only(&directory), [true, true]);

@@ -18,8 +18,9 @@ use quorate_raft::{Chunk, ChunkWanted, Incoming, Snapshot};
 
 use super::Replica;
 use crate::model::{Export, Import, StateMachine};
+use crate::repair_rate::RepairTurn;
 use crate::wire::decode_snapshot;
-use crate::{Context, Notice};
+use crate::{Context, Notice, ROOT};
 
 /// The size of a chunk. Reading one must not hold up anything else for long.
 const CHUNK_BYTES: usize = 128 << 10;
@@ -33,7 +34,7 @@ const INQUIRIES_IGNORED: u32 = 2;
 /// The transfers that a replica takes part in.
 pub(crate) struct Transfers<S: StateMachine> {
     outgoing: BTreeMap<NodeId, Sending<S>>,
-    incoming: Option<Receiving<S>>,
+    incoming: Option<Box<Receiving<S>>>,
     /// The followers that were asked what they hold, until the transfer to them begins.
     inquiries: BTreeMap<NodeId, Inquiry>,
     /// The leader that waits to hear what this replica holds.
@@ -73,6 +74,8 @@ struct Sending<S: StateMachine> {
     reader: S::Export,
     /// The number of the next chunk.
     next: u64,
+    /// When that chunk may leave. Root's chunks never wait: a node without root's state serves nothing.
+    turn: RepairTurn,
     /// The positions before the last chunks.
     positions: VecDeque<<S::Export as Export>::Position>,
 }
@@ -187,6 +190,11 @@ impl<S: StateMachine> Replica<S> {
         if snapshot.is_none() {
             return self.offer(peer, cx);
         }
+        if self.transfers.outgoing.get(&peer).is_some_and(|it| !cx.host.repair_rate.is_due(it.turn))
+        {
+            cx.arm_transfers(self.group);
+            return false;
+        }
         let going = self.transfers.outgoing.get_mut(&peer);
         match going.map_or(Ok(Poll::Ready(None)), |going| going.chunk(number)) {
             Ok(Poll::Pending) => {
@@ -194,6 +202,11 @@ impl<S: StateMachine> Replica<S> {
                 false
             }
             Ok(Poll::Ready(Some(chunk))) => {
+                if self.group != ROOT
+                    && let Some(going) = self.transfers.outgoing.get_mut(&peer)
+                {
+                    going.turn = cx.host.repair_rate.spend(chunk.bytes.len());
+                }
                 self.with_raft(cx, |raft, _, out| raft.send_chunk(peer, chunk, out));
                 true
             }
@@ -224,6 +237,7 @@ impl<S: StateMachine> Replica<S> {
                     snapshot: snapshot.clone(),
                     reader,
                     next: 0,
+                    turn: RepairTurn::default(),
                     positions: VecDeque::new(),
                 };
                 self.transfers.outgoing.insert(peer, going);
@@ -243,13 +257,16 @@ impl<S: StateMachine> Replica<S> {
             // The log has overtaken the import, which would keep the files that it shares with the state.
             self.transfers.incoming = None;
         }
-        let Some(Receiving { writer, has_last_chunk, .. }) = &mut self.transfers.incoming else {
+        let Some(Receiving { writer, has_last_chunk, .. }) = self.transfers.incoming.as_deref_mut()
+        else {
             return true;
         };
         let is_ready = if *has_last_chunk { writer.is_settled() } else { writer.is_ready() };
         if !is_ready {
             cx.arm_transfers(self.group);
-        } else if let Some(whole) = self.transfers.incoming.take_if(|it| it.has_last_chunk) {
+        } else if let Some(whole) =
+            self.transfers.incoming.take_if(|it| it.has_last_chunk).map(|it| *it)
+        {
             self.install(whole, cx);
         }
         is_ready
@@ -268,7 +285,8 @@ impl<S: StateMachine> Replica<S> {
     fn take_in(&mut self, snapshot: Snapshot, chunk: &Chunk) -> Option<()> {
         if chunk.number == 0 {
             let (snapshot, writer) = (snapshot.clone(), self.state.import_beyond()?);
-            self.transfers.incoming = Some(Receiving { snapshot, writer, has_last_chunk: false });
+            self.transfers.incoming =
+                Some(Box::new(Receiving { snapshot, writer, has_last_chunk: false }));
         }
         let receiving = self.transfers.incoming.as_mut().filter(|r| r.snapshot == snapshot)?;
         receiving.has_last_chunk = chunk.is_last;

@@ -8,11 +8,13 @@ use quorate_core::{GroupId, NodeId};
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::event_loops::EventLoop;
 use quorate_kafka_catalog::{BrokerDirectory, TopicDirectory, TopicKeyspace};
-use quorate_multiraft::directory::{Directory, Keyspace, ShardEntry};
+use quorate_multiraft::directory::{Directory, Keyspace, ShardEntry, SharedMap};
 use quorate_root::members::MemberInfo;
 
 /// The id of a topic. A topic that is created again has another.
 pub type TopicId = [u8; 16];
+
+type TopicIndex = SharedMap<Arc<[u8]>, Arc<CatalogTopic>>;
 
 /// The topics and brokers at one moment.
 #[derive(Debug, Default)]
@@ -23,11 +25,11 @@ pub struct TopicCatalog {
     pub lister: Option<NodeId>,
     lister_changed_at: Option<Duration>,
     /// The topics, by name.
-    pub topics: BTreeMap<String, Arc<CatalogTopic>>,
+    pub topics: TopicIndex,
     /// The coordinator shards; none until they are created.
     pub coordinators: Vec<KafkaShard>,
-    by_id: BTreeMap<TopicId, Arc<CatalogTopic>>,
-    pub(super) cluster: ClusterView,
+    by_id: TopicIndex,
+    pub(crate) cluster: ClusterView,
 }
 
 /// A member that serves Kafka clients.
@@ -99,8 +101,23 @@ impl TopicCatalog {
                 is_available: !directory.is_unavailable(node),
             })
         };
-        let topics: Vec<_> =
-            directory.topics().filter_map(|it| CatalogTopic::of(it, directory)).collect();
+        let (mut topics, mut by_id) = (previous.topics.clone(), previous.by_id.clone());
+        for old in previous.directory().partitioned_unlike(directory) {
+            topics.remove(old.topic_name().unwrap_or_default().as_bytes());
+            by_id.remove(&old.id[..]);
+        }
+        let counts = |it: &Directory| (it.own_replicas(), it.catalog().chooses_replicas());
+        let is_alike = counts(directory) == counts(previous.directory())
+            && cluster.layout == previous.cluster.layout;
+        let changed = match is_alike {
+            true => directory.partitioned_unlike(previous.directory()),
+            false => directory.partitioned().collect(),
+        };
+        for topic in changed.into_iter().filter_map(|it| CatalogTopic::of(it, directory, &cluster))
+        {
+            by_id.insert(topic.id[..].into(), topic.clone());
+            topics.insert(topic.name.as_bytes().into(), topic);
+        }
         let brokers: Vec<_> = directory.brokers().filter_map(broker).collect();
         // The directory may still name a member that was removed.
         let lister = directory
@@ -116,22 +133,22 @@ impl TopicCatalog {
             coordinators: directory
                 .coordinators()
                 .iter()
-                .map(|it| KafkaShard::of(it, directory))
+                .map(|it| KafkaShard::of(it, &cluster))
                 .collect(),
-            by_id: topics.iter().map(|topic| (topic.id, topic.clone())).collect(),
-            topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
+            by_id,
+            topics,
             cluster,
         }
     }
 
     /// The topic with a name.
     pub fn topic(&self, name: &str) -> Option<&Arc<CatalogTopic>> {
-        self.topics.get(name)
+        self.topics.get(name.as_bytes())
     }
 
     /// The topic with an id.
     pub fn topic_with_id(&self, id: TopicId) -> Option<&Arc<CatalogTopic>> {
-        self.by_id.get(&id)
+        self.by_id.get(&id[..])
     }
 
     /// The broker that a node is; none if it serves no Kafka clients.
@@ -168,11 +185,16 @@ impl TopicCatalog {
         Arc::ptr_eq(&self.cluster.directory, &cluster.directory)
             && Arc::ptr_eq(&self.cluster.members, &cluster.members)
             && self.cluster.level == cluster.level
+            && self.cluster.layout == cluster.layout
     }
 }
 
 impl CatalogTopic {
-    pub(super) fn of(keyspace: &Keyspace, directory: &Directory) -> Option<Arc<Self>> {
+    pub(super) fn of(
+        keyspace: &Keyspace,
+        directory: &Directory,
+        cluster: &ClusterView,
+    ) -> Option<Arc<Self>> {
         Some(Arc::new(CatalogTopic {
             name: keyspace.topic_name()?.to_owned(),
             id: keyspace.topic_id(),
@@ -181,7 +203,7 @@ impl CatalogTopic {
             replicas: keyspace.replicas,
             has_spare_replicas: directory.wanted_replicas(keyspace) > keyspace.replicas,
             settings: keyspace.settings.clone(),
-            partitions: keyspace.shards.iter().map(|it| KafkaShard::of(it, directory)).collect(),
+            partitions: keyspace.shards.iter().map(|it| KafkaShard::of(it, cluster)).collect(),
         }))
     }
 
@@ -192,10 +214,10 @@ impl CatalogTopic {
 }
 
 impl KafkaShard {
-    fn of(entry: &ShardEntry, directory: &Directory) -> Self {
+    fn of(entry: &ShardEntry, cluster: &ClusterView) -> Self {
         KafkaShard {
             group: entry.group(),
-            event_loop: directory.event_loop_of(entry),
+            event_loop: cluster.loop_of_partition(entry),
             replicas: entry.nodes().chain(entry.leaving()).collect(),
             preferred_leader: entry.preferred_leader(),
             joining: entry.joining(),

@@ -6,9 +6,12 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use quorate_access::quotas::NodeQuotas;
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::address_check;
 use quorate_admin::service_manager::{self, ServiceManager};
+use quorate_duties::busy_loops;
+use quorate_frontend::listener::BUDGET_BYTES_PER_CONNECTION;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::port_tls::TlsConfig;
 use quorate_http::{HttpConfig, HttpPort};
@@ -49,6 +52,9 @@ pub(super) fn start(
     let (node, stop) = host(config, &mut keyspaces, identity, &started, ports, &mut parts);
     let PluginHost { client, member, metrics, .. } = &node;
     quorate_duties::event_loops::start(client);
+    let runtime = metrics.clone();
+    let sample_busy = move || runtime.pulses.sample_busy(busy_loops::EXCUSED_MAX);
+    busy_loops::start(client, config.election_timeout, Box::new(sample_busy));
     tasks::spawn("clock", clocks::run(client.local(), member.vitals.clone()));
     quorate_duties::tickets::serve(client, &mut parts.peer_services);
     member.start(config.corrupt_check_time, &mut parts.peer_services);
@@ -67,7 +73,7 @@ pub(super) fn start(
     }
     let redis_access = parts.redis_access();
     let backups = backup::start(member, &mut parts.peer_services, redis_access);
-    let port = http_port(config, node.connections_max);
+    let port = http_port(config, &node);
     let router = keyspaces.etcd.router(&node, &mut parts, port, backups);
 
     let NodeParts { peer_services, pending, mut listeners, .. } = parts;
@@ -102,6 +108,7 @@ fn host(
     parts: &mut NodeParts,
 ) -> (PluginHost, watch::Sender<()>) {
     let users = AuthCache::new(started.client.local(), config.election_timeout);
+    NodeQuotas::start(&started.client);
     let keeps_lease = keyspaces.needs().iter().any(|it| it.keeps_users_lease);
     let admits_alone = AdmitsAlone::default();
     let registered = admits_alone.clone();
@@ -125,7 +132,9 @@ fn host(
         admits_alone,
         stopped,
         tls: ports.client_tls.clone(),
-        connections_max: started.connections_max,
+        connections_max: started
+            .connections_max
+            .min(started.client.memory().bytes() / BUDGET_BYTES_PER_CONNECTION),
         advertised_host: url.map_or_else(|| config.peer_url.host.clone(), |url| url.host),
         data_dir: config.data_dir.clone(),
         has_zone: !config.zone.is_empty(),
@@ -139,9 +148,10 @@ fn host(
     (host, stop)
 }
 
-fn http_port(config: &Config, connections_max: usize) -> Arc<HttpPort> {
+fn http_port(config: &Config, node: &PluginHost) -> Arc<HttpPort> {
     HttpPort::new(HttpConfig {
-        connections_max,
+        connections_max: node.connections_max,
+        memory: node.client.memory().clone(),
         host_whitelist: config.host_whitelist.clone(),
         cors: config.cors.clone(),
         calls_per_connection_max: config.calls_per_connection_max,

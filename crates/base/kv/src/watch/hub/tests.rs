@@ -1,4 +1,4 @@
-//! A hub whose history has a shard that does not answer.
+//! A hub whose history has a shard that does not answer, or whose node is short of memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,4 +84,20 @@ fn only_the_watches_wait_that_lack_changes_of_a_silent_shard() {
     is_dead.store(false, Relaxed);
     hub.set_silent(Vec::new());
     assert_eq!(told(&mut hub), [(0, vec![5]), (2, vec![2, 3, 4, 5]), (5, vec![3])].into());
+}
+
+#[test]
+fn a_watch_catches_up_with_the_events_that_a_limit_has_deferred() {
+    let (mut store, is_dead) = (Store::in_memory(), Arc::default());
+    let mut hub = Hub::new(history(&mut store, &is_dead), Limits::default(), Mutants::NONE);
+    hub.open(STREAM);
+    hub.create(STREAM, 1, Watch::of(KeyRange::all()), history(&mut store, &is_dead));
+    hub.limit_notices(Some(0));
+    for key in ["a", "b"] {
+        put(&mut store, key);
+        hub.inquire(STREAM, history(&mut store, &is_dead));
+        assert!(told(&mut hub).is_empty());
+    }
+    hub.limit_notices(None);
+    assert_eq!(told(&mut hub), [(0, vec![3]), (1, vec![2, 3])].into());
 }
