@@ -26,8 +26,13 @@ use crate::{Envelope, EventLoop, GUEST, LoopLayout, Notice, layout};
 /// The names of the deliberate bugs that show between nodes with different layouts.
 pub const MUTANTS: &[&str] = &["hands_nothing_over"];
 
-/// The queues of one loop share so many bytes evenly. A queue below its share takes one more envelope of any size.
+/// The queues of one loop share so many bytes evenly, or fewer in a small memory budget.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
+/// The queues may take so many times the loop's memory for kept replies.
+const QUEUED_PER_KEPT_BYTE: usize = 4;
+/// A full queue still has some room for short inputs, so that long entries do not displace heartbeats and answers.
+const SHORT_INPUT_BYTES: usize = 4 << 10;
+const SHORT_ROOM_BYTES: usize = 256 << 10;
 /// About the memory of one message without its payload.
 const PART_BYTES: usize = 256;
 
@@ -67,6 +72,8 @@ pub struct StopRound {
 pub(super) struct Siblings {
     /// A sibling has a queue once it runs.
     queues: BTreeMap<EventLoop, Queue>,
+    /// The share of each queue. A queue below its share takes one more envelope of any size.
+    share_bytes: usize,
     /// Whether some queue may have both inputs and a poll.
     is_due: bool,
 }
@@ -77,6 +84,8 @@ struct Queue {
     poll: Option<RequestId>,
     inputs: Vec<Handover>,
     bytes: usize,
+    /// The short inputs that have come since the queue is full.
+    short_bytes: usize,
     /// The peers that the sibling hears through this loop.
     peers: BTreeSet<NodeId>,
 }
@@ -86,13 +95,18 @@ type Parts = BTreeMap<(EventLoop, bool), Envelope>;
 
 impl Siblings {
     fn push(&mut self, to: EventLoop, input: Handover) {
-        let share = QUEUED_BYTES_MAX / self.queues.len().max(1);
         let Some(queue) = self.queues.get_mut(&to) else { return };
-        if queue.bytes < share || matches!(input, Handover::Model(_)) {
-            if let Handover::Envelope(_, it) | Handover::News(_, PeerNews::Strays(it)) = &input {
-                queue.bytes += bytes_of(it);
-            }
-            queue.bytes += PART_BYTES;
+        let bytes = match &input {
+            Handover::Envelope(_, it) | Handover::News(_, PeerNews::Strays(it)) => bytes_of(it),
+            _ => 0,
+        };
+        let is_short = bytes <= SHORT_INPUT_BYTES;
+        let (used, limit) = match is_short && queue.bytes > self.share_bytes {
+            true => (&mut queue.short_bytes, SHORT_ROOM_BYTES),
+            false => (&mut queue.bytes, self.share_bytes),
+        };
+        if *used <= limit || matches!(input, Handover::Model(_)) {
+            *used += bytes + PART_BYTES;
             queue.inputs.push(input);
             self.is_due = true;
         }
@@ -110,6 +124,8 @@ impl Host {
     /// The process waits for the next inputs for a sibling. [`Host::take_handovers`] gives the answer.
     pub fn await_handovers(&mut self, id: RequestId, to: EventLoop) {
         self.siblings.queues.entry(to).or_default().poll = Some(id);
+        let bytes = self.config.memory.reply_bytes_max.saturating_mul(QUEUED_PER_KEPT_BYTE);
+        self.siblings.share_bytes = bytes.min(QUEUED_BYTES_MAX) / self.siblings.queues.len();
         self.siblings.is_due = true;
     }
 
@@ -118,7 +134,7 @@ impl Host {
         let Siblings { queues, is_due } = &mut self.siblings;
         std::mem::take(is_due).then_some(())?;
         let queue = queues.values_mut().find(|it| it.poll.is_some() && !it.inputs.is_empty())?;
-        (*is_due, queue.bytes) = (true, 0);
+        (*is_due, queue.bytes, queue.short_bytes) = (true, 0, 0);
         Some((queue.poll.take()?, std::mem::take(&mut queue.inputs)))
     }
 
@@ -307,4 +323,24 @@ fn bytes_of(envelope: &Envelope) -> usize {
     });
     let relays = envelope.relays.iter().map(Relay::payload_bytes);
     messages.chain(relays).chain(notices).map(|bytes| bytes + PART_BYTES).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_that_is_full_of_long_messages_still_takes_a_broken_connection() {
+        let (to, peer) = (EventLoop(1), NodeId(2));
+        let queues = [(to, Queue::default())].into();
+        let mut siblings = Siblings { queues, share_bytes: 1, is_due: false };
+        for _ in 0..2 {
+            let notices = vec![Notice::Guest { message: vec![0_u8; 1 << 20].into() }];
+            siblings
+                .push(to, Handover::Envelope(peer, Envelope { notices, ..Envelope::default() }));
+        }
+        siblings.push(to, Handover::Lost(peer));
+        let inputs = &siblings.queues[&to].inputs[..];
+        assert!(matches!(inputs, [Handover::Envelope(..), Handover::Lost(_)]));
+    }
 }
