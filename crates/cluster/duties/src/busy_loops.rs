@@ -6,11 +6,14 @@ use quorate_core::NodeId;
 pub use quorate_multiraft::host::busy::EXCUSED_MAX;
 use quorate_multiraft::host::busy::NOTICES_PER_TIMEOUT;
 
+use crate::event_loops::EventLoop;
 use crate::{LocalNode, calls};
 
 calls! {
     /// Has the first loop tell all members that another loop is busy.
     AnnounceBusy -> ();
+    /// Tells the first loop that another loop does not answer.
+    AnnounceStall(EventLoop) -> ();
     /// Waits until the first loop has heard of busy members. Only one such call may be in flight.
     AwaitBusyMembers -> Vec<NodeId>;
     /// Tells another loop of busy members.
@@ -26,6 +29,9 @@ pub fn start(
     let local = node.clone();
     node.spawn("busy loops", async move {
         local.loops_started().await;
+        for other in local.loops().skip(1) {
+            local.spawn("stalled loops", detect_stalls(local.clone(), other, election_timeout));
+        }
         loop {
             local.sleep(election_timeout / NOTICES_PER_TIMEOUT).await;
             let is_busy = sample_busy();
@@ -35,6 +41,25 @@ pub fn start(
         }
     });
     node.spawn("busy members", carry_news(node.clone()));
+}
+
+/// Announces a stall after 2, 4, 8 and more election timeouts. A pause of the whole process counts as only one.
+async fn detect_stalls(node: LocalNode, other: EventLoop, election_timeout: Duration) {
+    loop {
+        node.sleep(election_timeout).await;
+        // This call changes nothing, and goes first under overload.
+        let mut probe = Box::pin(node.call_loop(other, ExcuseMembers(Vec::new())));
+        for timeouts in 1..u64::MAX {
+            match node.timeout(election_timeout, &mut probe).await {
+                Some(Ok(())) => break,
+                Some(Err(_)) => return,
+                None if timeouts > 1 && u64::is_power_of_two(timeouts) => {
+                    drop(node.call(AnnounceStall(other)));
+                }
+                None => {}
+            }
+        }
+    }
 }
 
 async fn carry_news(node: LocalNode) {

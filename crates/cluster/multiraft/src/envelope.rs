@@ -113,7 +113,7 @@ pub enum Notice {
         /// The shard.
         group: GroupId,
     },
-    /// The sender's replica knows no leader, and not all members: it is new, or has lost its log.
+    /// The sender's replica knows no leader, and not all members: it is new, or has lost its log. Or its event loop is stalled.
     Leaderless {
         /// The shard.
         group: GroupId,

@@ -1,7 +1,7 @@
 //! Gives each request to the part of the node that it is for, and passes root's answers on.
 
 use quorate_core::{GroupId, RequestId};
-use quorate_duties::busy_loops::{AnnounceBusy, AwaitBusyMembers, ExcuseMembers};
+use quorate_duties::busy_loops::{AnnounceBusy, AnnounceStall, AwaitBusyMembers, ExcuseMembers};
 use quorate_duties::call::{CallPayload, Dispatch};
 use quorate_duties::disk_pressure::SetDiskPressure;
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
@@ -321,6 +321,10 @@ fn call_host(id: RequestId, call: &mut Dispatch, host: &mut Host) {
     });
     call.on(|AnnounceBusy| {
         host.announce_busy();
+        Some(())
+    });
+    call.on(|AnnounceStall(stalled)| {
+        host.announce_stall(stalled);
         Some(())
     });
     call.on(|AwaitBusyMembers| {

@@ -81,6 +81,10 @@ impl Host {
         !self.busy.excuses.is_empty()
     }
 
+    pub(super) fn is_excused(&self, node: NodeId) -> bool {
+        self.busy.excuses.contains_key(&node)
+    }
+
     /// Keeps a call until [`Host::take_busy_news`] has its answer.
     pub fn await_busy_news(&mut self, id: RequestId) {
         self.busy.carrier = Some(id);

@@ -195,6 +195,24 @@ impl Host {
         }
     }
 
+    /// Tells the other replicas of a stalled sibling's shards that this node does not lead them. A peer with another layout
+    /// may hear this node's other loops, so its sleeping followers would not miss their leader.
+    pub fn announce_stall(&mut self, stalled: EventLoop) {
+        let (me, directory) = (self.config.raft.me, self.directory.clone());
+        if !self.hands_over() || self.is_excused(me) {
+            return;
+        }
+        for keyspace in directory.keyspaces() {
+            for shard in keyspace.shards.iter().filter(|it| it.is_at(me)) {
+                if self.loop_of(keyspace.kind, shard) == Some(stalled) {
+                    for peer in shard.nodes().filter(|it| *it != me) {
+                        self.notify(peer, Notice::Leaderless { group: shard.group() });
+                    }
+                }
+            }
+        }
+    }
+
     fn hands_over(&self) -> bool {
         !self.siblings.queues.is_empty()
             && (self.root.level >= layout::LEVEL
