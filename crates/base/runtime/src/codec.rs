@@ -27,6 +27,8 @@ pub trait Codec<P: Protocol> {
     fn encode_record(record: &P::Record, buffer: &mut BytesMut);
     /// Reads a record.
     fn decode_record(bytes: Bytes) -> Result<P::Record, Undecodable>;
+    /// Visits the messages of peers that a request carries from another event loop, so that traces follow them.
+    fn visit_carried(_request: &P::Request, _visit: &mut dyn FnMut(NodeId, &P::Message)) {}
     /// Whether a message may take long on its way, or must arrive behind those that do. These have a connection of their own,
     /// which keeps their order, and the others never wait for them.
     fn is_bulk(_message: &P::Message) -> bool {

@@ -347,6 +347,9 @@ where
         let id = RequestId(self.next_request);
         self.next_request += 1;
         self.world.answers.insert(id, answer);
+        if self.world.observed.has_observer() {
+            C::visit_carried(&request, &mut |from, message| self.observe_message(from, message));
+        }
         let Some(span) = span else {
             return self.host.step(&self.config, Input::Ask { id, request }, &mut self.world);
         };
@@ -360,15 +363,19 @@ where
         }
     }
 
+    fn observe_message(&mut self, from: NodeId, message: &P::Message) {
+        if C::is_traced(message) {
+            self.world.observed.activate(self.host.state());
+        }
+        if let Some(observer) = &mut self.world.observed.active {
+            observer.on_message(from, message, self.world.journal.last_slow_sync());
+        }
+    }
+
     fn take_event(&mut self, event: PeerEvent<P::Message>) {
         match event {
             PeerEvent::Message { from, message } => {
-                if C::is_traced(&message) {
-                    self.world.observed.activate(self.host.state());
-                }
-                if let Some(observer) = &mut self.world.observed.active {
-                    observer.on_message(from, &message, self.world.journal.last_slow_sync());
-                }
+                self.observe_message(from, &message);
                 self.host.step(&self.config, Input::Deliver { from, message }, &mut self.world);
             }
             PeerEvent::Called { peer, address } => self.world.connections.called(peer, address),

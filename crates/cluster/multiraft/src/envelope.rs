@@ -18,7 +18,7 @@ pub struct Envelope {
     pub relays: Vec<Relay>,
     /// Messages about the nodes themselves.
     pub notices: Vec<Notice>,
-    /// The parts that belong to sampled traces. The process adds them as the envelope leaves; the node never reads them.
+    /// The parts that belong to sampled traces. The process adds them as the envelope leaves; the node only passes them on.
     pub traced: Vec<Traced>,
     /// The receiver's [steady time](crate::clock) when it arrived. It is not sent.
     pub arrived_at_ms: u64,
@@ -38,6 +38,18 @@ impl Envelope {
     /// Whether it is only a heartbeat between two nodes.
     pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty() && self.relays.is_empty() && self.notices.is_empty()
+    }
+
+    /// Whether a traced part may be in this envelope.
+    pub(crate) fn has(&self, part: TracedPart) -> bool {
+        match part {
+            TracedPart::Forward(id) => {
+                self.relays.iter().any(|relay| matches!(relay, Relay::Forward(it) if it.id == id))
+            }
+            TracedPart::Entry(group, _) | TracedPart::ReadIndex(group, _) => {
+                self.messages.iter().any(|it| it.0 == group)
+            }
+        }
     }
 
     /// Whether it may take long on its way: see [`raft::Message::is_bulk`].

@@ -6,6 +6,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_core::{CollectMap, NodeId};
 use quorate_frontend::clock;
+use quorate_node::event_loops::HandOver;
+use quorate_node::handover::Handover;
+use quorate_node::service::NodeRequest;
 use quorate_node::{Envelope, Node, Record, Timer, wire};
 use quorate_runtime::{Codec, Load, Roster, Undecodable, Writer};
 
@@ -36,6 +39,17 @@ impl Codec<Node> for NodeCodec {
         wire::decode_record(bytes).map_err(undecodable)
     }
 
+    fn visit_carried(request: &NodeRequest, visit: &mut dyn FnMut(NodeId, &Envelope)) {
+        let Some(HandOver(batch)) = request.body.call::<HandOver>() else { return };
+        batch.inspect(|inputs| {
+            for input in inputs {
+                if let Handover::Envelope(from, envelope) = input {
+                    visit(*from, envelope);
+                }
+            }
+        });
+    }
+
     fn is_bulk(message: &Envelope) -> bool {
         message.is_bulk()
     }
@@ -58,7 +72,7 @@ impl Roster<Node> for NodeCodec {
         (*timer == Timer::Tick).then_some(TICK_CATCH_UP)
     }
 
-    fn is_urgent(request: &quorate_node::service::NodeRequest) -> bool {
+    fn is_urgent(request: &NodeRequest) -> bool {
         quorate_node::is_urgent(&request.body)
     }
 

@@ -17,6 +17,13 @@ impl<T> Parcel<T> {
         Parcel(Arc::new(Mutex::new(Some(work))))
     }
 
+    /// Looks at the work, unless it was taken out.
+    pub fn inspect(&self, look: impl FnOnce(&T)) {
+        if let Some(work) = self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
+            look(work);
+        }
+    }
+
     /// Takes the work out.
     pub fn take(&self) -> Option<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()

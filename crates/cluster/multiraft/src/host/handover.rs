@@ -182,6 +182,7 @@ impl Host {
         });
         for ((to, is_stray), mut part) in parts {
             part.arrived_at_ms = envelope.arrived_at_ms;
+            part.traced = envelope.traced.iter().filter(|it| part.has(it.part)).copied().collect();
             if is_stray {
                 self.siblings.push(to, Handover::News(from, PeerNews::Strays(part)));
             } else if let Some(queue) = self.siblings.queues.get_mut(&to) {
