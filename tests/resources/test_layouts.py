@@ -87,6 +87,37 @@ def test_a_restart_spreads_the_shards_that_splits_have_made(cluster):
     check_keys(node)
 
 
+@pytest.mark.full
+def test_a_replica_that_has_missed_a_split_restarts_with_more_loops(cluster):
+    first, second, lagging = cluster.start(3, ["--redis"], lambda _: {LOOPS: "1"})
+    PatientConnection(first.redis_port).ask_all([("SET", key, key) for key in KEYS])
+    split = ("shards", "split", str(first.shards()[0]["id"]), "--at", "8000")
+    assert lagging.stop() == 0
+
+    def is_split():
+        first.command(*split)
+        return [bool(it["leader"]) for it in first.shards()] == [True, True]
+
+    cluster.until("the shard is split", is_split)
+    # Root learns of the split in this run. The data loop then gets its old files back, so one engine has both halves.
+    loop, saved = data_of(lagging) / "loop-1", cluster.directory / "saved"
+    shutil.copytree(loop, saved)
+    lagging.start()
+    cluster.await_ready(lagging)
+    assert lagging.stop() == 0
+    shutil.rmtree(loop)
+    saved.rename(loop)
+    lagging.environment[LOOPS] = "2"
+    lagging.start()
+    cluster.await_ready(lagging)
+    check_keys(lagging)
+    # That start has postponed the migration.
+    restart(cluster, lagging, 2)
+    assert engines_by_loop(lagging) == [1, 1, 1]
+    assert second.stop() == 0
+    check_keys(lagging)
+
+
 def test_another_number_does_not_hide_a_missing_loop(cluster):
     node = start_with_keys(cluster, 2)
     assert node.stop() == 0
