@@ -22,6 +22,7 @@
 //! record about itself has another format then, which versions without levels refuse.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_kv::request::{Level, RaiseLevelRequest};
@@ -107,14 +108,27 @@ pub const RING_ZONES: Level = Level(13);
 /// The level from which on there may be Redis users, and passwords of more than 72 bytes.
 pub const REDIS_USERS: Level = quorate_kv::auth::redis::LEVEL;
 
+/// After this time, a member with the registry and shards asks for [`REGISTRY`] first, because all members follow that level.
+const REGISTRY_FIRST_AFTER: Duration = Duration::from_secs(3);
+
 impl Root {
+    pub(crate) fn count_wait_for_registry(&mut self) {
+        if !self.config.serves_registry || self.store().level() >= REGISTRY {
+            self.awaited_registry = Duration::ZERO;
+        } else if self.raft().leader(&self.config.raft).is_some() {
+            self.awaited_registry += self.config.tick_interval;
+        }
+    }
+
     /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.
     fn level_wanted(&self) -> Level {
         let of_shards = if self.store().directory_version() == 0 { Level(0) } else { OWN_LOOPS };
         let needed = self.config.level_needed.max(of_shards);
         let has = needed.max(self.store().level());
         // A member that runs without any flag for shards keeps the others from creating them, which cannot be undone.
-        let wanted = if (RESERVATIONS..OWN_LOOPS).contains(&has) && self.is_announced(OWN_LOOPS) {
+        let wanted = if self.awaited_registry >= REGISTRY_FIRST_AFTER {
+            REGISTRY
+        } else if (RESERVATIONS..OWN_LOOPS).contains(&has) && self.is_announced(OWN_LOOPS) {
             OWN_LOOPS
         } else if has < REGISTRY && self.is_announced(REGISTRY) {
             REGISTRY

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_core::{GroupId, Input, NodeId, RequestId};
 use quorate_engine::{AnyEngine, EngineError};
@@ -31,6 +32,8 @@ pub struct Root {
     has_stepped: bool,
     /// Whether the store had written all deletions at the last tick.
     had_written_deletions: bool,
+    /// For how long this node has known a leader, but has lacked the level that its registry needs.
+    pub(crate) awaited_registry: Duration,
     names: Names,
     pub(crate) lease_time: LeaseTime,
     pub(crate) balancing: Balancing,
@@ -60,6 +63,7 @@ impl Root {
             answers: VecDeque::new(),
             has_stepped: false,
             had_written_deletions: false,
+            awaited_registry: Duration::ZERO,
             names: Names::default(),
             lease_time: LeaseTime::default(),
             balancing: Balancing::default(),
@@ -198,6 +202,7 @@ impl Root {
         self.count_time();
         self.revoke_overdue(cx);
         self.count_silences();
+        self.count_wait_for_registry();
         // Earlier versions refuse a disk with unwritten deletions.
         let has_written = self.failure().is_none() && !self.store().has_unwritten_deletions();
         if !std::mem::replace(&mut self.had_written_deletions, has_written) && has_written {

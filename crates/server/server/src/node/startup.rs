@@ -200,6 +200,7 @@ fn node_config(
     node.learners_max = config.learners_max;
     node.event_loops = config.event_loops;
     let of_zone = (!config.zone.is_empty()).then_some(levels::KEYSPACES);
+    node.serves_registry = needs.iter().any(|it| it.level == Some(levels::REGISTRY));
     node.level_needed =
         needs.iter().filter_map(|it| it.level).chain(of_zone).max().unwrap_or(Level(0));
     node
