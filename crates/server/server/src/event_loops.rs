@@ -18,7 +18,7 @@ use quorate_node::event_loops::{
     ClusterView, EventLoop, Follow, GetCluster, LoopLayout, RootState, SetLayout, TELL_EVERY,
 };
 use quorate_node::service::NodeRequest;
-use quorate_node::{self as node, DEFAULT_GROUP, Envelope, LAYOUT_LEVEL, Node};
+use quorate_node::{self as node, DEFAULT_GROUP, Envelope, LAYOUT_LEVEL, Node, VolumeFactory};
 use quorate_runtime::{Driver, Metrics, PeerPort};
 use quorate_storage::data_dir::DataDir;
 use quorate_storage::vfs::DiskVfs;
@@ -28,7 +28,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tracing::info;
 
 use crate::codec::NodeCodec;
-use crate::engines::{self, EngineResources};
+use crate::engines::{self, EngineResources, NewEngines};
 use crate::node::ServerError;
 use crate::{layout, recovery};
 
@@ -252,6 +252,14 @@ async fn advise_restart(node: NodeClient) {
     }
 }
 
+/// Whether the only voter's state of root is older than the directory version that a loop has followed. After a kill, that state
+/// may lack the loop's shards.
+fn may_hide_only_copy(root: &RootState, config: &node::Config, followed: u64) -> bool {
+    let is_unknown = root.members.members.is_empty();
+    let voters = if is_unknown { config.raft.bootstrap.voters() } else { root.members.voters() };
+    root.directory_version < followed && voters.iter().eq([&config.raft.me])
+}
+
 /// Runs one loop on this thread, until the sender of `stopped` is gone.
 fn serve(
     runtime: runtime::Runtime,
@@ -265,8 +273,11 @@ fn serve(
         spans.map(|spans| observer(&spans, config.raft.me, Node::set_observer, Node::raft));
     let config =
         node::Config { groups: Vec::new(), event_loop, layout: Some(layout.clone()), ..config };
-    let is_alone =
-        |_: &DataDir<DiskVfs>| Ok(root.has_only_copy(config.raft.me, &layout, event_loop));
+    let is_alone = |dir: &DataDir<DiskVfs>| -> Result<bool, ServerError> {
+        let followed = NewEngines::new(dir.path(), &resources)?.followed();
+        Ok(root.has_only_copy(config.raft.me, &layout, event_loop)
+            || may_hide_only_copy(&root, &config, followed))
+    };
     let recovered =
         recovery::recover(&mut data_dir, &DiskVfs, &config, &metrics, &resources, is_alone)?;
     let node = runtime.block_on(async {
