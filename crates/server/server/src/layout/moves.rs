@@ -66,6 +66,7 @@ fn remove_loop(data_dir: &Path, number: u32) -> io::Result<()> {
     // Damaged data is never deleted.
     for name in names_in(&dir)?.iter().filter(|name| name.starts_with("corrupt-")) {
         fs::rename(dir.join(name), data_dir.join(format!("{name}-{}", draw_log_id())))?;
+        sync(data_dir)?;
     }
     // With `--wal-dir`, the log is elsewhere.
     if let Ok(log) = fs::canonicalize(dir.join(LOG_NAME)) {
