@@ -270,8 +270,9 @@ impl Config {
 
         let Founders { members, node, peer_url } = members::founders(&settings, &peer_urls)?;
         let txn_operations_max = check_range("max-txn-ops", settings.max_txn_ops, 1, 1 << 20)?;
+        let memory_bytes = memory_size::budget(settings.memory.as_deref())?;
         Ok(Config {
-            data_loops: count("event-loops", settings.data_loops(), EVENT_LOOPS_MAX)?,
+            data_loops: count("event-loops", settings.data_loops(memory_bytes), EVENT_LOOPS_MAX)?,
             election_timeout: Duration::from_millis(settings.election_timeout_ms()),
             node,
             peer_url,
@@ -294,7 +295,7 @@ impl Config {
             event_loops: count("event-loops", settings.event_loops.unwrap_or(1), EVENT_LOOPS_MAX)?,
             advertise_client_urls,
             heartbeat_interval: Duration::from_millis(settings.heartbeat_interval_ms),
-            memory_bytes: memory_size::budget(settings.memory.as_deref())?,
+            memory_bytes,
             max_request_bytes,
             snapshot_count: settings.snapshot_count,
             quota_bytes: u64::try_from(settings.quota_backend_bytes).ok().filter(|it| *it > 0),

@@ -14,6 +14,8 @@ use crate::keyspaces::KeyspaceFlags;
 
 /// Each loop has its own log and peer connections, and makes the batches of the others smaller.
 const DEFAULT_DATA_LOOPS_MAX: usize = 8;
+/// By default, a node has at most one data loop for so many bytes of its memory budget. Each loop has its own buffers.
+const MEMORY_BYTES_PER_LOOP: usize = 256 << 20;
 
 /// A node's flags, not yet checked. The default is a cluster of one node on this machine.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
@@ -240,10 +242,12 @@ impl Settings {
     }
 
     /// The value of `--event-loops`, or its default. The count of cores heeds a container's quota.
-    pub(super) fn data_loops(&self) -> usize {
+    pub(super) fn data_loops(&self, memory_bytes: usize) -> usize {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let spare = (cores / self.nodes_on_host.max(1)).saturating_sub(1);
-        self.event_loops.unwrap_or(spare.clamp(1, DEFAULT_DATA_LOOPS_MAX))
+        self.event_loops.unwrap_or(
+            spare.min(memory_bytes / MEMORY_BYTES_PER_LOOP).clamp(1, DEFAULT_DATA_LOOPS_MAX),
+        )
     }
 
     pub(super) fn data_dir(&self) -> PathBuf {
