@@ -18,6 +18,9 @@ from standalone import run_script
 def pytest_configure() -> None:
     # SIGTERM unwinds a test as Ctrl-C does, so that its servers are stopped.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    # These defaults follow the host's cores and memory, and no verdict may. A test's own flags and variables still win.
+    os.environ.setdefault("QUORATE_EVENT_LOOPS", "1")
+    os.environ.setdefault("QUORATE_MEMORY", "8GiB")
 
 
 def pytest_runtest_logfinish() -> None:

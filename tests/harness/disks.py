@@ -38,8 +38,6 @@ def on_a_small_disk(cluster, size_mib):
     data.mkdir()
     program.write_text(f"""#!/bin/sh
 case "$*" in serve*" --name n1 "*) ;; *) exec '{cluster.binary}' "$@" ;; esac
-# Each event loop has a log, so their number must not follow the cores.
-export QUORATE_EVENT_LOOPS=${{QUORATE_EVENT_LOOPS:-1}}
 exec unshare -rm sh -c 'mount -t tmpfs -o size={size_mib}m small "$0" && exec "$@"' '{data}' '{cluster.binary}' "$@"
 """)
     program.chmod(0o755)

@@ -97,6 +97,26 @@ def test_another_number_does_not_hide_a_missing_loop(cluster):
     assert "loop-2 is missing or empty" in node.log.read_text()
 
 
+def test_a_small_budget_has_one_data_loop_on_any_host(cluster, monkeypatch):
+    monkeypatch.delenv(LOOPS)
+    (node,) = cluster.start(1, ["--redis", "--memory", "256MiB"])
+    assert len(engines_by_loop(node)) == 2
+
+
+@pytest.mark.parametrize("loops", [1, 2])
+def test_a_single_node_keeps_the_damaged_log_of_a_data_loop(cluster, loops):
+    node = start_with_keys(cluster, 1)
+    node.kill()
+    with min((data_of(node) / "loop-1" / "log").iterdir()).open("r+b") as segment:
+        segment.seek(8)
+        segment.write(b"\xff" * 8192)
+    node.environment[LOOPS] = str(loops)
+    node.start()
+    assert node.process.wait(WITHIN_S) != 0
+    assert "fails its checksum" in node.log.read_text()
+    assert not list(data_of(node).rglob("corrupt-*"))
+
+
 def test_an_earlier_release_refuses_the_directory(cluster, release_below):
     earlier, node = release_below(17), start_with_keys(cluster, 1)
     assert node.stop() == 0

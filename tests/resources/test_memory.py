@@ -198,7 +198,8 @@ def test_a_node_stays_within_its_budget(cluster: Cluster, count: int, loads: lis
 
 
 @pytest.mark.full
-def test_redis_server_takes_maxmemory_and_an_overhead(cluster: Cluster) -> None:
+def test_redis_server_takes_maxmemory_and_an_overhead(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("QUORATE_MEMORY")
     program, log, (port,) = cluster.directory / "redis-server", cluster.directory / "redis.log", node_ports(1)
     program.symlink_to(Path(cluster.binary).resolve())
     command = [str(program), "--bind", "127.0.0.1", "--port", str(port), "--dir", str(cluster.directory)]
@@ -210,7 +211,8 @@ def test_redis_server_takes_maxmemory_and_an_overhead(cluster: Cluster) -> None:
     assert f"budget_mib={BUDGET_MIB}" in log.read_text()
 
 
-def test_the_budget_comes_from_a_file_or_a_variable(cluster: Cluster) -> None:
+def test_the_budget_comes_from_a_file_or_a_variable(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("QUORATE_MEMORY")
     file = cluster.directory / "quorate.toml"
     file.write_text('memory = "0.5 GB"\n')
     nodes = cluster.start(2, ("--config", str(file)), lambda index: {"QUORATE_MEMORY": "300Mi"} if index else {})
