@@ -184,7 +184,13 @@ impl RootState {
     /// Whether a node is the only voter, and has data in an event loop that no data node has.
     pub fn has_only_copy(&self, node: NodeId, layout: &LoopLayout, event_loop: EventLoop) -> bool {
         self.members.voters().iter().eq([&node])
-            && self.directory.has_only_replica(node, layout, event_loop)
+            && (self.is_directory_unreadable()
+                || self.directory.has_only_replica(node, layout, event_loop))
+    }
+
+    /// Whether `directory` is empty only because root's stored directory cannot be decoded.
+    fn is_directory_unreadable(&self) -> bool {
+        self.directory_version > 0 && *self.directory == Directory::default()
     }
 }
 

@@ -92,7 +92,8 @@ impl Context<'_> {
         if before.run != self.host.root.run {
             self.signal(owners, &Signal::Run);
         }
-        if is_first || before.directory_version != self.host.root.directory_version {
+        let is_new = is_first || before.directory_version != self.host.root.directory_version;
+        if is_new && !self.host.root.is_directory_unreadable() {
             let earlier =
                 std::mem::replace(&mut self.host.directory, self.host.root.directory.clone());
             self.host.leaders.follow(&self.host.directory, &earlier);
