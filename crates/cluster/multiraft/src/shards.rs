@@ -245,6 +245,8 @@ impl<M: Model> Shards<M> {
                 self.wake(group);
             } else if let Some(replica) = self.get_mut(group) {
                 replica.shrink();
+                // The replica may have been busy only between two surveys.
+                self.survey.due.insert(group);
                 self.measured.stale.insert(group);
             }
             self.events.push_back(Event::Tick(group));
