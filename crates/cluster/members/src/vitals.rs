@@ -101,7 +101,7 @@ pub struct KeyspaceSize {
 impl Vitals {
     /// The shards that the last survey found unavailable.
     pub fn unavailable_shards(&self) -> BTreeSet<GroupId> {
-        self.survey.borrow().health.unavailable()
+        self.survey.borrow().troubled.unavailable()
     }
 
     /// Asks all members for their replicas now. None if the node runs no surveys.

@@ -232,8 +232,11 @@ impl Assessor {
         let (was_unavailable, before) =
             (previous.unavailable(), std::mem::take(&mut self.leaderless_since));
         let mut health = Health::default();
+        // A count decodes all members, and thousands of keyspaces ask for the same count.
+        let mut counts = BTreeMap::new();
         for keyspace in directory.keyspaces() {
-            let wanted = replica_count(directory, members, keyspace.replicas);
+            let count = || replica_count(directory, members, keyspace.replicas);
+            let wanted = *counts.entry(keyspace.replicas).or_insert_with(count);
             let (mut unavailable, mut under_replicated) = (Vec::new(), Vec::new());
             let is_reachable = |node| directory.is_reachable_at(keyspace.kind, NodeId(node));
             for shard in keyspace.shards {

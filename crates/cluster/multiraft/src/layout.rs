@@ -95,10 +95,12 @@ impl LoopLayout {
             }
             _ => (Kind::SLOTS, directory.shards(), &[][..]),
         };
-        match live.iter().chain(retired).find(|it| it.groups().any(|it| it == group)) {
-            Some(shard) => Some(self.of_shard(directory, kind, shard)),
-            None => Some(self.of_partition(directory, directory.shard(group)?)),
+        // Each message for a sibling loop comes here, so the indexes come before the scan.
+        if let Some((keyspace, number)) = directory.partition_of(group) {
+            return Some(self.of_partition(directory, keyspace.shards.get(number as usize)?));
         }
+        let scan = || live.iter().chain(retired).find(|it| it.groups().any(|it| it == group));
+        Some(self.of_shard(directory, kind, directory.placed_shard(group).or_else(scan)?))
     }
 
     /// The loop of a shard of any keyspace with numbered partitions.
