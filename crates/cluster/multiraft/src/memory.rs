@@ -9,7 +9,7 @@
 //! | three times the limit | Followers drop messages with entries. Their leaders send those again. |
 //!
 //! The limit changes when an entry is applied, but never its effect. A replica that cannot flush neither counts nor waits,
-//! so each wait ends.
+//! so each wait ends. Followers alone can keep the total above the limit, so a replica that holds very little still goes on.
 //!
 //! After a flush, a replica *keeps* some entries for followers that are behind. Those have a second limit.
 
@@ -22,9 +22,9 @@ use quorate_raft::KeptRoom;
 
 /// Between ticks, a replica reports its growth in steps of this size. So event loops rarely write to the same counter.
 const REPORT_BYTES: usize = 32 << 10;
-/// An entry of this size may have a value that makes a merge take more memory.
-const LONG_ENTRY_BYTES: usize = 128 << 10;
-/// After so many ticks, a waiting replica goes before the others.
+/// An entry of this size waits for a large merge. etcd's requests are shorter by default, so they do not hold root up.
+const LONG_ENTRY_BYTES: usize = 2 << 20;
+/// After so many ticks, a waiting replica flushes, and goes before the others.
 const STARVED_TICKS: u32 = 5;
 /// For how many ticks an entry waits for a merge at most. A merge may take longer than a request's timeout.
 const MERGE_TICKS_MAX: u32 = 25;
@@ -129,12 +129,20 @@ impl MemoryAccount {
         // A reserve above the limit keeps busy replicas from starving the others.
         let has_priority =
             self.unflushed.bytes + entry_bytes <= limit / 32 || waited >= STARVED_TICKS;
-        let has_room = used < limit || (has_priority && used - limit < limit / 4);
+        let has_room = used < limit
+            || (has_priority && used - limit < limit / 4)
+            || self.unflushed.bytes + entry_bytes <= limit / 4 / self.holders().max(8)
+            || (self.unflushed.bytes == 0 && waited >= 2 * STARVED_TICKS && used / 4 < limit);
         let awaits_merge =
             self.has_large_merge && entry_bytes >= LONG_ENTRY_BYTES && waited < MERGE_TICKS_MAX;
         let is_admitted = !self.can_flush || (has_room && !awaits_merge);
         self.waited_ticks = (!is_admitted).then_some(waited);
         is_admitted
+    }
+
+    /// How many replicas have unflushed bytes; at least 1.
+    fn holders(&self) -> usize {
+        self.unflushed.total.holders.load(Relaxed).max(1)
     }
 
     /// Whether an entry waits to be [admitted](Self::admits).
@@ -174,9 +182,9 @@ impl MemoryAccount {
     /// Whether the replica should begin a flush. Above the threshold, at least one replica holds as much as the average.
     pub(crate) fn wants_flush(&self, is_flushing: bool) -> bool {
         let (used, limit) = self.unflushed.usage();
-        let holders = self.unflushed.total.holders.load(Relaxed).max(1);
+        let is_starved = !is_flushing && self.waited_ticks >= Some(STARVED_TICKS);
         let threshold = if is_flushing { limit } else { limit / 2 };
-        used >= threshold && self.unflushed.bytes >= limit / 2 / holders
+        used >= threshold && (is_starved || self.unflushed.bytes >= limit / 2 / self.holders())
     }
 
     /// Whether a follower must take no entries until its flush has ended.
@@ -238,6 +246,21 @@ mod tests {
         assert!(!other.admits(MIB));
         drop(stuck);
         assert!(other.admits(MIB));
+    }
+
+    #[test]
+    fn busy_followers_do_not_starve_a_leader_beside_them() {
+        let (mut follower, mut leader) = two_accounts();
+        follower.add(24 * MIB);
+        assert!(leader.admits(100));
+        leader.add(100);
+        for _ in 0..2 * STARVED_TICKS {
+            assert!(!leader.admits(MIB));
+            leader.measure(0, Size::default());
+        }
+        assert!(leader.wants_flush(false));
+        leader.measure(100, Size::default());
+        assert!(leader.admits(MIB));
     }
 
     #[test]

@@ -344,7 +344,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Goes on after a transient error or a throttle. Returns whether there was one.
     pub fn retry(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.failed.is_some() || self.state.is_retained() {
+        if self.state.is_retained() {
             self.memory.suspend();
         }
         let is_due = self.stalled.take().is_some() || self.is_throttled;
@@ -452,6 +452,7 @@ impl<S: StateMachine> Replica<S> {
     fn give_up_state(&mut self, error: EngineError, cx: &mut Context<'_>) {
         if self.failed.is_none() {
             self.failed = Some(error);
+            self.memory.suspend();
             self.note_damage();
             self.with_raft(cx, |raft, config, out| raft.request_snapshot(config, out));
         }

@@ -119,7 +119,7 @@ impl<S: StateMachine> Replica<S> {
         let size = self.state.size();
         let is_due = size.fresh_bytes >= self.flush_bytes()
             || applied.0 - self.maintenance.flushed.0 >= self.config.flush_entries
-|| self.memory.wants_flush(self.maintenance.flushed > self.maintenance.durable)
+            || self.memory.wants_flush(self.maintenance.flushed > self.maintenance.durable)
             // What was removed makes room only once that is durable.
             || (self.maintenance.is_over_quota && size.fresh_bytes > 0);
         if is_due {
