@@ -23,6 +23,8 @@ use super::{Config, Durable, Raft, Record, Role, changes};
 pub struct KeptRoom {
     /// The bytes for all kept entries.
     pub bytes: usize,
+    /// Beyond these bytes, no entries are kept for a follower that does not answer.
+    pub silent_bytes: usize,
     /// Beyond these bytes, only entries that a follower lacks are kept.
     pub spare_bytes: usize,
 }
@@ -109,7 +111,8 @@ impl Raft {
     ///
     /// A follower that is further behind gets a snapshot, and then its [backlog](super::backlog).
     pub fn compact(&mut self, config: &Config, upto: Index, out: &mut Out<'_, Self>) {
-        let room = KeptRoom { bytes: usize::MAX, spare_bytes: usize::MAX };
+        let room =
+            KeptRoom { bytes: usize::MAX, silent_bytes: usize::MAX, spare_bytes: usize::MAX };
         self.compact_within(config, upto, room, out);
     }
 
@@ -139,6 +142,12 @@ impl Raft {
     pub fn held_by_all(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.progress.values().map(Progress::matched).min()
+    }
+
+    /// The last entry that all answering followers hold; none if there is no such follower.
+    fn held_by_answering(&self) -> Option<Index> {
+        let Role::Leader(leader) = &self.role else { return None };
+        leader.progress.values().filter(|it| it.silence() == 0).map(Progress::matched).min()
     }
 
     /// Writes all again that this member needs of its log's records, so that the older ones can go, however little the log
@@ -190,12 +199,18 @@ impl Raft {
         }
         let (mut entries, mut bytes, mut memory) = (0, 0, 0);
         let mut first_kept = upto.next();
-        let held_by_all = self.held_by_all();
+        let (held_by_all, held_by_answering) = (self.held_by_all(), self.held_by_answering());
         for entry in self.log.slice(first..=upto).iter().rev() {
             entries += 1;
             bytes += entry.payload.len();
             let is_spare = first_kept.previous() <= held_by_all.unwrap_or(upto);
-            let granted = if is_spare { room.spare_bytes } else { room.bytes };
+            let granted = if is_spare {
+                room.spare_bytes
+            } else if first_kept.previous() <= held_by_answering.unwrap_or(upto) {
+                room.silent_bytes
+            } else {
+                room.bytes
+            };
             if entries > config.entries_kept
                 || bytes > config.bytes_kept
                 || (is_spare && bytes > config.spare_bytes_kept)

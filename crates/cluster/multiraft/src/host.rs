@@ -198,6 +198,7 @@ impl Host {
     ) -> Self {
         out.arm(Timer::Tick, config.tick_interval..config.tick_interval);
         Host {
+            backlogs: Backlogs::new(&config.memory),
             time: time::Timekeeping::new(config.raft.me),
             config,
             root: RootState::default(),
@@ -224,7 +225,6 @@ impl Host {
             guest_repair_turn: RepairTurn::default(),
             disk_pressure: DiskPressure::default(),
             releases: Releases::new(logs, groups),
-            backlogs: Backlogs::default(),
             sleepers: Sleepers::default(),
             drain: None,
             elsewhere_at_start: None,

@@ -34,6 +34,8 @@ const MERGE_TICKS_MAX: u32 = 25;
 pub struct ReplicaMemory {
     unflushed: Arc<Total>,
     kept: Arc<Total>,
+    /// The backlogs of all event loops. Their limit is in Raft's settings.
+    backlogs: Arc<Total>,
     /// How many bytes of replies to forwarded writes each event loop keeps.
     pub(crate) reply_bytes_max: usize,
 }
@@ -47,9 +49,9 @@ struct Total {
     holders: AtomicUsize,
 }
 
-/// One replica's bytes in a [`Total`], until the part is dropped.
+/// The bytes of one replica or event loop in a [`Total`], until the part is dropped.
 #[derive(Debug)]
-struct Part {
+pub(crate) struct Part {
     total: Arc<Total>,
     bytes: usize,
 }
@@ -76,8 +78,14 @@ impl ReplicaMemory {
         ReplicaMemory {
             unflushed: total(unflushed_bytes),
             kept: total(kept_bytes),
+            backlogs: total(usize::MAX),
             reply_bytes_max,
         }
+    }
+
+    /// An event loop's part of the node's backlogs.
+    pub(crate) fn backlog_part(&self) -> Part {
+        Part { total: self.backlogs.clone(), bytes: 0 }
     }
 
     pub(crate) fn account(&self) -> MemoryAccount {
@@ -100,7 +108,7 @@ impl Default for ReplicaMemory {
 }
 
 impl Part {
-    fn set(&mut self, bytes: usize) {
+    pub(crate) fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes != before {
             // Atomic additions wrap, so they also subtract.
@@ -108,6 +116,11 @@ impl Part {
             let holders = usize::from(bytes > 0).wrapping_sub(usize::from(before > 0));
             self.total.holders.fetch_add(holders, Relaxed);
         }
+    }
+
+    /// The bytes of all other parts.
+    pub(crate) fn others(&self) -> usize {
+        self.total.bytes.load(Relaxed).saturating_sub(self.bytes)
     }
 
     /// The bytes of all parts, and their limit.
@@ -195,11 +208,11 @@ impl MemoryAccount {
 
     /// The room for kept entries. Entries that no follower lacks get a small part, and those of idle replicas a smaller one.
     pub(crate) fn kept_room(&self, is_idle: bool) -> KeptRoom {
-        let (used, limit) = self.kept.usage();
-        let others = used.saturating_sub(self.kept.bytes);
+        let (others, limit) = (self.kept.others(), self.kept.total.bytes_max);
         let spare_limit = if is_idle { limit / 16 } else { limit / 4 };
         KeptRoom {
             bytes: limit.saturating_sub(others),
+            silent_bytes: (limit / 2).saturating_sub(others),
             spare_bytes: spare_limit.saturating_sub(others),
         }
     }
@@ -267,8 +280,8 @@ mod tests {
     fn kept_entries_share_one_limit() {
         let (mut first, second) = two_accounts();
         first.set_kept(3 * MIB);
-        let KeptRoom { bytes, spare_bytes } = second.kept_room(false);
-        assert_eq!((bytes, spare_bytes), (13 * MIB, MIB));
+        let KeptRoom { bytes, silent_bytes, spare_bytes } = second.kept_room(false);
+        assert_eq!((bytes, silent_bytes, spare_bytes), (13 * MIB, 5 * MIB, MIB));
         assert!(first.keeps_too_much() && !second.keeps_too_much());
     }
 }
