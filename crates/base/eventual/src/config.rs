@@ -36,6 +36,8 @@ pub struct Config {
     pub page_elements: usize,
     /// How many bytes may be new in the engine until it is flushed.
     pub flush_bytes: u64,
+    /// How many bytes may be in unfinished flushes until the writes that this node coordinates wait.
+    pub flushing_bytes_max: u64,
     /// After how long a change is flushed at the latest, so that the log can be released.
     pub flush_interval: Duration,
     /// Deliberate bugs.
@@ -59,6 +61,7 @@ impl Config {
             held_bytes_max: 256 << 20,
             page_elements: 512,
             flush_bytes: 64 << 20,
+            flushing_bytes_max: 128 << 20,
             flush_interval: Duration::from_secs(30),
             mutants: Mutants::NONE,
         }

@@ -181,7 +181,7 @@ impl<E: Engine> Eventual<E> {
         for _ in 0..self.requests.due.len() + FURTHER_ROUNDS_MAX {
             let Some(id) = self.requests.due.pop_front() else { break };
             let Some(mut round) = self.requests.rounds.remove(&id) else { continue };
-            if let Some(request) = round.request {
+            if let Some(request) = round.request.filter(|_| !self.awaits_flush(&round)) {
                 self.widen(id, &mut round, out);
                 let outcome = match self.has_quorum(&round) {
                     true => Some(Ok(())),

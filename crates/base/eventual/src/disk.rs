@@ -65,6 +65,8 @@ pub(super) struct Disk<E> {
     /// The last error, until a poll succeeds. Damage stays until the engine is replaced.
     pub(super) failure: Option<EngineError>,
     pub(super) resets: u64,
+    /// The memory of the unfinished flushes at the last poll; 0 while the engine fails.
+    pub(super) flushing_bytes: u64,
 }
 
 impl Record {
@@ -105,6 +107,7 @@ impl<E: Engine> Disk<E> {
             flushing: VecDeque::new(),
             failure: None,
             resets: 0,
+            flushing_bytes: 0,
         }
     }
 
@@ -248,6 +251,9 @@ impl<E: Engine> Disk<E> {
         let errors = [self.index.failure.take(), polled.err()].into_iter().flatten();
         let lasting = self.failure.take().filter(EngineError::is_damage);
         self.failure = errors.chain(lasting).max_by_key(EngineError::is_damage);
+        let is_writing = self.failure.is_none() && self.oldest_needed().is_some();
+        let size = is_writing.then(|| self.engine.size());
+        self.flushing_bytes = size.map_or(0, |it| it.memory_bytes.saturating_sub(it.fresh_bytes));
     }
 
     pub(super) fn oldest_needed(&self) -> Option<u64> {

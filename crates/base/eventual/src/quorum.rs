@@ -94,6 +94,14 @@ impl Round {
 }
 
 impl<E: Engine> Eventual<E> {
+    /// Whether a write waits for this node's flushes before it asks any node. Half of its time stays for the quorum.
+    pub(super) fn awaits_flush(&self, round: &Round) -> bool {
+        self.disk.flushing_bytes > self.config.flushing_bytes_max
+            && round.intent() == Some(Intent::Grow)
+            && round.answers.is_empty()
+            && self.ticks - round.began_at < self.config.ticks(self.config.request_timeout) / 2
+    }
+
     /// Asks further nodes, until N have answered or are expected to.
     pub(super) fn widen(&mut self, id: Exchange, round: &mut Round, out: &mut Io<'_, E>) {
         let me = self.config.me;

@@ -152,7 +152,9 @@ pub enum Error {
         limit: usize,
     },
     /// Too many requests are in flight.
-    #[error("too many requests for eventual keys are in flight; nothing was done, try again")]
+    #[error(
+        "too many requests for eventual keys are in flight; nothing was done, try again or raise --memory"
+    )]
     Busy,
     /// Too few nodes answered.
     #[error("{needed} nodes must answer, and {answered} can; nothing was done, try again")]

@@ -12,7 +12,7 @@ pub enum Error {
     #[error(transparent)]
     Store(StoreError),
     /// The node has as many requests in flight as it holds.
-    #[error("too many requests are under way")]
+    #[error("too many requests are under way, by their number or for the node's --memory")]
     TooManyRequests,
     /// The node's disk is full, or a member's store exceeds its quota. Writes are taken again once there is space.
     #[error("no space is left for writes")]

@@ -85,9 +85,10 @@ impl Refused {
     pub(crate) fn of_write(failure: Failure) -> Self {
         match failure {
             Failure::Unavailable | Failure::NoShard => ErrorCode::NOT_LEADER_OR_FOLLOWER.into(),
-            Failure::Overloaded => {
-                Refused::new(ErrorCode::NOT_ENOUGH_REPLICAS, "too many writes await the replicas")
-            }
+            Failure::Overloaded => Refused::new(
+                ErrorCode::NOT_ENOUGH_REPLICAS,
+                "too many writes await the replicas; see --memory",
+            ),
             Failure::NoSpace => Refused::new(
                 ErrorCode::KAFKA_STORAGE_ERROR,
                 "a disk is full, or the topics have reached their quota; delete records or topics",

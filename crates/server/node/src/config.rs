@@ -45,6 +45,8 @@ pub struct Config {
     pub range_memory: ReplicaMemory,
     /// The same for all other shards.
     pub shard_memory: ReplicaMemory,
+    /// How many bytes of proposals a partition takes. It must exceed the node's pool for requests.
+    pub partition_proposal_bytes_max: usize,
     /// How long the log may be, in bytes, until replicas that need its oldest records write those again.
     pub log_bytes_max: u64,
     /// How large a store may be, in bytes, until no more writes are taken; none for as large as its disk.
@@ -102,6 +104,7 @@ impl Config {
             root_memory: ReplicaMemory::default(),
             range_memory: ReplicaMemory::default(),
             shard_memory: ReplicaMemory::default(),
+            partition_proposal_bytes_max: 256 << 20,
             log_bytes_max: 256 << 20,
             quota_bytes: None,
             lease_ttl_seconds_min: 2,
@@ -119,10 +122,12 @@ impl Config {
         }
     }
 
-    /// Lowers the limits for the requests in flight to `bytes`. They also bound the requests that other nodes forward.
+    /// Fits the limits for requests in flight to a pool of `bytes`. They also bound the requests that other nodes forward.
     pub fn limit_requests(&mut self, bytes: usize) {
         self.raft.proposal_bytes_max = self.raft.proposal_bytes_max.min(bytes);
         self.eventual.held_bytes_max = self.eventual.held_bytes_max.min(bytes);
+        self.eventual.flushing_bytes_max = self.eventual.flushing_bytes_max.min(bytes as u64 / 3);
+        self.partition_proposal_bytes_max = bytes.saturating_mul(2);
     }
 
     pub(crate) fn of_host(&self) -> multiraft::Config {
@@ -164,7 +169,7 @@ impl Config {
         raft.heartbeat_interval = raft.heartbeat_interval.max(raft.election_timeout / 5);
         raft.spare_bytes_kept = 1 << 20;
         // Producers wait in the API, below this size. After a refusal here, a later batch could overtake the refused one.
-        raft.proposal_bytes_max = raft.proposal_bytes_max.max(256 << 20);
+        raft.proposal_bytes_max = self.partition_proposal_bytes_max;
         config
     }
 
