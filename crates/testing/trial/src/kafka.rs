@@ -211,6 +211,7 @@ impl Focus {
             config.slot_shards_sleep_after =
                 (seed % 5 < 2 && self != Focus::LostVerdict).then_some(1);
             config.flush_entries = 1 + seed % 7;
+            crate::slots::limit_memory(seed, config);
             config.log_bytes_max = (32 << 10) * setting.scale as u64;
             setting.configure(config);
         })

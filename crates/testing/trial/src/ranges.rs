@@ -107,6 +107,7 @@ pub(crate) fn configure(seed: u64, mutants: Mutants, config: &mut node::Config) 
     raft.mutants = mutants;
     config.slot_shards_sleep_after = [None, Some(1), Some(3)][choose(11, 3)];
     config.flush_entries = [5, 20, 1_000_000][choose(5, 3)];
+    crate::slots::limit_memory(seed, config);
     config.upkeep_interval = Duration::from_millis([100, 30][choose(13, 2)]);
     config.deleted_at_once = [0, 1, DELETED_AT_ONCE][choose(17, 3)];
     config.collected_at_once = [3, 1000][choose(19, 2)];

@@ -164,6 +164,16 @@ pub(crate) fn configure(seed: u64, mutants: Mutants, config: &mut node::Config) 
     config.slot_shards_sleep_after = [None, Some(1), Some(1), Some(3)][(seed / 11 % 4) as usize];
     config.evaluator = Some(&scripts::Interpreter);
     config.flush_entries = [5, 20, 1_000_000][(seed / 5 % 3) as usize];
+    limit_memory(seed, config);
+}
+
+/// With some seeds, gives a node so little memory that its writes wait for flushes.
+pub(crate) fn limit_memory(seed: u64, config: &mut node::Config) {
+    if seed % 13 == 12 {
+        let memory = || node::ReplicaMemory::new(8 << 10, 16 << 10, usize::MAX);
+        (config.root_memory, config.range_memory) = (memory(), memory());
+        config.shard_memory = memory();
+    }
 }
 
 /// Sends a command through a node, unless that is down.
