@@ -9,7 +9,7 @@
 //! | three times the limit | Followers drop messages with entries. Their leaders send those again. |
 //!
 //! The limit changes when an entry is applied, but never its effect. A replica that cannot flush neither counts nor waits,
-//! so each wait ends.
+//! so each wait ends. Followers alone can keep the total above the limit, so a replica that holds very little still goes on.
 //!
 //! After a flush, a replica *keeps* some entries for followers that are behind. Those have a second limit.
 
@@ -22,9 +22,9 @@ use quorate_raft::KeptRoom;
 
 /// Between ticks, a replica reports its growth in steps of this size. So event loops rarely write to the same counter.
 const REPORT_BYTES: usize = 32 << 10;
-/// An entry of this size may have a value that makes a merge take more memory.
-const LONG_ENTRY_BYTES: usize = 128 << 10;
-/// After so many ticks, a waiting replica goes before the others.
+/// An entry of this size waits for a large merge. etcd's requests are shorter by default, so they do not hold root up.
+const LONG_ENTRY_BYTES: usize = 2 << 20;
+/// After so many ticks, a waiting replica flushes, and goes before the others.
 const STARVED_TICKS: u32 = 5;
 /// For how many ticks an entry waits for a merge at most. A merge may take longer than a request's timeout.
 const MERGE_TICKS_MAX: u32 = 25;
@@ -34,6 +34,8 @@ const MERGE_TICKS_MAX: u32 = 25;
 pub struct ReplicaMemory {
     unflushed: Arc<Total>,
     kept: Arc<Total>,
+    /// The backlogs of all event loops. Their limit is in Raft's settings.
+    backlogs: Arc<Total>,
     /// How many bytes of replies to forwarded writes each event loop keeps.
     pub(crate) reply_bytes_max: usize,
 }
@@ -47,9 +49,9 @@ struct Total {
     holders: AtomicUsize,
 }
 
-/// One replica's bytes in a [`Total`], until the part is dropped.
+/// The bytes of one replica or event loop in a [`Total`], until the part is dropped.
 #[derive(Debug)]
-struct Part {
+pub(crate) struct Part {
     total: Arc<Total>,
     bytes: usize,
 }
@@ -76,8 +78,14 @@ impl ReplicaMemory {
         ReplicaMemory {
             unflushed: total(unflushed_bytes),
             kept: total(kept_bytes),
+            backlogs: total(usize::MAX),
             reply_bytes_max,
         }
+    }
+
+    /// An event loop's part of the node's backlogs.
+    pub(crate) fn backlog_part(&self) -> Part {
+        Part { total: self.backlogs.clone(), bytes: 0 }
     }
 
     pub(crate) fn account(&self) -> MemoryAccount {
@@ -100,7 +108,7 @@ impl Default for ReplicaMemory {
 }
 
 impl Part {
-    fn set(&mut self, bytes: usize) {
+    pub(crate) fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes != before {
             // Atomic additions wrap, so they also subtract.
@@ -108,6 +116,11 @@ impl Part {
             let holders = usize::from(bytes > 0).wrapping_sub(usize::from(before > 0));
             self.total.holders.fetch_add(holders, Relaxed);
         }
+    }
+
+    /// The bytes of all other parts.
+    pub(crate) fn others(&self) -> usize {
+        self.total.bytes.load(Relaxed).saturating_sub(self.bytes)
     }
 
     /// The bytes of all parts, and their limit.
@@ -129,12 +142,20 @@ impl MemoryAccount {
         // A reserve above the limit keeps busy replicas from starving the others.
         let has_priority =
             self.unflushed.bytes + entry_bytes <= limit / 32 || waited >= STARVED_TICKS;
-        let has_room = used < limit || (has_priority && used - limit < limit / 4);
+        let has_room = used < limit
+            || (has_priority && used - limit < limit / 4)
+            || self.unflushed.bytes + entry_bytes <= limit / 4 / self.holders().max(8)
+            || (self.unflushed.bytes == 0 && waited >= 2 * STARVED_TICKS && used / 4 < limit);
         let awaits_merge =
             self.has_large_merge && entry_bytes >= LONG_ENTRY_BYTES && waited < MERGE_TICKS_MAX;
         let is_admitted = !self.can_flush || (has_room && !awaits_merge);
         self.waited_ticks = (!is_admitted).then_some(waited);
         is_admitted
+    }
+
+    /// How many replicas have unflushed bytes; at least 1.
+    fn holders(&self) -> usize {
+        self.unflushed.total.holders.load(Relaxed).max(1)
     }
 
     /// Whether an entry waits to be [admitted](Self::admits).
@@ -174,9 +195,9 @@ impl MemoryAccount {
     /// Whether the replica should begin a flush. Above the threshold, at least one replica holds as much as the average.
     pub(crate) fn wants_flush(&self, is_flushing: bool) -> bool {
         let (used, limit) = self.unflushed.usage();
-        let holders = self.unflushed.total.holders.load(Relaxed).max(1);
+        let is_starved = !is_flushing && self.waited_ticks >= Some(STARVED_TICKS);
         let threshold = if is_flushing { limit } else { limit / 2 };
-        used >= threshold && self.unflushed.bytes >= limit / 2 / holders
+        used >= threshold && (is_starved || self.unflushed.bytes >= limit / 2 / self.holders())
     }
 
     /// Whether a follower must take no entries until its flush has ended.
@@ -187,11 +208,11 @@ impl MemoryAccount {
 
     /// The room for kept entries. Entries that no follower lacks get a small part, and those of idle replicas a smaller one.
     pub(crate) fn kept_room(&self, is_idle: bool) -> KeptRoom {
-        let (used, limit) = self.kept.usage();
-        let others = used.saturating_sub(self.kept.bytes);
+        let (others, limit) = (self.kept.others(), self.kept.total.bytes_max);
         let spare_limit = if is_idle { limit / 16 } else { limit / 4 };
         KeptRoom {
             bytes: limit.saturating_sub(others),
+            silent_bytes: (limit / 2).saturating_sub(others),
             spare_bytes: spare_limit.saturating_sub(others),
         }
     }
@@ -241,11 +262,26 @@ mod tests {
     }
 
     #[test]
+    fn busy_followers_do_not_starve_a_leader_beside_them() {
+        let (mut follower, mut leader) = two_accounts();
+        follower.add(24 * MIB);
+        assert!(leader.admits(100));
+        leader.add(100);
+        for _ in 0..2 * STARVED_TICKS {
+            assert!(!leader.admits(MIB));
+            leader.measure(0, Size::default());
+        }
+        assert!(leader.wants_flush(false));
+        leader.measure(100, Size::default());
+        assert!(leader.admits(MIB));
+    }
+
+    #[test]
     fn kept_entries_share_one_limit() {
         let (mut first, second) = two_accounts();
         first.set_kept(3 * MIB);
-        let KeptRoom { bytes, spare_bytes } = second.kept_room(false);
-        assert_eq!((bytes, spare_bytes), (13 * MIB, MIB));
+        let KeptRoom { bytes, silent_bytes, spare_bytes } = second.kept_room(false);
+        assert_eq!((bytes, silent_bytes, spare_bytes), (13 * MIB, 5 * MIB, MIB));
         assert!(first.keeps_too_much() && !second.keeps_too_much());
     }
 }
