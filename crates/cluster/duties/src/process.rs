@@ -77,6 +77,11 @@ pub trait Process: Debug + Send + Sync {
     /// Waits until one more thread may read an answer from the store. Returns none if their number is not limited.
     fn await_reader(&self) -> BoxFuture<'_, Option<OwnedSemaphorePermit>>;
 
+    /// Waits until there is memory to build one more long answer whole. Returns none if memory is not limited.
+    fn await_answer_room(&self) -> BoxFuture<'_, Option<OwnedSemaphorePermit>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// Whether this node's own disk is full.
     fn is_disk_full(&self) -> bool;
 

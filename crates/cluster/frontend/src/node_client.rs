@@ -251,6 +251,10 @@ impl Process for TokioProcess {
     }
 
     fn await_reader(&self) -> BoxFuture<'_, Option<OwnedSemaphorePermit>> {
+        Box::pin(self.readers.await_permit())
+    }
+
+    fn await_answer_room(&self) -> BoxFuture<'_, Option<OwnedSemaphorePermit>> {
         Box::pin(self.whole_answers.await_permit())
     }
 

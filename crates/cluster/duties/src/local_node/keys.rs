@@ -137,6 +137,7 @@ impl LocalNode {
     pub(super) async fn done(&self, answer: NodeResponse) -> Result<(u64, Response), Error> {
         let read = match answer {
             NodeResponse::LongAnswer(answer) => {
+                let _room = self.await_answer_room().await;
                 return Ok((answer.term, self.read_store(move || answer.compute()).await?));
             }
             NodeResponse::LongRead(read) => read,
@@ -146,6 +147,7 @@ impl LocalNode {
                 return Ok((term, outcome?));
             }
         };
+        let _room = self.await_answer_room().await;
         Ok((read.term(), Response::Range(self.read_store(move || read.gather()).await?)))
     }
 
