@@ -23,6 +23,8 @@ use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use quorate_frontend::memory::MemoryPool;
+use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::{Command, Refusal, Reply, Slot};
 use tokio::sync::oneshot;
 
@@ -57,6 +59,7 @@ pub(crate) struct Batchers(Mutex<HashMap<ThreadId, Arc<Batcher>>>);
 /// See the module.
 pub(crate) struct Batcher {
     keyspace: Arc<dyn Keyspace>,
+    reply_memory: Arc<MemoryPool>,
     /// While there are any, one task is about to send them.
     waiting: Mutex<Vec<(Command, oneshot::Sender<Outcome>)>>,
     /// Each [`Presence`] has a clone.
@@ -79,18 +82,27 @@ struct Batch {
 
 impl Batchers {
     /// The batcher for the connections that are served on the caller's thread.
-    pub(crate) fn of_this_thread(&self, keyspace: &Arc<dyn Keyspace>) -> Arc<Batcher> {
+    pub(crate) fn of_this_thread(
+        &self,
+        keyspace: &Arc<dyn Keyspace>,
+        reply_memory: &Arc<MemoryPool>,
+    ) -> Arc<Batcher> {
         let mut batchers = lock(&self.0);
         batchers
             .entry(thread::current().id())
-            .or_insert_with(|| Batcher::new(keyspace.clone()))
+            .or_insert_with(|| Batcher::new(keyspace.clone(), reply_memory.clone()))
             .clone()
     }
 }
 
 impl Batcher {
-    fn new(keyspace: Arc<dyn Keyspace>) -> Arc<Self> {
-        Arc::new(Batcher { keyspace, waiting: Mutex::default(), present: Arc::default() })
+    fn new(keyspace: Arc<dyn Keyspace>, reply_memory: Arc<MemoryPool>) -> Arc<Self> {
+        Arc::new(Batcher {
+            keyspace,
+            reply_memory,
+            waiting: Mutex::default(),
+            present: Arc::default(),
+        })
     }
 
     pub(crate) fn presence(&self) -> Presence {
@@ -150,7 +162,7 @@ impl Batcher {
         if self.waiting().iter().filter(|(command, _)| !command.is_read()).count() > 1 {
             self.gather().await;
         }
-        join_all(self.take_batches().into_iter().map(|batch| batch.send(&*self.keyspace))).await;
+        join_all(self.take_batches().into_iter().map(|batch| batch.send(&self))).await;
     }
 
     /// Lets the connections run for as long as they bring commands.
@@ -212,8 +224,8 @@ impl Batch {
     }
 
     /// Has the shard carry it out, and tells each connection what became of its command.
-    async fn send(self, keyspace: &dyn Keyspace) {
-        let replies = ask(keyspace, self.slot, self.commands).await;
+    async fn send(self, batcher: &Batcher) {
+        let replies = ask(batcher, self.slot, self.commands).await;
         let mut replies = replies.map(Vec::into_iter);
         for (count, outcome) in self.outcomes {
             let told = match &mut replies {
@@ -241,12 +253,15 @@ fn written_bytes(command: &Command) -> usize {
 
 /// The replies to the first so many of some commands that are alike. The others did not happen.
 async fn ask(
-    keyspace: &dyn Keyspace,
+    batcher: &Batcher,
     slot: Slot,
     mut commands: Vec<Command>,
 ) -> Result<Vec<Reply>, Unavailable> {
     let is_short = commands.iter().all(Command::is_read);
-    if commands.len() == 1 && !is_short {
+    let (keyspace, is_alone) = (&*batcher.keyspace, commands.len() == 1);
+    // A lone read holds up no other, so it is kept short only to save memory.
+    let mut memory = (is_alone && is_short).then(|| batcher.reply_memory.reservation());
+    if is_alone && memory.as_mut().is_none_or(|memory| memory.grow_if_ample(VALUE_BYTES_MAX)) {
         return Ok(vec![keyspace.ask(slot, commands.remove(0)).await?]);
     }
     if is_short {

@@ -38,6 +38,10 @@ fn keyspace(shards: u16, distort: Distortion) -> Arc<Observed> {
     Arc::new(Observed { shards, asked: Mutex::default(), distort })
 }
 
+fn pool() -> Arc<MemoryPool> {
+    MemoryPool::new("replies", 2 * VALUE_BYTES_MAX, 0)
+}
+
 fn key(number: i64) -> Bytes {
     number.to_string().into()
 }
@@ -60,7 +64,7 @@ async fn together(
     keyspace: &Arc<Observed>,
     commands: impl IntoIterator<Item = Command>,
 ) -> Vec<Outcome> {
-    let batcher = Batcher::new(keyspace.clone());
+    let batcher = Batcher::new(keyspace.clone(), pool());
     join_all(commands.into_iter().map(|command| batcher.ask(command))).await
 }
 
@@ -102,10 +106,22 @@ async fn a_long_value_is_left_out_of_a_batch_even_if_it_is_the_first() {
     assert_eq!(together(&keyspace, [get(2), get(1)]).await, [Some(Ok(Reply::Missing)), None]);
 }
 
+#[tokio::test]
+async fn a_lone_read_is_kept_short_only_if_memory_is_scarce() {
+    let (keyspace, pool) = (keyspace(1, Ok), pool());
+    let (batcher, mut others) = (Batcher::new(keyspace.clone(), pool.clone()), pool.reservation());
+    for bytes in [0, VALUE_BYTES_MAX] {
+        others.force(bytes);
+        assert_eq!(batcher.ask(get(1)).await, Some(Ok(Reply::Missing)));
+        assert_eq!(pool.reserved_bytes(), bytes);
+    }
+    assert_eq!(sizes(&keyspace), [1, 2]);
+}
+
 #[test]
 fn threads_do_not_share_a_batcher() {
     let (batchers, keyspace) = (Batchers::default(), keyspace(1, Ok) as Arc<dyn Keyspace>);
-    let own = || batchers.of_this_thread(&keyspace);
+    let own = || batchers.of_this_thread(&keyspace, &pool());
     let other = thread::scope(|scope| scope.spawn(own).join().unwrap());
     assert!(Arc::ptr_eq(&own(), &own()) && !Arc::ptr_eq(&own(), &other));
 }
@@ -171,7 +187,7 @@ async fn pipelines_share_a_batch_whole_and_each_gets_the_replies_that_there_are(
 #[tokio::test]
 async fn on_a_busy_node_short_pipelines_across_shards_share_a_batch_for_each_run() {
     let keyspace = keyspace(2, Ok);
-    let batcher = Batcher::new(keyspace.clone());
+    let batcher = Batcher::new(keyspace.clone(), pool());
     let pipeline = || {
         let increment = |key: &'static str| Command::Increment { key: key.into(), by: 1 };
         let keys = ["a", "b", "a", "b", "a", "b"];

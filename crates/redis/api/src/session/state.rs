@@ -121,7 +121,7 @@ impl Session {
             )),
             rights: None,
             rights_version: UNCHECKED,
-            batcher: service.batchers.of_this_thread(&service.keyspace),
+            batcher: service.batchers.of_this_thread(&service.keyspace, &service.reply_memory),
             transaction: Transaction::new(service.request_memory.reservation()),
             trail: Trail::default(),
             eventual: Eventual::default(),
