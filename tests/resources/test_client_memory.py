@@ -54,6 +54,20 @@ def test_stalled_redis_readers_make_room_for_one_that_reads(cluster: Cluster) ->
     assert are_right and EVICTION in node.log.read_text()
 
 
+def test_a_read_across_shards_waits_for_room_only_if_it_is_long(cluster: Cluster) -> None:
+    (node,) = cluster.start(1, (*FLAGS, "--redis-shards", "2"))
+    reader, value = cluster.connect(node), os.urandom(15 * MIB)
+    assert reader.ask("SET", "a", value) == Status("OK")
+    for _ in range(2):
+        stalled = narrow_socket(cluster, node.redis_port)
+        stalled.sendall(encode("MGET", "a", "b"))
+        assert stalled.recv(1) == b"*"
+    assert reader.ask("MGET", "{a}small", "b") == [None, None]
+    assert EVICTION not in node.log.read_text()
+    is_right = reader.ask("MGET", "a", "b") == [value, None]
+    assert is_right and EVICTION in node.log.read_text()
+
+
 def test_an_unfinished_request_makes_room_and_is_told_the_limit(cluster: Cluster) -> None:
     (node,) = cluster.start(1, FLAGS)
     stalled, value = cluster.connect(node), bytes(12 * MIB)

@@ -56,7 +56,7 @@ struct Part {
     site: Option<ScriptSite>,
     /// Whether a transaction has executed it, so that its reply counts, whatever that is.
     is_final: bool,
-    /// The memory for its reply, if its shard has left that out for its length.
+    /// The memory for its reply, if that was left out for its length.
     reply_bytes: Option<usize>,
 }
 
@@ -225,7 +225,7 @@ impl Pipeline {
     /// Has the shards execute some of the parts, and takes the replies in.
     async fn advance(&mut self, keyspace: &dyn Keyspace) {
         let topology = keyspace.topology();
-        let moved = match self.needed_alone(&topology) {
+        let moved = match self.needed_alone() {
             None => self.send(keyspace, &topology, false).await,
             Some(bytes) => Box::pin(self.send_alone(keyspace, &topology, bytes)).await,
         };
@@ -273,7 +273,9 @@ impl Pipeline {
                 self.take_first(count, reply)
             }
             // Boxed here and below, because a future is as large as its largest branch, and is copied for every command.
-            Route::Transaction(count) => Box::pin(self.transact(count, keyspace)).await,
+            Route::Transaction(count) => {
+                Box::pin(self.transact(count, keyspace, is_reserved)).await
+            }
             Route::Parallel => Box::pin(self.ask_shards(topology, keyspace, is_reserved)).await,
         }
     }
@@ -308,9 +310,18 @@ impl Pipeline {
     }
 
     /// Executes the first parts as one transaction.
-    async fn transact(&mut self, count: usize, keyspace: &dyn Keyspace) -> Option<Slot> {
+    async fn transact(
+        &mut self,
+        count: usize,
+        keyspace: &dyn Keyspace,
+        is_reserved: bool,
+    ) -> Option<Slot> {
         let site = self.parts[0].site.unwrap_or(ScriptSite::Coordinator);
-        match keyspace.transact(batch(&self.parts[..count]), site).await {
+        let reply = keyspace.transact(batch(&self.parts[..count]), site).await;
+        if !is_reserved && reply.as_ref().is_ok_and(|reply| self.defer_reads(count, reply)) {
+            return None;
+        }
+        match reply {
             Err(error) if error.is_before_upgrade() => self.has_transactions = false,
             Err(error)
                 if (error.lasting_code().is_some() || error.has_part_before_upgrade())

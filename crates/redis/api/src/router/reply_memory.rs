@@ -3,8 +3,10 @@
 //! While the node has ample memory, a read reserves for the longest reply. Otherwise it is sent with [`Command::KEEP_SHORT`]: the
 //! shard leaves a long reply out, and tells its size. That read then waits for so much memory, and is sent again.
 //!
-//! Writes, scripts and transactions across shards cannot be measured in this way. Their replies are counted when they arrive. If
-//! that has overdrawn the pool, further ones wait for room for the longest value before they are sent.
+//! A read across shards is measured when its reply arrives. A reply that does not fit is dropped, and the read waits too.
+//!
+//! Writes and scripts cannot be repeated. Their replies are counted when they arrive. If that has overdrawn the pool, further ones
+//! wait for room for the longest value before they are sent.
 
 use quorate_frontend::memory::{MEMORY_WITHIN, Reservation, SMALL_BYTES};
 use quorate_redis::command::{SHORT_BATCH_BYTES, VALUE_BYTES_MAX};
@@ -12,7 +14,7 @@ use quorate_redis::reply::ANSWER_BYTES_MAX;
 use quorate_redis::{Command, Reply, Slot};
 
 use super::{Outcome, Part, Pipeline, batch};
-use crate::keyspace::{Keyspace, Topology, Unavailable};
+use crate::keyspace::{Keyspace, Unavailable};
 
 impl Pipeline {
     /// The same pipeline, with its replies in this reservation.
@@ -42,19 +44,36 @@ impl Pipeline {
     }
 
     /// If the next command must be sent by itself, the memory that it waits for.
-    pub(super) fn needed_alone(&mut self, topology: &Topology) -> Option<usize> {
+    pub(super) fn needed_alone(&mut self) -> Option<usize> {
         if let Some(bytes) = self.parts[0].reply_bytes.take() {
             return Some(bytes);
         }
         let pool = self.memory.as_ref()?.pool();
-        if !self.parts.iter().any(may_be_long) || !pool.is_overdrawn() {
+        if !self.parts.iter().any(may_be_long)
+            || can_keep_short(&self.parts)
+            || !pool.is_overdrawn()
+        {
             return None;
         }
-        let is_measured = can_keep_short(&self.parts[..1])
-            && self.parts[0].site.is_none()
-            && !topology.spans_shards(&self.parts[0].command);
-        let waits = may_be_long(&self.parts[0]) && !is_measured;
+        let waits = may_be_long(&self.parts[0]) && !can_keep_short(&self.parts[..1]);
         Some(if waits { VALUE_BYTES_MAX.min(pool.bytes()) } else { 0 })
+    }
+
+    /// Has the first parts sent again, one by one, if they only read and their long reply does not fit. Returns whether it did.
+    pub(super) fn defer_reads(&mut self, count: usize, reply: &Reply) -> bool {
+        let Some(memory) = &mut self.memory else { return false };
+        let bytes = reply.memory();
+        if bytes <= SHORT_BATCH_BYTES
+            || !can_keep_short(&self.parts[..count])
+            || memory.grow_to(self.untaken_bytes + bytes).is_ok()
+        {
+            return false;
+        }
+        match count {
+            1 => self.parts[0].reply_bytes = Some(bytes),
+            _ => self.batch_max = 1,
+        }
+        true
     }
 
     /// Waits for memory for the next reply. Without it the command fails unsent, and the result is false.
