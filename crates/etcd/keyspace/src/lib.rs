@@ -153,14 +153,17 @@ impl Ranges {
         config: Arc<Config>,
         hosting: quorate_multiraft::Config,
         volumes: Volumes<AnyEngine>,
+        answer_bytes_max: usize,
     ) -> Self {
+        let surroundings = Rc::<Surroundings>::default();
+        surroundings.budget_bytes.set(answer_bytes_max);
         Ranges {
             shards: Shards::new(hosting, config.clone(), volumes),
             config,
             garbage: BTreeSet::new(),
             followed: (0, Revision(0)),
             tasks: Tasks::default(),
-            surroundings: Rc::default(),
+            surroundings,
             calls: Calls::default(),
             batches: Batches::default(),
             queue: Queue::default(),

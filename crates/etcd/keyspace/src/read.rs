@@ -147,13 +147,16 @@ pub(crate) async fn range(
     Ok(selection.finish(at.revision))
 }
 
-/// Executes a read at a revision; none if its answer is too long to be gathered.
+/// Executes a read at a revision; none if its answer is too long to be gathered now.
 pub(crate) async fn short_range(
     task: &Task,
     request: &RangeRequest,
     at: ReadPoint,
 ) -> Result<Option<RangeResponse>, Error> {
-    Ok(select(task, request, at, 0, GATHERED_BYTES_MAX).await?.map(|it| it.finish(at.revision)))
+    match select(task, request, at, 0, GATHERED_BYTES_MAX).await {
+        Err(Error::TooManyRequests) => Ok(None),
+        selection => Ok(selection?.map(|it| it.finish(at.revision))),
+    }
 }
 
 /// Passes over a read's range, for a task that holds so many bytes already. It gives up when the answer outgrows the room.

@@ -30,7 +30,7 @@ use crate::{LongRange, Ranges};
 
 /// How often a request begins again at most, if its time does not run out before.
 pub(crate) const ATTEMPTS_MAX: u32 = 1000;
-/// How much the answers may take that are being gathered at one time. Short ones are never refused.
+/// The most bytes of all answers that are being gathered, whatever the memory budget.
 const HELD_BYTES_MAX: usize = 2 * Allowance::TXN.bytes;
 /// So many bytes of a page take as long as to pass over one key.
 const BYTES_PER_KEY: usize = Allowance::SHORT.bytes / Allowance::SHORT.keys;
@@ -111,6 +111,8 @@ pub(crate) struct Surroundings {
     pub(crate) now: Cell<Duration>,
     /// How many bytes of answers they have gathered.
     held: Cell<usize>,
+    /// The part of the memory budget for those answers.
+    pub(crate) budget_bytes: Cell<usize>,
     pub(crate) holders: Holders,
 }
 
@@ -140,6 +142,8 @@ pub(crate) struct Task {
     pub(crate) has_batches: bool,
     /// Whether the node has just applied an entry of root that this task has proposed. Then the next view is fresh.
     pub(crate) is_caught_up: Cell<bool>,
+    /// Whether its writes have taken effect, so that the client cannot ask for their answer again.
+    pub(crate) has_committed: Cell<bool>,
 }
 
 impl Task {
@@ -252,9 +256,13 @@ impl Task {
     }
 
     /// Says that it has gathered so many bytes of its answer. It is refused if all tasks together have too many.
+    ///
+    /// A short answer is never refused. One that is larger than all others together may pass the budget, so that one finishes.
     pub(crate) fn hold(&self, bytes: usize) -> Result<(), Error> {
         let all = self.surroundings.held.get() - self.held.get() + bytes;
-        if all > HELD_BYTES_MAX && bytes > Allowance::SHORT.bytes {
+        let is_over_budget =
+            all > self.surroundings.budget_bytes.get().max(2 * bytes) && !self.has_committed.get();
+        if (is_over_budget || all > HELD_BYTES_MAX) && bytes > Allowance::SHORT.bytes {
             return Err(Error::TooManyRequests);
         }
         self.surroundings.held.set(all);
@@ -298,6 +306,7 @@ impl Ranges {
                 began: self.surroundings.now.get(),
                 has_batches: root.store().level() >= BATCHES,
                 is_caught_up: Cell::new(false),
+                has_committed: Cell::new(false),
                 work: Cell::new(0),
                 held: Cell::new(0),
             })

@@ -280,6 +280,7 @@ async fn carry_out(
     (commit.id, commit.shards) = (now.id.clone(), now.parts.iter().map(|it| it.group.0).collect());
     staged.replace(Some(now));
     let made = commit_at_root(task, user, commit).await?;
+    task.has_committed.set(true);
     let mut answer = answer::of(task, plan, past?, Revision(made.0 - 1), Some(made)).await;
     if task.mutants.has("reads_the_past_after_its_commit") {
         answer = answer::read_past(task, plan).await.and(answer);

@@ -45,6 +45,8 @@ pub struct Config {
     pub range_memory: ReplicaMemory,
     /// The same for all other shards.
     pub shard_memory: ReplicaMemory,
+    /// The memory for the answers that are being gathered from etcd's shards.
+    pub answer_bytes_max: usize,
     /// How long the log may be, in bytes, until replicas that need its oldest records write those again.
     pub log_bytes_max: u64,
     /// How large a store may be, in bytes, until no more writes are taken; none for as large as its disk.
@@ -102,6 +104,7 @@ impl Config {
             root_memory: ReplicaMemory::default(),
             range_memory: ReplicaMemory::default(),
             shard_memory: ReplicaMemory::default(),
+            answer_bytes_max: usize::MAX,
             log_bytes_max: 256 << 20,
             quota_bytes: None,
             lease_ttl_seconds_min: 2,

@@ -426,7 +426,8 @@ impl Protocol for Node {
         let guest =
             EventualHost::recover(of_machine, is_active, found, volumes.clone(), synced, &mut cx);
         let slots = Slots::new(config.of_shards(), config.of_redis(), volumes.clone());
-        let ranges = Ranges::new(of_root, config.of_ranges(), volumes.clone());
+        let ranges =
+            Ranges::new(of_root, config.of_ranges(), volumes.clone(), config.answer_bytes_max);
         let coordinators =
             Coordinators::new(config.of_shards(), groups::Options::default(), volumes);
         let volumes = Volumes::new(partition_factory, partitions, &mut logs);
