@@ -40,15 +40,15 @@ impl EventualKeys {
     /// The reply to a plan. `others` is the reply to what it does with other keys, which is no error.
     pub(crate) async fn run(
         &self,
-        Plan { parts, shape, form, .. }: Plan,
+        Plan { parts, shape, form, .. }: &Plan,
         others: Option<Value>,
     ) -> Value {
         let has_written =
             others.is_some() && parts.first().is_some_and(|(_, part)| part.is_write());
         let mut replies =
-            match self.execute_all(&parts, has_written, matches!(shape, Shape::Strings(_))).await {
+            match self.execute_all(parts, has_written, matches!(shape, Shape::Strings(_))).await {
                 Ok(replies) => replies,
-                Err(failure) => return failure.told(form),
+                Err(failure) => return failure.told(*form),
             };
         match shape {
             Shape::Count => {
@@ -67,9 +67,9 @@ impl EventualKeys {
                         .into_iter();
                 let next =
                     |is_own| if is_own { own.next() } else { others.next() }.unwrap_or(Value::Null);
-                Value::Array(places.into_iter().map(next).collect())
+                Value::Array(places.iter().copied().map(next).collect())
             }
-            shape => answer::value(shaped(replies.pop().unwrap_or(KeyReply::Done), &shape), form),
+            shape => answer::value(shaped(replies.pop().unwrap_or(KeyReply::Done), shape), *form),
         }
     }
 

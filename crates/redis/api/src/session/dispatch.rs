@@ -303,7 +303,7 @@ impl Session {
             Operation::Keyed(keyed) | Operation::Blocking(Blocking { attempt: keyed, .. }) => {
                 Pipeline::new(vec![keyed]).next(self.keyspace()).await
             }
-            Operation::Eventual(plan) => self.execute_eventual(*plan).await,
+            Operation::Eventual(plan) => self.execute_eventual(*plan, output).await,
             Operation::Walk(walk) => self.walk(self.selection.database(), walk).await,
             Operation::Local(local) => {
                 let reply = self.execute_local(local, request, output).await?;

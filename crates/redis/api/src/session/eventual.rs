@@ -4,19 +4,23 @@
 //! flight together, so that they share their syncs.
 
 use bytes::Bytes;
+use quorate_frontend::memory::MEMORY_WITHIN;
 use quorate_frontend::spans;
+use quorate_redis::command::SHORT_BATCH_BYTES;
 use quorate_redis::database::Database;
 use quorate_redis::reserved::Prefixes;
 use quorate_redis_eventual::PrefixDirectory;
 use tokio::task::JoinHandle;
 
 use super::state::Session;
+use crate::answer;
 use crate::commands::spec::Spec;
 use crate::error_code::MAY_HAVE_HAPPENED;
 use crate::eventual::{self, EventualKeys, Plan};
 use crate::inbox::Push;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Keyspace, Unavailable};
 use crate::operation::{Blocking, Control, Keyed, Operation, Walk};
+use crate::output::Output;
 use crate::parse::words::Parsed;
 use crate::port::Port;
 use crate::resp::value::Value;
@@ -102,7 +106,7 @@ impl Session {
         let keys = self.eventual_keys()?;
         Some(tokio::spawn(spans::within(
             spans::current(),
-            async move { keys.run(plan, None).await },
+            async move { keys.run(&plan, None).await },
         )))
     }
 
@@ -116,7 +120,7 @@ impl Session {
     }
 
     /// Executes a plan by itself.
-    pub(super) async fn execute_eventual(&self, mut plan: Plan) -> Value {
+    pub(super) async fn execute_eventual(&self, mut plan: Plan, output: &mut Output) -> Value {
         let Some(keys) = self.eventual_keys() else { unreachable!("a prefix is active for good") };
         let others = match plan.others.take() {
             Some(others) => {
@@ -136,11 +140,25 @@ impl Session {
                     .add(Push::Invalidation(Some(key.clone())), &self.service.hub.limits);
             }
         }
-        let reply = keys.run(plan, others).await;
+        let reply = keys.run(&plan, others.clone()).await;
         if is_write {
             self.note_eventual_write(&reply);
+            return reply;
         }
-        reply
+        let (bytes, pool) = (string_bytes(&reply), &self.service.reply_memory);
+        if bytes <= SHORT_BATCH_BYTES || pool.reservation().grow_to(bytes).is_ok() {
+            return reply;
+        }
+        // The read waits for room without its reply, and is then repeated.
+        drop(reply);
+        let mut memory = pool.reservation();
+        let repeated = async move {
+            if let Err(refusal) = memory.wait_for(bytes, MEMORY_WITHIN).await {
+                return answer::unavailable(&Unavailable::NotDone(refusal.to_string()));
+            }
+            keys.run(&plan, others).await
+        };
+        output.write_during(Box::pin(repeated)).await
     }
 
     /// Executes a command on all keys, if it concerns eventual ones. Otherwise it is given back.
@@ -175,5 +193,17 @@ impl Session {
         if is_outage && self.port == Port::Any {
             self.access.break_pipeline();
         }
+    }
+}
+
+/// The bytes of the strings in the reply to a read of eventual keys.
+fn string_bytes(reply: &Value) -> usize {
+    match reply {
+        Value::Bulk(string) => string.len(),
+        Value::Array(values) | Value::Set(values) => values.iter().map(string_bytes).sum(),
+        Value::Map(pairs) => {
+            pairs.iter().map(|(field, value)| string_bytes(field) + string_bytes(value)).sum()
+        }
+        _ => 0,
     }
 }
