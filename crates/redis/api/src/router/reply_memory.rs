@@ -5,8 +5,8 @@
 //!
 //! A read across shards is measured when its reply arrives. A reply that does not fit is dropped, and the read waits too.
 //!
-//! Writes and scripts cannot be repeated. Their replies are counted when they arrive. If that has overdrawn the pool, further ones
-//! wait for room for the longest value before they are sent.
+//! Writes and scripts cannot be repeated. Their replies are counted when they arrive. If that has overdrawn the pool, further
+//! ones wait for room for the longest value before they are sent.
 
 use quorate_frontend::memory::{MEMORY_WITHIN, Reservation, SMALL_BYTES};
 use quorate_redis::command::{SHORT_BATCH_BYTES, VALUE_BYTES_MAX};
