@@ -47,6 +47,8 @@ pub struct Config {
     pub shard_memory: ReplicaMemory,
     /// How many bytes of proposals a partition takes. It must exceed the node's pool for requests.
     pub partition_proposal_bytes_max: usize,
+    /// The memory for the answers that are being gathered from etcd's shards.
+    pub answer_bytes_max: usize,
     /// How long the log may be, in bytes, until replicas that need its oldest records write those again.
     pub log_bytes_max: u64,
     /// How large a store may be, in bytes, until no more writes are taken; none for as large as its disk.
@@ -107,6 +109,7 @@ impl Config {
             range_memory: ReplicaMemory::default(),
             shard_memory: ReplicaMemory::default(),
             partition_proposal_bytes_max: 256 << 20,
+            answer_bytes_max: usize::MAX,
             log_bytes_max: 256 << 20,
             quota_bytes: None,
             lease_ttl_seconds_min: 2,
