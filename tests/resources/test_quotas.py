@@ -96,8 +96,10 @@ def test_an_etcd_cluster_gets_quotas_and_keeps_them(cluster):
     assert first.command("user", "quota", "set", "ann", "--requests=5") is None, "there is no such user"
     run(cluster, "user", "add", f"ann:{SECRET}", *at(first))
     set_quota(cluster, first, "ann", "--requests=5")
-    set_quota(cluster, second, "--each-user", "--bytes=1000000")
-    both = [("<default>", "bytes", 1_000_000), ("ann", "requests", 5)]
+    set_quota(cluster, second, "--each-user", "--bytes=1.5MiB")
+    for size in ("0", "0.5", "-1", "fast"):
+        assert first.command("user", "quota", "set", "ann", f"--bytes={size}") is None
+    both = [("<default>", "bytes", 3 << 19), ("ann", "requests", 5)]
     second.stop()
     second.start()
     cluster.await_ready(second)

@@ -2,6 +2,7 @@
 
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use quorate_client::proto::shards::{ClientQuota, SetQuotaRequest};
+use quorate_frontend::memory_size;
 use quorate_kv::auth::quota::DEFAULT_LABEL;
 use serde_json::{Value, json};
 
@@ -12,15 +13,15 @@ use crate::table::{self, Align};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum QuotaCommand {
-    /// Replace the quota of a user; a rate that is left out has no limit
+    /// Replace the quota of a user; for a rate that is left out, the default quota applies
     #[command(group = ArgGroup::new("rates").required(true).multiple(true))]
     Set {
         /// Requests a second on each node
         #[arg(long, value_name = "COUNT", group = "rates", value_parser = value_parser!(u64).range(1..))]
         requests: Option<u64>,
 
-        /// Bytes of requests and replies a second on each node
-        #[arg(long, value_name = "BYTES", group = "rates", value_parser = value_parser!(u64).range(1..))]
+        /// Bytes of requests and replies a second on each node, such as 500KiB or 10MiB
+        #[arg(long, value_name = "SIZE", group = "rates", value_parser = byte_rate)]
         bytes: Option<u64>,
 
         #[command(flatten)]
@@ -51,6 +52,14 @@ pub(super) fn run(command: QuotaCommand) -> Result<(), CliError> {
         QuotaCommand::Set { requests, bytes, holder } => replace(holder, requests, bytes),
         QuotaCommand::List(flags) => list(&flags),
         QuotaCommand::Remove(holder) => replace(holder, None, None),
+    }
+}
+
+fn byte_rate(text: &str) -> Result<u64, &'static str> {
+    match memory_size::parse(text) {
+        Some(0) => Err("the least rate is 1 byte; `quorate user quota remove` lifts a quota"),
+        Some(bytes) => Ok(bytes as u64),
+        None => Err("write a size such as 500KiB or 1.5MiB"),
     }
 }
 

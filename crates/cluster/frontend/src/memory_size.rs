@@ -25,7 +25,7 @@ pub fn budget(flag: Option<&str>) -> Result<usize, BadValue> {
 }
 
 /// Reads a size as Kubernetes, Docker, systemd or Redis write it. All units are powers of 1,024.
-fn parse(text: &str) -> Option<usize> {
+pub fn parse(text: &str) -> Option<usize> {
     let text = text.trim().to_ascii_lowercase().replace('_', "");
     let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
     let number: f64 = text.strip_suffix(unit)?.parse().ok()?;
