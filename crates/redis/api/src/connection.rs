@@ -318,7 +318,9 @@ impl Connection {
     async fn take_requests(&mut self) -> io::Result<Vec<Vec<Bytes>>> {
         let mut found = Vec::with_capacity(if self.input.is_empty() { 0 } else { USUAL_COMMANDS });
         let mut bytes = 0;
-        let batch_max = self.quota.batch_max(&self.session);
+        // A meter notes its user's debt when it first sees a quota, so an idle connection must not look yet.
+        let batch_max =
+            if self.input.is_empty() { None } else { self.quota.batch_max(&self.session) };
         while found.len() < TOGETHER_COMMANDS && bytes < TOGETHER_BYTES && self.broken.is_none() {
             let may_ask = self.session.may_ask();
             let limits = if may_ask { &LIMITS } else { &STRANGER_LIMITS };
