@@ -177,7 +177,9 @@ where
     let message = read_message(body, encoding, face.config.request_bytes_max, reservation).await?;
     face.grpc_metrics.count_received(method.index(), message.len());
     let meter = match face.quotas.is_active() {
-        true => boxed(|| quota::admit(&caller, method, message.len())).await?,
+        true => {
+            boxed(|| memory.unless_stalled(quota::admit(&caller, method, message.len()))).await??
+        }
         false => None,
     };
     let subject = face.config.audit.then(|| audit::subject(method, &message));

@@ -127,7 +127,7 @@ async fn begin<'a>(
         session.confirm().await?;
     }
     let mut cx = Context::new(session.clone(), header);
-    cx.await_quota(api.key, body.len()).await?;
+    memory.unless_stalled(cx.await_quota(api.key, body.len())).await??;
     let may_wait = matches!(api.key, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup);
     let began = (!may_wait).then(Instant::now);
     let operation = || Operation { system: "kafka", service: "kafka", method: api.key.name() };

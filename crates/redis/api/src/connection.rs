@@ -207,6 +207,8 @@ impl Connection {
     /// As [`Connection::sit_out`], for a user that is over its quota.
     async fn await_quota(&mut self, meter: &QuotaMeter) -> io::Result<()> {
         let (client, access) = (self.session.client.clone(), self.session.access.clone());
+        let pool = self.reservation.pool().clone();
+        let is_holder = self.reservation.bytes() > 0 || self.session.holds_request_memory();
         let transfer = async {
             if self.input.len() < READ_BYTES_BUSY {
                 return self.read().await;
@@ -216,6 +218,9 @@ impl Connection {
                 () = &mut self.stopped => self.is_read = true,
                 () = access.revoked() => {}
                 () = client.inbox.news() => {}
+                refusal = pool.evicts_stalled(), if is_holder => {
+                    return self.refuse(no_memory(refusal)).await;
+                }
             }
             Ok(())
         };
