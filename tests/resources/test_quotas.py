@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import subprocess
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing
@@ -110,6 +111,14 @@ def test_an_etcd_cluster_gets_quotas_and_keeps_them(cluster):
     assert listed(cluster, node) == both
     run(cluster, "user", "delete", "ann", *at(node))
     assert listed(cluster, node) == both[:1]
+
+
+def test_a_refused_first_quota_says_that_the_level_will_rise(cluster):
+    first, _, third = cluster.start(3, ())
+    third.stop()
+    command = [cluster.binary, "user", "quota", "set", "--each-user", "--requests=5", *at(first)]
+    cluster.until("the refusal warns", lambda: b"cannot go back" in subprocess.run(command, capture_output=True, check=False).stderr)
+    assert listed(cluster, first) == []
 
 
 def test_an_open_watch_gets_its_events_later(cluster):

@@ -14,6 +14,9 @@ use crate::table::{self, Align};
 #[derive(Debug, Subcommand)]
 pub(super) enum QuotaCommand {
     /// Replace the quota of a user; for a rate that is left out, the default quota applies
+    ///
+    /// The first quota makes all members ask for feature level 17, even if the command then fails. Once the cluster has that
+    /// level, its members cannot go back to an earlier version.
     #[command(group = ArgGroup::new("rates").required(true).multiple(true))]
     Set {
         /// Requests a second on each node

@@ -99,6 +99,7 @@ async fn raise_level(node: &NodeClient, leader: &NodeClient) -> Result<(), Comma
             .change_members(MemberChange::Announce { node: node.me(), level: LEVEL, run: u64::MAX })
             .await?;
     }
-    let why = "the quota was not set: the first one needs all members to run, with feature level 17; see `quorate status`";
+    let why = "the quota was not set: the first one needs all members to run, with feature level 17; see `quorate status`. \
+               The members keep asking for that level. Once it is reached, they cannot go back to an earlier version";
     if await_level(node).await? { Ok(()) } else { Err(CommandError::Refused(why.into())) }
 }
