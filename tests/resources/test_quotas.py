@@ -117,7 +117,7 @@ def test_a_refused_first_quota_says_that_the_level_will_rise(cluster):
     first, _, third = cluster.start(3, ())
     third.stop()
     command = [cluster.binary, "user", "quota", "set", "--each-user", "--requests=5", *at(first)]
-    cluster.until("the refusal warns", lambda: b"cannot go back" in subprocess.run(command, capture_output=True, check=False).stderr)
+    cluster.until("a warning", lambda: b"cannot go back" in subprocess.run(command, capture_output=True, check=False).stderr)
     assert listed(cluster, first) == []
 
 
@@ -152,7 +152,7 @@ def test_kafka_reports_the_throttle_time_and_mutes_the_connection(cluster):
     [node] = cluster.start_kafka()
     admin, producer, consumer = (kafka(cluster, node) for _ in range(3))
     admin.create_topic("topic")
-    cluster.until("the quotas are set", lambda: alter(admin, {"client-id": "test"}, producer_byte_rate=1, consumer_byte_rate=1) == 0)
+    cluster.until("both are set", lambda: alter(admin, {"client-id": "test"}, producer_byte_rate=1, consumer_byte_rate=1) == 0)
     assert len(listed(cluster, node)) == 2
     assert producer.ask("Produce", 12, **produce_request("topic", batch(LARGE.encode())))["ThrottleTimeMs"] > 10_000_000
     assert consumer.ask("Fetch", 12, **consumer.fetch_request("topic", 0))["ThrottleTimeMs"] > 10_000_000
