@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import subprocess
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing
@@ -96,8 +97,10 @@ def test_an_etcd_cluster_gets_quotas_and_keeps_them(cluster):
     assert first.command("user", "quota", "set", "ann", "--requests=5") is None, "there is no such user"
     run(cluster, "user", "add", f"ann:{SECRET}", *at(first))
     set_quota(cluster, first, "ann", "--requests=5")
-    set_quota(cluster, second, "--each-user", "--bytes=1000000")
-    both = [("<default>", "bytes", 1_000_000), ("ann", "requests", 5)]
+    set_quota(cluster, second, "--each-user", "--bytes=1.5MiB")
+    for size in ("0", "0.5", "-1", "fast"):
+        assert first.command("user", "quota", "set", "ann", f"--bytes={size}") is None
+    both = [("<default>", "bytes", 3 << 19), ("ann", "requests", 5)]
     second.stop()
     second.start()
     cluster.await_ready(second)
@@ -108,6 +111,14 @@ def test_an_etcd_cluster_gets_quotas_and_keeps_them(cluster):
     assert listed(cluster, node) == both
     run(cluster, "user", "delete", "ann", *at(node))
     assert listed(cluster, node) == both[:1]
+
+
+def test_a_refused_first_quota_says_that_the_level_will_rise(cluster):
+    first, _, third = cluster.start(3, ())
+    third.stop()
+    command = [cluster.binary, "user", "quota", "set", "--each-user", "--requests=5", *at(first)]
+    cluster.until("a warning", lambda: b"cannot go back" in subprocess.run(command, capture_output=True, check=False).stderr)
+    assert listed(cluster, first) == []
 
 
 def test_an_open_watch_gets_its_events_later(cluster):
@@ -141,7 +152,7 @@ def test_kafka_reports_the_throttle_time_and_mutes_the_connection(cluster):
     [node] = cluster.start_kafka()
     admin, producer, consumer = (kafka(cluster, node) for _ in range(3))
     admin.create_topic("topic")
-    cluster.until("the quotas are set", lambda: alter(admin, {"client-id": "test"}, producer_byte_rate=1, consumer_byte_rate=1) == 0)
+    cluster.until("both are set", lambda: alter(admin, {"client-id": "test"}, producer_byte_rate=1, consumer_byte_rate=1) == 0)
     assert len(listed(cluster, node)) == 2
     assert producer.ask("Produce", 12, **produce_request("topic", batch(LARGE.encode())))["ThrottleTimeMs"] > 10_000_000
     assert consumer.ask("Fetch", 12, **consumer.fetch_request("topic", 0))["ThrottleTimeMs"] > 10_000_000

@@ -207,6 +207,8 @@ impl Connection {
     /// As [`Connection::sit_out`], for a user that is over its quota.
     async fn await_quota(&mut self, meter: &QuotaMeter) -> io::Result<()> {
         let (client, access) = (self.session.client.clone(), self.session.access.clone());
+        let pool = self.reservation.pool().clone();
+        let is_holder = self.reservation.bytes() > 0 || self.session.holds_request_memory();
         let transfer = async {
             if self.input.len() < READ_BYTES_BUSY {
                 return self.read().await;
@@ -216,6 +218,9 @@ impl Connection {
                 () = &mut self.stopped => self.is_read = true,
                 () = access.revoked() => {}
                 () = client.inbox.news() => {}
+                refusal = pool.evicts_stalled(), if is_holder => {
+                    return self.refuse(no_memory(refusal)).await;
+                }
             }
             Ok(())
         };
@@ -318,7 +323,9 @@ impl Connection {
     async fn take_requests(&mut self) -> io::Result<Vec<Vec<Bytes>>> {
         let mut found = Vec::with_capacity(if self.input.is_empty() { 0 } else { USUAL_COMMANDS });
         let mut bytes = 0;
-        let batch_max = self.quota.batch_max(&self.session);
+        // A meter notes its user's debt when it first sees a quota, so an idle connection must not look yet.
+        let batch_max =
+            if self.input.is_empty() { None } else { self.quota.batch_max(&self.session) };
         while found.len() < TOGETHER_COMMANDS && bytes < TOGETHER_BYTES && self.broken.is_none() {
             let may_ask = self.session.may_ask();
             let limits = if may_ask { &LIMITS } else { &STRANGER_LIMITS };
