@@ -25,9 +25,9 @@ pub(super) const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
 impl Blocked {
-    /// When its time is over during a pause. One that waits for a load has no reply without another attempt.
+    /// When its time is over during a pause. One that is unchecked or waits for a load has no reply without another attempt.
     pub(crate) fn timeout_in_pause(&self) -> Option<Instant> {
-        self.waiter.is_none().then_some(self.until)
+        (self.waiter.is_none() && !self.wait.is_unchecked()).then_some(self.until)
     }
 
     /// When a postponed attempt ends. The first does not: no shard has said yet that there is nothing.
@@ -104,10 +104,8 @@ impl Session {
         if is_in_vain && matches!(chance, Chance::Attempt) {
             blocked.wait.note_empty();
         }
-        // A pause permits no attempt, so there the timeout ends an unchecked wait too.
-        let needs_attempt = blocked.wait.is_unchecked() && !matches!(chance, Chance::TimedOut);
         if (is_in_vain || loads::is_busy(&value))
-            && (needs_attempt || Instant::now() < blocked.until)
+            && (blocked.wait.is_unchecked() || Instant::now() < blocked.until)
         {
             self.client.about().is_blocked = blocked.waiter.is_some();
             return Ok(());

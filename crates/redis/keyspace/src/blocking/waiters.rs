@@ -237,7 +237,10 @@ impl Waiters {
             return self.replies.push((request, waiter.status()));
         }
         let found = waiter.keys.iter().filter_map(|(key, line, _)| {
-            Some((*key, ask(&self.queues[key].lines[line].question)?))
+            let reply = ask(&self.queues[key].lines[line].question);
+            // The waiter may send no further poll of its own, so the shared polls must ask again.
+            self.shared.asked_at.take_if(|_| reply.is_none());
+            Some((*key, reply?))
         });
         let found: Vec<_> = found.filter(|(_, reply)| *reply != Reply::Missing).collect();
         if let Some((_, moved)) = found.iter().find(|(_, reply)| matches!(reply, Reply::Moved(_))) {
@@ -537,6 +540,21 @@ mod tests {
         let found = Reply::List(vec![Reply::Value("queue".into()), Reply::Integer(1)]);
         waiters.make_offers(&|_| Some(found.clone()), |_| false);
         assert!(waiters.has_offer(id));
+    }
+
+    #[test]
+    fn a_shared_poll_finds_what_an_own_poll_could_not_read() {
+        let keys = vec![Bytes::from("queue")];
+        let pop = Collection::Pop { kind: Kind::List, keys, from: End::First, count: 1 };
+        let (id, attempt) = (WaiterId(1), Command::Collection(pop));
+        let (applied, mut waiters) = (quorate_multiraft::FIRST_INDEX, Waiters::default());
+        waiters.shared.asked_at = Some(applied);
+        let poll = Poll { id, ticket: None, slots: SlotRange::ALL, attempt };
+        waiters.join(&poll, false, None, UnixMillis(0));
+        waiters.poll(id, RequestId(1), &|_| None);
+        waiters.share_poll(RequestId(2), vec![id]);
+        waiters.tick_shared_polls(1, applied, &|_| Some(Reply::Done));
+        assert_eq!(waiters.ready.len(), 1);
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub(super) struct SharedPolls {
     /// The held polls that are to be answered.
     pub(super) due: BTreeSet<RequestId>,
     /// The applied index at which all questions were last asked.
-    asked_at: Option<Index>,
+    pub(super) asked_at: Option<Index>,
 }
 
 impl Waiters {
