@@ -16,11 +16,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use quorate_core::UnixMillis;
+use quorate_core::{Mutants, UnixMillis};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::Unavailable;
 
 pub use client::{BlockedClient, Reservation};
+
+/// The names of the deliberate bugs of crowds.
+pub const MUTANTS: &[&str] = &["times_out_unchecked", "shares_an_earlier_check"];
 
 /// All that blocked clients need from their node. The Redis API and the simulator implement it.
 pub trait WaitHost: Send + Sync {
@@ -44,6 +47,11 @@ pub trait WaitHost: Send + Sync {
 
     /// Cluster time, as this node knows it.
     fn now(&self) -> UnixMillis;
+
+    /// The deliberate bug that is switched on, if any.
+    fn mutants(&self) -> Mutants {
+        Mutants::NONE
+    }
 }
 
 /// What the blocked clients of a node share.

@@ -72,7 +72,8 @@ impl BlockedClient {
 
     /// Whether its timeout may end it without another attempt.
     pub fn may_time_out(&self) -> bool {
-        self.has_ticket() && !self.is_unchecked()
+        self.has_ticket()
+            && (!self.is_unchecked() || self.waiting.host.mutants().has("times_out_unchecked"))
     }
 
     /// Waits until an attempt may find something. Without a reservation the client makes its whole attempt. `on_blocked` is

@@ -144,13 +144,16 @@ impl Crowd {
         let host = &self.waiting.host;
         host.sleep(after).await;
         // A client that comes later must not rely on this read, which may miss a write that the client has seen.
-        let checks = take(&mut lock(&self.state).unchecked);
+        let mut checks = take(&mut lock(&self.state).unchecked);
         let mut shards = self.waiting.shards_of(&self.existence);
         let read = match shards.pop_first().filter(|_| shards.is_empty()) {
             Some((_, slot)) => host.ask(slot, self.existence.clone()),
             None => host.transact(self.existence.clone()),
         };
         if read.await == Ok(Reply::Integer(0)) {
+            if host.mutants().has("shares_an_earlier_check") {
+                checks.append(&mut lock(&self.state).unchecked);
+            }
             checks.iter().for_each(|check| check.is_due.store(false, Ordering::Relaxed));
         } else {
             self.advance(Proxy::Open, Proxy::Ending);

@@ -6,6 +6,7 @@
 //! | [`CACHE`] | `CACHE_REPLAY` | `CACHE_SEEDS` |
 //! | [`TIMED`] | `TIMED_REPLAY` | `TIMED_SEEDS` |
 //! | [`QUEUES`] | `QUEUES_REPLAY` | `QUEUES_SEEDS` |
+//! | [`WORKERS`] | `WORKERS_REPLAY` | `WORKERS_SEEDS` |
 //! | [`TRANSACTIONS`] | `TRANSACTIONS_REPLAY` | `TRANSACTIONS_SEEDS` |
 //! | [`HOT_KEY`] | `HOT_KEY_REPLAY` | `HOT_KEY_SEEDS` |
 //! | [`CLOCKS`] | `CLOCKS_REPLAY` | `CLOCKS_SEEDS` |
@@ -18,6 +19,7 @@
 
 mod backups;
 mod contention;
+mod crowds;
 mod eventual;
 mod everything;
 mod feeds;
