@@ -131,6 +131,16 @@ impl Store {
         Ok(time.map(UnixMillis))
     }
 
+    /// The names of the fields whose deadlines are still to come. No expired field is passed, and nothing is charged.
+    pub(super) fn fields_yet_to_expire(&self, hash: &Elements) -> Walk<'_, Bytes> {
+        if !hash.has_field_deadlines() {
+            return Box::new(std::iter::empty());
+        }
+        let bounds = self.members_from(hash, &score_at(hash.seen_at).behind());
+        let records = map::scan(&self.engine, &self.pending, bounds);
+        Box::new(records.map(|it| it.map(|(key, _)| place_in(&key).slice(size_of::<Score>()..))))
+    }
+
     /// Whether a stored element is a field that has expired.
     pub(super) fn has_expired(
         &self,

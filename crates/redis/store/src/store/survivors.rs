@@ -1,6 +1,8 @@
 //! Spares reads the expired fields of a hash that has few others, its *survivors*. Removing a million fields takes minutes.
 //!
-//! The first read that passes all fields remembers the survivors, and writes add to them. That is only a hint. A later read looks
+//! Survivors with a deadline are found in the order by deadline. For the others, the first read must pass the expired fields.
+//!
+//! That read remembers the survivors, and writes add to them. That is only a hint. A later read looks
 //! each one up, and uses the hint if it finds as many live fields as the hash has. So no rollback, fork or snapshot can make a
 //! reply wrong, and nothing here is charged.
 
@@ -25,19 +27,23 @@ const SURVIVORS_MAX: u64 = 8_192;
 /// A read passes so many expired fields without a hint, and so many more for each survivor.
 const PASSED_MIN: u64 = 256;
 const PASSED_PER_SURVIVOR: u64 = 4;
-/// The bounds of all hints of a store.
-const HASHES_MAX: usize = 64;
-const BYTES_MAX: u64 = 1 << 20;
+/// The bounds of all hints of the process.
+const HASHES_MAX: usize = 256;
+const BYTES_MAX: u64 = 2 << 20;
+
+/// The hints of all stores, the oldest first. They share one list so that their memory does not grow with the number of shards.
+static HINTS: Mutex<VecDeque<Hint>> = Mutex::new(VecDeque::new());
 
 /// The keys of the records of a hash's survivors.
 pub(super) type Keys = BTreeSet<Bytes>;
 
-/// The hints of a store and its forks, the oldest first.
+/// Identifies a store and its forks as the owner of hints.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Survivors(Arc<Mutex<VecDeque<Hint>>>);
+pub(super) struct Survivors(Arc<()>);
 
 #[derive(Debug)]
 struct Hint {
+    owner: Survivors,
     id: u64,
     keys: Arc<Keys>,
     bytes: u64,
@@ -46,8 +52,12 @@ struct Hint {
 impl Survivors {
     /// A field is written to a hash in which fields have deadlines.
     pub(super) fn add(&self, hash: &Elements, name: &[u8]) {
-        let mut hints = self.lock();
-        let Some(hint) = hints.iter_mut().find(|it| it.id == hash.id) else { return };
+        // Each hint has a reference, so most stores take no lock.
+        if Arc::strong_count(&self.0) == 1 {
+            return;
+        }
+        let mut hints = lock_hints();
+        let Some(hint) = hints.iter_mut().find(|it| self.owns(it, hash.id)) else { return };
         let key = hash.name_key(name);
         let bytes = cost(&key, &[]);
         if Arc::make_mut(&mut hint.keys).insert(key) {
@@ -57,23 +67,23 @@ impl Survivors {
     }
 
     pub(super) fn forget(&self, id: u64) {
-        self.lock().retain(|it| it.id != id);
+        lock_hints().retain(|it| !self.owns(it, id));
     }
 
     fn get(&self, id: u64) -> Option<Arc<Keys>> {
-        self.lock().iter().find(|it| it.id == id).map(|it| it.keys.clone())
+        lock_hints().iter().find(|it| self.owns(it, id)).map(|it| it.keys.clone())
     }
 
     fn set(&self, id: u64, keys: Arc<Keys>) {
         let bytes = keys.iter().map(|key| cost(key, &[])).sum();
-        let mut hints = self.lock();
-        hints.retain(|it| it.id != id);
-        hints.push_back(Hint { id, keys, bytes });
+        let mut hints = lock_hints();
+        hints.retain(|it| !self.owns(it, id));
+        hints.push_back(Hint { owner: self.clone(), id, keys, bytes });
         trim(&mut hints);
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Hint>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn owns(&self, hint: &Hint, id: u64) -> bool {
+        hint.id == id && Arc::ptr_eq(&hint.owner.0, &self.0)
     }
 }
 
@@ -102,10 +112,20 @@ impl Store {
                 keys.insert(key.clone());
             }
         }
+        if (keys.len() as u64) < live {
+            for name in self.fields_yet_to_expire(hash) {
+                let key = hash.name_key(&name?);
+                bytes += cost(&key, &[]);
+                if bytes > BYTES_MAX {
+                    return Ok(None);
+                }
+                keys.insert(key);
+            }
+        }
         if (keys.len() as u64) < live && wanted >= live / PASSED_PER_SURVIVOR {
             for record in map::scan(&self.engine, &self.pending, hash.family(NAMES)) {
                 let (key, _) = record?;
-                if !self.has_expired(hash, &name_in(&key)?.1)? {
+                if !keys.contains(&key) && !self.has_expired(hash, &name_in(&key)?.1)? {
                     bytes += cost(&key, &[]);
                     // A key from the engine may keep its block in memory.
                     keys.insert(Bytes::copy_from_slice(&key));
@@ -118,6 +138,10 @@ impl Store {
         let keys = (keys.len() as u64 == live).then(|| Arc::new(keys));
         Ok(keys.inspect(|keys| self.survivors.set(hash.id, keys.clone())))
     }
+}
+
+fn lock_hints() -> MutexGuard<'static, VecDeque<Hint>> {
+    HINTS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn trim(hints: &mut VecDeque<Hint>) {
@@ -143,6 +167,19 @@ mod tests {
             );
         }
         store.close(open).unwrap();
+    }
+
+    #[test]
+    fn no_read_pays_for_expired_fields_if_all_have_deadlines() {
+        let (mut store, now) = (Store::in_memory(), UnixMillis(20));
+        set(&mut store, 0..10_000, Expiry::At(now));
+        set(&mut store, 10_000..10_010, Expiry::At(now.after(1)));
+        store.meta.now = now;
+        let action = Named::All { part: Part::Names };
+        let all = Command::Collection(Collection::Named { kind: Kind::Hash, key: KEY, action });
+        let before = store.pending.budget.traffic();
+        assert!(matches!(store.read(now, &all), Ok(Reply::List(names)) if names.len() == 10));
+        assert!(store.pending.budget.traffic() - before < 5_000 * cost(&[], &[]));
     }
 
     #[test]
