@@ -24,17 +24,24 @@ thread_local! {
     static BACKLOG: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Two queues of requests. Each keeps its order.
+/// Two queues of requests. Each keeps its order, and no request overtakes an urgent one.
 pub(crate) struct Intake<T> {
-    urgent: VecDeque<T>,
+    /// Each request has the number of all ordinary requests that came before it.
+    urgent: VecDeque<(u64, T)>,
     ordinary: VecDeque<T>,
+    ordinary_taken: u64,
     /// Since when the loop has had one turn after another.
     working_since: Option<Instant>,
 }
 
 impl<T> Intake<T> {
     pub(crate) fn new() -> Self {
-        Intake { urgent: VecDeque::new(), ordinary: VecDeque::new(), working_since: None }
+        Intake {
+            urgent: VecDeque::new(),
+            ordinary: VecDeque::new(),
+            ordinary_taken: 0,
+            working_since: None,
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -47,22 +54,39 @@ impl<T> Intake<T> {
     }
 
     pub(crate) fn push(&mut self, request: T, is_urgent: bool) {
-        if is_urgent { &mut self.urgent } else { &mut self.ordinary }.push_back(request);
+        if is_urgent {
+            self.urgent.push_back((self.ordinary_taken + self.ordinary.len() as u64, request));
+        } else {
+            self.ordinary.push_back(request);
+        }
     }
 
-    /// Takes the requests of a turn. Each queue gets some, so neither can starve the other.
+    fn pop(&mut self, is_urgent: bool) -> Option<T> {
+        if is_urgent {
+            return self.urgent.pop_front().map(|(_, request)| request);
+        }
+        // A request may depend on an earlier urgent one, such as the news of the shard that it is for.
+        if self.urgent.front().is_some_and(|(earlier, _)| *earlier <= self.ordinary_taken) {
+            return None;
+        }
+        self.ordinary_taken += u64::from(!self.ordinary.is_empty());
+        self.ordinary.pop_front()
+    }
+
+    /// Takes the requests of a turn. The oldest is always among them, so neither queue can starve the other.
     pub(crate) fn take_turn(&mut self, began: Instant, mut take: impl FnMut(T)) {
-        for queue in [&mut self.urgent, &mut self.ordinary] {
+        for is_urgent in [true, false] {
             for taken in 1..=BATCH_MAX {
-                let Some(request) = queue.pop_front() else { break };
+                let Some(request) = self.pop(is_urgent) else { break };
                 take(request);
                 if taken.is_multiple_of(REQUESTS_PER_READING) && began.elapsed() >= TAKE_FOR {
                     break;
                 }
             }
-            if queue.is_empty() {
-                queue.shrink_to(BACKLOG_MAX);
-            }
+        }
+        if self.is_empty() {
+            self.urgent.shrink_to(BACKLOG_MAX);
+            self.ordinary.shrink_to(BACKLOG_MAX);
         }
         BACKLOG.set(Some(self.urgent.len() + self.ordinary.len()));
     }
@@ -102,6 +126,16 @@ mod tests {
         }
         assert!(taken.into_iter().eq([last].into_iter().chain(0..last)));
         assert!(!is_backlogged());
+    }
+
+    #[test]
+    fn no_request_overtakes_an_urgent_one() {
+        let (mut intake, mut taken, last) = (Intake::new(), Vec::new(), 2 * BATCH_MAX);
+        (0..=last).for_each(|request| intake.push(request, request != last));
+        while !intake.is_empty() {
+            intake.take_turn(Instant::now(), |request| taken.push(request));
+        }
+        assert!(taken.into_iter().eq(0..=last));
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub fn start(
     let local = node.clone();
     node.spawn("busy loops", async move {
         local.loops_started().await;
-        loop {
+        while local.loop_count() > 1 {
             local.sleep(election_timeout / NOTICES_PER_TIMEOUT).await;
             let is_busy = sample_busy();
             if is_busy && local.call(AnnounceBusy).await.is_err() {

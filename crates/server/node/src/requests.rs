@@ -299,6 +299,7 @@ pub fn is_urgent(body: &RequestBody) -> bool {
             call.get::<AnnounceBusy>().is_some()
                 || call.get::<AwaitBusyMembers>().is_some()
                 || call.get::<ExcuseMembers>().is_some()
+                || call.get::<SetDiskPressure>().is_some()
                 || call.get::<SetClocks>().is_some()
                 || call.get::<GetRoot>().is_some()
                 || call.get::<Follow>().is_some()
