@@ -24,7 +24,9 @@ MEMBERS = 300_000
 
 
 def prepare(table, node):
-    Topic(table.cluster, "flood", 3, 3)
+    # The first elections of these topics must be over before the row counts elections.
+    for name in ("flood", "flood-changes"):
+        Topic(table.cluster, name, 3, 3).await_leaders(table.cluster.nodes)
     table.command(node, "feed", "create", "--keyspace", "redis", "--prefix", "flood/", "--topic", "flood-changes", "--contents")
     for first in range(0, MEMBERS, 10_000):
         table.ask(node, "a large set grows", lambda it, at=first: it.redis(("SADD", "{a}large", *range(at, at + 10_000))))

@@ -250,14 +250,19 @@ def neighbours(table):
         waits.clear()
         assert elections() == before, f"{what} caused an election"
 
+    def flood(kind, client, number):
+        # An overloaded node may refuse the flood itself.
+        client.patiently(f"the flood of {kind.__name__} goes on", lambda it: FLOODS[kind](it, number))
+
     before = elections()
+    assert all(count > 0 for _, count in before)
     with load(cluster, [hold_the_lease]):
         for kind in table.columns:
-            with load(cluster, [partial(FLOODS[kind], table.client(node)) for node in nodes * 2]) as await_progress:
+            with load(cluster, [partial(flood, kind, table.client(node)) for node in nodes * 2]) as await_progress:
                 await_progress()
                 table.write(nodes)
             check_leaders(f"a flood of {kind.__name__}")
-        long_redis_commands(table.client(nodes[0]))
+        table.ask(nodes[0], "the long commands end", long_redis_commands)
         table.write(nodes)
         check_leaders("long Redis commands")
 

@@ -26,6 +26,7 @@ mod time;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
@@ -156,6 +157,8 @@ pub struct Host {
     busy: busy::BusyNodes,
     /// The node's limit for repairs. A new host has none.
     pub repair_rate: Arc<RepairRate>,
+    /// How often a replica of a shard has entered a new term. All event loops of the process share the counter.
+    pub shard_elections: Arc<AtomicU64>,
     guest_repair_turn: RepairTurn,
     /// What the process last said about the disk.
     pub disk_pressure: DiskPressure,
@@ -221,6 +224,7 @@ impl Host {
             siblings: Siblings::default(),
             busy: busy::BusyNodes::default(),
             repair_rate: Arc::default(),
+            shard_elections: Arc::default(),
             guest_repair_turn: RepairTurn::default(),
             disk_pressure: DiskPressure::default(),
             releases: Releases::new(logs, groups),

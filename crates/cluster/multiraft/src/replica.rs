@@ -10,6 +10,7 @@ mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId};
@@ -21,7 +22,7 @@ use crate::memory::MemoryAccount;
 use crate::model::{StateMachine, Stop};
 use crate::router::sessions::Sessions;
 use crate::wire::{SnapshotEncoder, decode_snapshot};
-use crate::{Config, Context, Failure};
+use crate::{Config, Context, Failure, ROOT};
 use integrity::Integrity;
 use maintenance::Maintenance;
 use transfers::Transfers;
@@ -414,10 +415,13 @@ impl<S: StateMachine> Replica<S> {
                 self.answers.push((id, Err(Failure::of(response))));
             }
         };
-        let invalid = self.raft.nonsense();
+        let (invalid, term) = (self.raft.nonsense(), self.raft.term());
         let result =
             cx.drive(self.group, &mut answer, |out| run(&mut self.raft, &self.config.raft, out));
         cx.host.invalid_inputs += self.raft.nonsense() - invalid;
+        if self.raft.term() != term && self.group != ROOT {
+            cx.host.shard_elections.fetch_add(1, Relaxed);
+        }
         result
     }
 

@@ -1,6 +1,7 @@
 //! The settings of a node.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use quorate_core::GroupId;
@@ -69,6 +70,8 @@ pub struct Config {
     pub placement: PlacementConfig,
     /// The limit for repairs, which all event loops of the process share.
     pub repair_rate: Arc<RepairRate>,
+    /// How often a replica of a shard has entered a new term. All event loops of the process share the counter.
+    pub shard_elections: Arc<AtomicU64>,
     /// What runs the scripts of the hash keyspace. Without one they are refused.
     pub evaluator: Option<&'static dyn Evaluator>,
     /// Runs long Redis reads and scripts. By default they run on the calling thread, which is deterministic.
@@ -113,6 +116,7 @@ impl Config {
             collected_at_once: 500,
             placement: PlacementConfig::default(),
             repair_rate: Arc::default(),
+            shard_elections: Arc::default(),
             evaluator: None,
             spawn: |work| work(),
             has_clock_readings: false,

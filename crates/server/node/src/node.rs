@@ -399,6 +399,7 @@ impl Protocol for Node {
             Host::start(hosting, with_volumes, &logs, out).with_layout(config.layout.clone());
         host.expect_clock_readings(config.has_clock_readings);
         host.repair_rate = config.repair_rate.clone();
+        host.shard_elections = config.shard_elections.clone();
         let mut cx = Context::new(&mut host, out);
         let recover = |group: &GroupId| {
             let engine = engines.remove(group).expect("a shard was given no engine");

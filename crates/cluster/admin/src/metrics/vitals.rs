@@ -28,6 +28,9 @@ impl Collector for VitalsMetrics {
             keyspace.encode_metrics(&self.0, MetricsSection::Readiness, &mut encoder)?;
         }
 
+        let help = "How often a replica of any shard on this node has entered a new term";
+        counter(&mut encoder, "quorate_shard_elections", help, self.0.node.shard_elections())?;
+
         let help = "Bytes of repairs and backups that have counted against their rate limit";
         counter(&mut encoder, "quorate_repair_bytes", help, self.0.node.repair_bytes())?;
 

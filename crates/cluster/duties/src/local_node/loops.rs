@@ -1,7 +1,8 @@
 //! Finds the event loop for a request, and makes sure that the loop knows what the request's client has seen.
 
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -31,9 +32,20 @@ pub(crate) struct LoopState {
     /// The loop of each slot. It never changes in a run.
     of_slots: OnceLock<Box<[u8]>>,
     of_guest: OnceLock<EventLoop>,
+    shard_elections: OnceLock<Arc<AtomicU64>>,
 }
 
 impl LocalNode {
+    /// Lets this node and all its clones read the counter of the event loops.
+    pub fn set_shard_elections(&self, counter: Arc<AtomicU64>) {
+        self.loop_state().shard_elections.get_or_init(|| counter);
+    }
+
+    /// How often a replica of a shard has entered a new term, in any loop. Root does not count.
+    pub fn shard_elections(&self) -> u64 {
+        self.loop_state().shard_elections.get().map_or(0, |counter| counter.load(Relaxed))
+    }
+
     /// As [`LocalNode::cluster`], but gives the loops of the shards some seconds to start.
     pub fn cluster_with_loops(
         &self,

@@ -159,6 +159,7 @@ pub(super) fn start(
         .with_mutants(config.mutants)
         .with_peers(Peering { me, cluster_id: cluster, routes, addresses: peer_addresses });
     client.set_repair_rate(driver.node().host().repair_rate.clone());
+    client.set_shard_elections(driver.node().host().shard_elections.clone());
     let started = StartedNode {
         client,
         metrics,
