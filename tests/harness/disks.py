@@ -46,6 +46,14 @@ exec unshare -rm sh -c 'mount -t tmpfs -o size={size_mib}m small "$0" && exec "$
     cluster.binary = str(program)
 
 
+def leave_free(node, mib):
+    """Another program's file takes all of a small disk but so much. Returns the file."""
+    path = data_directory(node) / "other"
+    with path.open("ab") as file:
+        os.posix_fallocate(file.fileno(), file.tell(), shutil.disk_usage(path).free - (mib << 20))
+    return path
+
+
 def free_space_as_documented(cluster, node):
     """Runs the runbook's commands for a full disk. They delete the Redis keys `cache:*` and the etcd keys below `old/`."""
     (tools := cluster.directory / "bin").mkdir()

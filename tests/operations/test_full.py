@@ -1,14 +1,16 @@
 """A quota or a full disk gives a clear error, and deleting data ends it."""
 
+import json
 import random
 from contextlib import closing, suppress
 
 import pytest
 from clusters import FOUR_SHARDS, http
-from disks import data_directory, free_space_as_documented, in_loops, on_a_small_disk
+from disks import data_directory, free_space_as_documented, in_loops, leave_free, on_a_small_disk
 from kafka_connection import Connection
 from kafka_protocol import batch
 from nodes import WITHIN_S
+from restoring import b64
 from tracked_orders import DONE, QUEUE, Orders, fields
 from wire import Error, Status
 
@@ -99,6 +101,12 @@ def test_the_runbook_for_a_full_disk(cluster, has_feed):
     assert error.startswith(refusal)
     cluster.until("the alarm is raised", lambda: "NOSPACE" in node.command("alarm", "list"))
     check_that_only_growth_is_refused(connection, keys, refusal)
+    # Puts go on until half of the reserve is left, at the latest.
+    other = leave_free(node, DISK_MIB // 8 - 2)
+    put = json.dumps({"key": b64("kept")}).encode()
+    cluster.until("puts are refused", lambda: "database space exceeded" in http(node, "/v3/kv/put", put)[1])
+    assert node.command("put", "new", "v") is None
+    other.unlink()
 
     free_space_as_documented(cluster, node)
 

@@ -1,9 +1,7 @@
 """Long entries, overload, repairs and a full topic leave the cluster what it needs to live."""
 
 import json
-import os
 import random
-import shutil
 import signal
 import time
 from base64 import b64encode
@@ -12,7 +10,7 @@ from contextlib import closing
 
 import pytest
 from clusters import NO_ELECTIONS, http
-from disks import data_directory, on_a_small_disk, replace_disk
+from disks import data_directory, free_space_as_documented, leave_free, on_a_small_disk, replace_disk
 from kafka_connection import Connection
 from kafka_protocol import batch
 from nodes import WITHIN_S, leader_of
@@ -24,12 +22,6 @@ DISK_MIB, RESERVE_MIB = 1024, 256
 ONE_DATA_LOOP = ("--event-loops", "1")
 SLOW_REPAIRS = ("--repair-mib-per-second", "1")
 KAFKA_STORAGE_ERROR = 56
-
-
-def leave_free(node, mib):
-    """Another program's file takes all of a small disk but so much."""
-    with (data_directory(node) / "other").open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(file.name).free - mib * MIB)
 
 
 def stored_mib(node):
@@ -135,3 +127,23 @@ def test_a_follower_leaves_root_its_space_and_catches_up_later(cluster):
 
     (data_directory(full) / "other").unlink()
     cluster.until("the follower catches up", lambda: stored_mib(full) >= 128 + RESERVE_MIB)
+
+
+@pytest.mark.full
+def test_the_runbook_frees_the_disk_of_a_stopped_follower(cluster):
+    on_a_small_disk(cluster, DISK_MIB)
+    full, other, _ = cluster.start(3, ("--redis", *ONE_DATA_LOOP))
+    client, count = redis(cluster, other), 128
+    for number in range(count):
+        client.ask("SET", f"cache:{number}", random.randbytes(MIB))
+    etcd(cluster, other, "kv/put", key=b64("old/key"))
+    cluster.until("the keys are in files", lambda: full.metric("quorate_shard_keys") == count and full.command("defrag"))
+    leave_free(full, RESERVE_MIB - 8)
+    cluster.until("the disk is full", lambda: full.metric("quorate_disk_is_full") == 1)
+    cluster.until("the node only follows", lambda: full.metric("quorate_shards_led") == 0)
+    mark_mib = RESERVE_MIB * 3 // 4
+    leave_free(full, mark_mib - 4)
+    cluster.until("the node has seen that", lambda: full.metric("quorate_disk_free_bytes") < mark_mib * MIB)
+
+    free_space_as_documented(cluster, full)
+    cluster.until("the disk has room", lambda: full.metric("quorate_disk_is_full") == 0)

@@ -15,11 +15,23 @@ calls! {
 #[derive(Default)]
 struct SparesRoot(AtomicBool);
 
+#[derive(Default)]
+struct HasDefragmented(AtomicBool);
+
 impl LocalNode {
     /// Tells all running loops, and waits for none of them.
     pub fn set_disk_pressure(&self, pressure: DiskPressure) {
         self.state::<SparesRoot>().0.store(pressure.spares_root, Relaxed);
         self.loops().for_each(|it| drop(self.call_loop(it, SetDiskPressure(pressure))));
+    }
+
+    /// Whether a defragmentation has run since the last call. Stopped followers then get room to fetch the deletions.
+    pub fn take_defragmented(&self) -> bool {
+        self.state::<HasDefragmented>().0.swap(false, Relaxed)
+    }
+
+    pub(crate) fn note_defragmented(&self) {
+        self.state::<HasDefragmented>().0.store(true, Relaxed);
     }
 
     pub(crate) fn is_disk_full_for_root(&self) -> bool {

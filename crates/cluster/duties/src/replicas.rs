@@ -72,7 +72,9 @@ impl LocalNode {
     /// # Errors
     /// [`Error::NoSpace`] if the data that remains of a replica does not fit into the free space. The other replicas are done.
     pub async fn defragment(&self) -> Result<(), Error> {
-        match reclaim(self.replicas().await?, Effort::Full).await {
+        let failure = reclaim(self.replicas().await?, Effort::Full).await;
+        self.note_defragmented();
+        match failure {
             Some(error @ EngineError::Full { .. }) => {
                 tracing::warn!(%error, "could not defragment a replica; delete more of its data, or make room");
                 Err(Error::NoSpace)

@@ -50,6 +50,8 @@ struct Reserve {
     left_bytes_max: u64,
     /// What root may borrow. It does not fall while the reserve is touched: deleted data keeps its files for a moment.
     loan_bytes: u64,
+    /// The free space after the last defragmentation since the reserve was touched.
+    defragmented_left_bytes: Option<u64>,
 }
 
 /// Ends when the node has stopped.
@@ -69,6 +71,9 @@ pub(crate) async fn keep(
         let disk = tokio::task::spawn_blocking(move || DiskSpace::at(&dir)).await;
         let disk = disk.ok().flatten();
         reserve = disk.map(|it| reserve.next(it, space)).unwrap_or_default();
+        if local.node.take_defragmented() && reserve.is_touched {
+            reserve.defragmented_left_bytes = Some(reserve.left_bytes);
+        }
         let is_full = space.is_refused || reserve.is_touched;
         if std::mem::replace(&mut was_full, is_full) != is_full {
             metrics.note_disk_full(is_full);
@@ -123,14 +128,18 @@ impl Reserve {
         let left_bytes_max = self.left_bytes_max.max(left_bytes);
         // Deletions reach a follower through its log. So it gets some room, also if another program has filled the disk.
         let followers_mark = (reserve / 4 * 3).min(left_bytes_max.saturating_sub(margin));
+        // An operator defragments after deletions. A stopped follower must catch up to see those, even at the cost of puts.
+        let catch_up_mark =
+            self.defragmented_left_bytes.map_or(reserve, |left| (left / 2).max(reserve / 8));
         Reserve {
             is_touched: true,
             is_short_for_root: is_below(reserve - loan_bytes, self.is_short_for_root),
-            stops_followers: left_bytes < followers_mark,
+            stops_followers: left_bytes < followers_mark.min(catch_up_mark),
             is_filling,
             left_bytes,
             left_bytes_max,
             loan_bytes,
+            defragmented_left_bytes: self.defragmented_left_bytes,
         }
     }
 }
@@ -158,6 +167,21 @@ mod tests {
         assert_eq!(stopped(10_000, 0, &[260]), [true, false, true]);
         assert_eq!(stopped(10_000, 0, &[260, 265]), [true, false, true]);
         assert_eq!(stopped(400, 0, &[105]), [false; 3], "a small disk has a smaller reserve");
+    }
+
+    #[test]
+    fn a_defragmentation_gives_stopped_followers_half_of_the_free_space() {
+        let check = |reserve: Reserve, free: u64| {
+            reserve.next(
+                DiskSpace { free_bytes: free << 20, total_bytes: 10 << 30 },
+                ReplicaSpace::default(),
+            )
+        };
+        let mut reserve = check(check(Reserve::default(), 250), 190);
+        assert!(reserve.stops_followers);
+        reserve.defragmented_left_bytes = Some(reserve.left_bytes);
+        assert_eq!([100, 90].map(|free| check(reserve, free).stops_followers), [false, true]);
+        assert_eq!(check(reserve, 300).defragmented_left_bytes, None);
     }
 
     #[test]
