@@ -399,6 +399,24 @@ fn each_new_member_extends_the_first_rebalance_up_to_its_timeout() {
 }
 
 #[test]
+fn a_grace_delays_the_end_of_a_session_but_no_first_rebalance() {
+    let (stable, options) = (Shard::stable(&["a"]), Options::default());
+    let due = |shard: &Shard, grace_ms: u64, now_ms: u64| {
+        let mut timers = Timers::start(&shard.state.store, &options);
+        timers.grace_ms = grace_ms;
+        timers.due(&shard.state.store, now_ms, &options)
+    };
+    let expired = [("g".to_owned(), Timeout::Session("a".into()))];
+    assert_eq!(due(&stable, 0, 10_000), expired);
+    assert_eq!(due(&stable, 5_000, 14_999), []);
+    assert_eq!(due(&stable, 5_000, 15_000), expired);
+
+    let mut gathering = Shard::new();
+    gathering.join(new("a"));
+    assert_eq!(due(&gathering, 60_000, 9_000), [("g".into(), Timeout::Join(0))]);
+}
+
+#[test]
 fn a_restored_shard_keeps_its_offsets_and_has_no_members() {
     let mut shard = Shard::stable(&["a", "b1"]);
     shard.commit(at("a", 1), "t");
