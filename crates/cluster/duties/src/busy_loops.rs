@@ -32,7 +32,7 @@ pub fn start(
         for other in local.loops().skip(1) {
             local.spawn("stalled loops", detect_stalls(local.clone(), other, election_timeout));
         }
-        loop {
+        while local.loop_count() > 1 {
             local.sleep(election_timeout / NOTICES_PER_TIMEOUT).await;
             let is_busy = sample_busy();
             if is_busy && local.call(AnnounceBusy).await.is_err() {
