@@ -32,7 +32,10 @@ pub(crate) async fn run(node: LocalNode, vitals: Vitals) {
         ClockLog { wrong: BTreeSet::new(), agreed_at: Some(Instant::now()), is_shard_ahead: false };
     while let Ok(mut status) = node.call(SetClocks(clock::read())).await {
         for other in node.loops().skip(1) {
-            let Ok(reply) = node.call_loop(other, SetClocks(clock::read())).await else { continue };
+            // A busy loop must not keep the readings from the others, unless the correction needs its reply.
+            let patience = if status.is_agreed { READ_EVERY } else { Duration::MAX };
+            let call = node.call_loop(other, SetClocks(clock::read()));
+            let Ok(Ok(reply)) = tokio::time::timeout(patience, call).await else { continue };
             status.shard_ahead_ms = status.shard_ahead_ms.max(reply.shard_ahead_ms);
             if !status.is_agreed {
                 // Only a loop with shards can rule out a clock that is behind the data.

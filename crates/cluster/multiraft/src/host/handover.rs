@@ -131,7 +131,7 @@ impl Host {
 
     /// A batch that the process waits for. The node repeats this at the end of each step until there is none.
     pub fn take_handovers(&mut self) -> Option<(RequestId, Vec<Handover>)> {
-        let Siblings { queues, is_due } = &mut self.siblings;
+        let Siblings { queues, is_due, .. } = &mut self.siblings;
         std::mem::take(is_due).then_some(())?;
         let queue = queues.values_mut().find(|it| it.poll.is_some() && !it.inputs.is_empty())?;
         (*is_due, queue.bytes, queue.short_bytes) = (true, 0, 0);
