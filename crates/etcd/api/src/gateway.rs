@@ -32,6 +32,7 @@ use crate::grpc::{self, PREFIX_BYTES, Payload};
 use crate::metadata::Metadata;
 use crate::method::{Method, Shape};
 use crate::outbound::Outbound;
+pub(crate) use long_range::listed_bytes;
 use schema::Schema;
 use values::Values;
 
@@ -178,14 +179,14 @@ where
     if method.shape() == Shape::ServerStream {
         return Ok(stream(schema, std::future::ready(Ok(())), messages_of(answer)));
     }
-    let mut response = Response::new(match answer {
+    let mut response = match answer {
         Payload::Whole { data, .. } => {
             // The message keeps its reservation until the JSON is counted.
             let json = schema.answer(unprefixed(data.clone()))?;
-            Payload::plain(face.admin.port.replies.count(json))
+            Response::new(Payload::plain(face.admin.port.replies.count(json)))
         }
-        Payload::Stream { messages, .. } => long_range::body(schema, messages).await?,
-    });
+        Payload::Stream { messages, .. } => long_range::response(schema, messages).await?,
+    };
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     Ok(response)
 }

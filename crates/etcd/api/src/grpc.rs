@@ -187,13 +187,13 @@ where
     let mut answer = if method.endangers_redis_data() {
         boxed(|| carry_out_guarded(&caller, method, metadata, message)).await
     } else {
-        carry_out(&caller, method, message).await
+        carry_out(&caller, method, metadata, message).await
     };
     if let Some(message) = again
         && answer.as_ref().is_err_and(Error::asks_for_user)
     {
         caller = face.on_behalf_of(method, metadata).await?;
-        answer = carry_out(&caller, method, message).await;
+        answer = carry_out(&caller, method, metadata, message).await;
     }
     if let (Some(meter), Ok(answer)) = (meter, &mut answer) {
         quota::charge(meter, answer);
@@ -212,6 +212,7 @@ fn memory_for(message_bytes: usize) -> usize {
 async fn carry_out(
     face: &Arc<EtcdService>,
     method: Method,
+    metadata: &Metadata,
     message: Bytes,
 ) -> Result<Payload, Error> {
     if method.is_logged() && message.len() > face.config.request_bytes_max {
@@ -221,7 +222,9 @@ async fn carry_out(
         boxed(|| admit(face, method)).await?;
     }
     let framed = match method {
-        Method::Range => return face.range(wire::RangeRequest::decode(message)?).await,
+        Method::Range => {
+            return face.range(wire::RangeRequest::decode(message)?, metadata.is_json).await;
+        }
         Method::Put => unary(message, |request| face.put(request)).await,
         Method::DeleteRange => unary(message, |request| face.delete_range(request)).await,
         Method::Txn => boxed(|| unary(message, |request| face.txn(request))).await,
@@ -246,7 +249,7 @@ async fn carry_out_guarded(
         None => None,
     };
     let face = redis_user.map_or_else(|| face.clone(), |name| face.as_redis_user(name));
-    carry_out(&face, method, message).await
+    carry_out(&face, method, metadata, message).await
 }
 
 /// Carries out what is called less often than reads and writes.

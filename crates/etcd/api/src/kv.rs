@@ -16,14 +16,18 @@ use crate::reserved::Reserved;
 
 impl EtcdService {
     /// The payload of the answer: whole if it is short, and else in pieces as they are read.
-    pub(crate) async fn range(&self, request: wire::RangeRequest) -> Result<Payload, Error> {
+    pub(crate) async fn range(
+        &self,
+        request: wire::RangeRequest,
+        is_json: bool,
+    ) -> Result<Payload, Error> {
         match self.verdict(self.node.read(convert::range_request(request)?).await)? {
             Ranged::Answer { term, range } => {
                 let header = self.header(range.revision, term);
                 let answer = wire::RangeResponse { header, ..convert::range_response(range) };
                 Ok(Payload::unary(grpc::frame(&answer)?))
             }
-            Ranged::Long(read) => boxed(|| self.stream(read, Form::Whole)).await,
+            Ranged::Long(read) => boxed(|| self.stream(read, Form::Whole { is_json })).await,
         }
     }
 

@@ -25,6 +25,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use crate::convert;
 use crate::error::Error;
 use crate::face::EtcdService;
+use crate::gateway::listed_bytes;
 use crate::grpc::{self, Payload};
 use crate::proto::etcdserverpb as wire;
 
@@ -98,7 +99,10 @@ impl EtcdService {
 /// How an answer is divided into messages.
 pub(crate) enum Form {
     /// One message.
-    Whole,
+    Whole {
+        /// Whether it is for the gateway. Its prefix then has the length of its keys in JSON.
+        is_json: bool,
+    },
     /// A message for each piece.
     Parts {
         /// The other fields, which only the last message has.
@@ -149,15 +153,17 @@ impl Writing {
         header: wire::ResponseHeader,
         memory: &mut Reservation,
     ) -> Result<(), Error> {
+        let is_json = matches!(self.form, Form::Whole { is_json: true });
         let mut longest = 0;
         let mut size = |kv: &KeyValue| {
             // Its shares of the buffers are cheap to clone.
-            let bytes = message::encoded_len(KVS_TAG, &convert::key_value(kv.clone()));
+            let kv = convert::key_value(kv.clone());
+            let bytes = message::encoded_len(KVS_TAG, &kv);
             longest = bytes.max(longest);
-            bytes
+            if is_json { listed_bytes(&kv) } else { bytes }
         };
         let measure = match self.form {
-            Form::Whole => self.reader.measure(&mut size)?,
+            Form::Whole { .. } => self.reader.measure(&mut size)?,
             Form::Parts { .. } => self.reader.count()?,
         };
         let Measure { revision, count, more, bytes, .. } = measure;
@@ -168,9 +174,10 @@ impl Writing {
             count: i64::try_from(count).unwrap_or(i64::MAX),
         };
         match &mut self.form {
-            Form::Whole => {
+            Form::Whole { .. } => {
                 memory.force((RESERVED_PIECES * (PIECE_BYTES + longest)).min(3 * bytes));
-                grpc::put_prefix(head.encoded_len() + bytes, &mut self.buffer)?;
+                let length = if is_json { bytes } else { head.encoded_len() + bytes };
+                grpc::put_prefix(length, &mut self.buffer)?;
                 head.encode_raw(&mut self.buffer);
             }
             Form::Parts { last } => *last = head,
@@ -208,7 +215,7 @@ impl Writing {
         };
         match (reader.read(&mut take), unsent) {
             (Err(error), _) => Written::All(Err(error.into())),
-            (Ok(false), Some(piece)) if matches!(form, Form::Whole) => Written::All(piece),
+            (Ok(false), Some(piece)) if matches!(form, Form::Whole { .. }) => Written::All(piece),
             (Ok(has_more), Some(Ok(piece))) => {
                 self.has_more = has_more;
                 Written::Piece(piece)

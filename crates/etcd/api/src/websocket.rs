@@ -229,7 +229,9 @@ async fn converse(face: &Arc<EtcdService>, path: &str, metadata: Metadata, upgra
     let answering = async {
         let answer =
             gateway::respond(face, &Method::POST, path, metadata, Payload::stream(sent)).await;
-        if send_all(&sink, answer.into_body()).await.is_err() {
+        let length = answer.headers().get(header::CONTENT_LENGTH);
+        let announced = length.and_then(|it| it.to_str().ok()?.parse::<usize>().ok()).unwrap_or(0);
+        if send_all(&sink, answer.into_body(), announced).await.is_err() {
             return;
         }
         // This fails if the client has left.
@@ -248,15 +250,22 @@ async fn pass_on(requests: &Sender<Result<Bytes, Error>>, said: Bytes) {
 }
 
 /// Sends each line of a body as one message. A long line goes in several frames, because the socket's buffer never shrinks.
-async fn send_all(sink: &Mutex<SplitSink<Socket, Message>>, body: Payload) -> Result<(), Error> {
+/// It fails if the body ends before its `announced` bytes.
+async fn send_all(
+    sink: &Mutex<SplitSink<Socket, Message>>,
+    body: Payload,
+    mut announced: usize,
+) -> Result<(), Error> {
     let (mut body, mut kind) = (pin!(body), Data::Text);
     loop {
         let (mut piece, ends_line) = match next_piece(body.as_mut()).await? {
             Some(line) if line.ends_with(b"\n") => (line.slice(..line.len() - 1), true),
             Some(piece) => (piece, body.is_end_stream()),
+            None if announced > 0 => return Err(Error::CutShort),
             None if kind == Data::Continue => (Bytes::new(), true),
             None => return Ok(()),
         };
+        announced = announced.saturating_sub(piece.len());
         for _ in 0..piece.len().div_ceil(SMALL_BYTES).max(1) {
             let part = piece.split_to(piece.len().min(SMALL_BYTES));
             let is_final = ends_line && piece.is_empty();
