@@ -95,6 +95,51 @@ def unread_gateway_replies(cluster: Cluster, node: Node) -> None:
         assert not reply.startswith(b"HTTP/1.1 429") or b"--memory" in reply, reply
 
 
+def unread_after(cluster: Cluster, node: Node, store: str, *commands: tuple) -> None:
+    """Stores a long value with the command `store`. Then many clients send the commands, and read nothing."""
+    write(cluster, node.redis_port, (store, "report", os.urandom(15 * MIB)))
+    await_shortage(cluster, node, paused(cluster, node.redis_port, b"".join(encode(*it) for it in commands), 120))
+
+
+def await_shortage(cluster: Cluster, node: Node, clients: list[socket.socket]) -> None:
+    cluster.until("replies fill their pool", lambda: "for unread replies are used up" in node.log.read_text())
+    cluster.until("a reply has begun", lambda: any(len(it) > 500 for it in beginnings(clients)))
+
+
+def unread_scripts(cluster: Cluster, node: Node) -> None:
+    unread_after(cluster, node, "SET", ("EVAL", "return redis.call('GET', KEYS[1])", 1, "report"))
+
+
+def unread_getex(cluster: Cluster, node: Node) -> None:
+    unread_after(cluster, node, "SET", ("GETEX", "report", "EX", 3600))
+
+
+def unread_old_values(cluster: Cluster, node: Node) -> None:
+    unread_after(cluster, node, "SET", ("SET", "report", "new", "NX", "GET"))
+
+
+def unread_lmove(cluster: Cluster, node: Node) -> None:
+    unread_after(cluster, node, "RPUSH", ("LMOVE", "report", "report", "LEFT", "RIGHT"))
+
+
+def unread_exec(cluster: Cluster, node: Node) -> None:
+    unread_after(cluster, node, "SET", ("MULTI",), ("INCR", "views"), ("GET", "report"), ("EXEC",))
+
+
+def unread_mixed_batches(cluster: Cluster, node: Node) -> None:
+    unread_after(cluster, node, "SET", ("INCR", "views"), ("GET", "report"))
+
+
+def unread_etcd_transactions(cluster: Cluster, node: Node) -> None:
+    for number in range(15):
+        put(cluster, node, b"file/%d" % number, os.urandom(MIB))
+    success = [
+        {"request_put": {"key": b64(b"viewed"), "prev_kv": True}},
+        {"request_range": {"key": b64(b"file/"), "range_end": b64(b"file0")}},
+    ]
+    await_shortage(cluster, node, paused(cluster, node.port, post("/v3/kv/txn", {"success": success}), 120))
+
+
 def paused_watchers(cluster: Cluster, node: Node) -> None:
     # From the first revision on, so a watch that begins late gets all values too.
     paused(cluster, node.port, post("/v3/watch", {"create_request": {"key": b64(b"routes"), "start_revision": 1}}), 300)
@@ -162,10 +207,19 @@ def silent_peer_connections(cluster: Cluster, node: Node) -> None:
 
 QUICK = [unread_redis_replies, unread_gateway_replies, paused_watchers, silent_peer_connections]
 SLOW = [many_partitions, full_cache, merged_long_values]
+UNREPEATABLE = [
+    unread_scripts,
+    unread_getex,
+    unread_old_values,
+    unread_lmove,
+    unread_exec,
+    unread_mixed_batches,
+    unread_etcd_transactions,
+]
 CASES = [
     *(pytest.param(1, [it], id=f"1-{it.__name__}") for it in [*QUICK, some_partitions]),
-    *(pytest.param(1, [it], id=f"1-{it.__name__}", marks=pytest.mark.full) for it in SLOW),
-    *(pytest.param(3, [it], id=f"3-{it.__name__}", marks=pytest.mark.full) for it in QUICK + SLOW),
+    *(pytest.param(1, [it], id=f"1-{it.__name__}", marks=pytest.mark.full) for it in SLOW + UNREPEATABLE),
+    *(pytest.param(3, [it], id=f"3-{it.__name__}", marks=pytest.mark.full) for it in QUICK + SLOW + UNREPEATABLE),
     *(pytest.param(count, QUICK + SLOW, id=f"{count}-mix", marks=pytest.mark.full) for count in (1, 3)),
 ]
 

@@ -8,6 +8,7 @@
 //! A command without a key, such as `PUBLISH`, goes to the shard of the first slot. A command is sent again only if it certainly
 //! did not happen: its slot has moved, its key is locked, or its shard has left it to a transaction.
 
+mod long_keys;
 mod parallel;
 mod reply_memory;
 mod whole;
@@ -29,6 +30,7 @@ use crate::keyspace::{Keyspace, Topology, Unavailable};
 use crate::operation::Keyed;
 use crate::port::Port;
 use crate::resp::value::Value;
+pub(crate) use long_keys::LongKeys;
 use reply_memory::{ask_short, can_keep_short, memory_of};
 pub(crate) use whole::{Watched, run_whole, watch};
 
@@ -94,6 +96,9 @@ pub(crate) struct Pipeline {
     presence: Option<Presence>,
     /// None for the node's own requests.
     memory: Option<Reservation>,
+    long_keys: Option<Arc<LongKeys>>,
+    /// Whether a long reply was predicted, so that a short one corrects the prediction.
+    has_prediction: bool,
     /// The counted memory of the replies that the client was not told of yet.
     untaken_bytes: usize,
 }
@@ -121,6 +126,8 @@ impl Pipeline {
             moved_at: None,
             presence: None,
             memory: None,
+            long_keys: None,
+            has_prediction: false,
             untaken_bytes: 0,
         }
     }
@@ -224,8 +231,12 @@ fn empty(keyed: &Keyed) -> Option<Outcome> {
 impl Pipeline {
     /// Has the shards execute some of the parts, and takes the replies in.
     async fn advance(&mut self, keyspace: &dyn Keyspace) {
+        let alone = self.needed_alone();
+        let predicted = if alone.is_none() { self.predict() } else { 0 };
+        let has_room = predicted == 0 || Box::pin(self.reserve_next(predicted)).await;
         let topology = keyspace.topology();
-        let moved = match self.needed_alone() {
+        let moved = match alone {
+            None if !has_room => None,
             None => self.send(keyspace, &topology, false).await,
             Some(bytes) => Box::pin(self.send_alone(keyspace, &topology, bytes)).await,
         };
@@ -411,7 +422,10 @@ impl Pipeline {
                         moved = Some(slot);
                         self.parts.push(part);
                     }
-                    None => add(self.outcome(part.place), part, reply),
+                    None => {
+                        self.note_reply(&part, &reply);
+                        add(self.outcome(part.place), part, reply);
+                    }
                 },
             }
         }

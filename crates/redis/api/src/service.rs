@@ -25,6 +25,7 @@ use crate::loads::Loads;
 use crate::messages::hub::Hub;
 use crate::messages::link;
 use crate::monitoring::Monitoring;
+use crate::router::LongKeys;
 use crate::scripting::registry::Registry;
 use crate::sentinel::Sentinel;
 use crate::settings::{NodeSettings, Startup};
@@ -85,6 +86,7 @@ pub struct Service {
     pub(crate) exports: Semaphore,
     pub(crate) request_memory: Arc<MemoryPool>,
     pub(crate) reply_memory: Arc<MemoryPool>,
+    pub(crate) long_keys: Arc<LongKeys>,
     pub(crate) stats: Arc<RequestStats>,
     pub(crate) audit: Option<AuditLog>,
     pub(crate) spans: Option<Arc<Spans>>,
@@ -130,6 +132,7 @@ impl Service {
             exports: Semaphore::new(EXPORTS_MAX),
             request_memory: config.memory.requests.for_api(),
             reply_memory,
+            long_keys: Arc::new(LongKeys::new()),
             config,
             stats: Arc::new(RequestStats::new(error_code::all())),
             audit: None,

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use quorate_frontend::memory::SMALL_BYTES;
 use quorate_redis::score::Score;
 
 use super::encoded::Token;
@@ -96,7 +97,7 @@ impl Value {
                 into.put_slice(text.as_bytes());
                 into.put_slice(b"\r\n");
             }
-            Value::Encoded(bytes) if resp == Resp::V2 => put_as_resp2(bytes, into),
+            Value::Encoded(bytes) if resp == Resp::V2 => put_as_resp2(bytes, into, put),
             Value::Encoded(bytes) => put(into, bytes),
             Value::Null => into.put_slice(if resp == Resp::V2 { b"$-1\r\n" } else { b"_\r\n" }),
             Value::NullArray => {
@@ -169,11 +170,16 @@ pub(crate) fn bulk(into: &mut BytesMut, bytes: &[u8]) {
 }
 
 /// Adds a reply in RESP3 to the output, in the forms of RESP2.
-fn put_as_resp2(mut rest: &[u8], into: &mut BytesMut) {
+fn put_as_resp2(encoded: &Bytes, into: &mut BytesMut, put: &mut dyn FnMut(&mut BytesMut, &Bytes)) {
+    let mut rest = &encoded[..];
     while let Some(token) = Token::take(&mut rest) {
         match (token.kind, token.body) {
             // Its first bytes tell its format.
             (b'=', Some(text)) => bulk(into, text.get(4..).unwrap_or_default()),
+            // A slice keeps the whole reply in memory, so only a string that is most of it is shared.
+            (_, Some(body)) if body.len() > SMALL_BYTES.max(encoded.len() / 8 * 7) => {
+                Value::Bulk(encoded.slice_ref(body)).encode_with(Resp::V2, into, put);
+            }
             (_, Some(body)) => bulk(into, body),
             (b'_', _) => into.put_slice(b"$-1\r\n"),
             (b'#', _) => line(into, b':', if token.line == b"t" { b"1" } else { b"0" }),

@@ -5,21 +5,53 @@
 //!
 //! A read across shards is measured when its reply arrives. A reply that does not fit is dropped, and the read waits too.
 //!
-//! Writes and scripts cannot be repeated. Their replies are counted when they arrive. If that has overdrawn the pool, further
-//! ones wait for room for the longest value before they are sent.
+//! Writes and scripts cannot be repeated. A batch with them waits for the size that [its keys predict](super::long_keys).
+//! Its replies are counted when they arrive. If that has overdrawn the pool, further ones wait for room for the longest value.
 
-use quorate_frontend::memory::{MEMORY_WITHIN, Reservation, SMALL_BYTES};
+use quorate_frontend::memory::{MEMORY_WITHIN, SMALL_BYTES};
 use quorate_redis::command::{SHORT_BATCH_BYTES, VALUE_BYTES_MAX};
 use quorate_redis::reply::ANSWER_BYTES_MAX;
 use quorate_redis::{Command, Reply, Slot};
 
 use super::{Outcome, Part, Pipeline, batch};
 use crate::keyspace::{Keyspace, Unavailable};
+use crate::service::Service;
 
 impl Pipeline {
-    /// The same pipeline, with its replies in this reservation.
-    pub(crate) fn within(self, memory: Reservation) -> Self {
-        Pipeline { memory: Some(memory), ..self }
+    /// The same pipeline, with its replies in the service's pool.
+    pub(crate) fn within(self, service: &Service) -> Self {
+        for command in self.parts.iter().flat_map(|part| part.command.commands()) {
+            let bytes = command.bytes();
+            if bytes > SHORT_BATCH_BYTES {
+                service.long_keys.note(command, bytes);
+            }
+        }
+        let memory = Some(service.reply_memory.reservation());
+        Pipeline { memory, long_keys: Some(service.long_keys.clone()), ..self }
+    }
+
+    /// The memory that the next batch waits for. It is 0 if the replies are probably short, or can be left out.
+    pub(super) fn predict(&mut self) -> usize {
+        let (Some(keys), Some(memory)) = (&self.long_keys, &self.memory) else { return 0 };
+        if can_keep_short(&self.parts) {
+            return 0;
+        }
+        let parts = self.parts.iter().filter(|part| may_be_long(part));
+        let bytes: usize = parts.map(|part| keys.predict(&part.command)).sum();
+        if bytes <= SHORT_BATCH_BYTES {
+            return 0;
+        }
+        self.has_prediction = true;
+        bytes.min(ANSWER_BYTES_MAX).min(memory.pool().bytes())
+    }
+
+    /// Lets a reply correct the predictions for its keys.
+    pub(super) fn note_reply(&self, part: &Part, reply: &Reply) {
+        let Some(keys) = &self.long_keys else { return };
+        let bytes = reply.memory();
+        if (bytes > SHORT_BATCH_BYTES || self.has_prediction) && may_be_long(part) {
+            keys.note(&part.command, bytes);
+        }
     }
 
     /// Releases the replies that were taken. The output must count them first, or other clients would be given their memory.

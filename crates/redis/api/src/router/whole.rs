@@ -1,7 +1,6 @@
 //! The requests of `WATCH` and `EXEC`.
 
 use bytes::Bytes;
-use quorate_frontend::memory::Reservation;
 use quorate_redis::{Command, Reply};
 
 use super::{Outcome, Pipeline, told};
@@ -10,6 +9,7 @@ use crate::keyspace::{Keyspace, Unavailable};
 use crate::operation::Keyed;
 use crate::port::Port;
 use crate::resp::value::Value;
+use crate::service::Service;
 use crate::transaction_size;
 
 /// A key with the version of its value.
@@ -22,7 +22,7 @@ pub(crate) async fn run_whole(
     keyspace: &dyn Keyspace,
     versions: Vec<Watched>,
     transaction: Vec<Keyed>,
-    memory: Reservation,
+    service: &Service,
 ) -> Value {
     let (commands, forms): (Vec<_>, Vec<_>) =
         transaction.into_iter().map(|keyed| (keyed.command, keyed.form)).unzip();
@@ -38,7 +38,7 @@ pub(crate) async fn run_whole(
     {
         return Value::Error(error);
     }
-    let mut pipeline = Pipeline::of_client(port, vec![Keyed::plain(command)]).within(memory);
+    let mut pipeline = Pipeline::of_client(port, vec![Keyed::plain(command)]).within(service);
     match pipeline.next_outcome(keyspace).await.1 {
         Some(Outcome::Reply(Reply::Refused(refusal))) if refusal.is_limit() => {
             answer::aborted(refusal)

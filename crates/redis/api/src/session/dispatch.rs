@@ -172,8 +172,8 @@ impl Session {
         let has_commands = !pipeline.is_empty() || !self.eventual.in_flight.is_empty();
         self.eventual.in_flight.clear();
         self.stamp_pipeline(pipeline);
-        let mut pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline))
-            .within(self.service.reply_memory.reservation());
+        let mut pipeline =
+            Pipeline::of_client(self.port, std::mem::take(pipeline)).within(&self.service);
         self.service.stats.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
         for Awaited { value, write, is_silent, audit, call } in awaited.iter_mut() {
             let value = match (value.take(), write.take()) {

@@ -179,8 +179,7 @@ impl Session {
         };
         calls::anchor(&mut commands, watched.first().map(|(key, _)| key));
         self.stamp_together(&mut commands);
-        let memory = self.service.reply_memory.reservation();
-        router::run_whole(self.port, self.keyspace(), watched, commands, memory).await
+        router::run_whole(self.port, self.keyspace(), watched, commands, &self.service).await
     }
 }
 
