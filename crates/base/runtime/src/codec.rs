@@ -66,6 +66,10 @@ pub trait Roster<P: Protocol> {
     fn catch_up(_timer: &P::Timer) -> Option<Duration> {
         None
     }
+    /// Whether this timer sends heartbeats. It may fire a little early, to fall on a [beat](crate::beat).
+    fn is_heartbeat(_timer: &P::Timer) -> bool {
+        false
+    }
     /// Whether a request overtakes the others in an overloaded loop.
     fn is_urgent(_request: &P::Request) -> bool {
         false

@@ -35,6 +35,7 @@ use quorate_storage::vfs::Vfs;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::Identity;
+use crate::beat;
 use crate::codec::{Codec, Roster};
 use crate::error::DriverError;
 use crate::handle::{Handle, Question};
@@ -543,6 +544,9 @@ where
         }
         if let Some(catch_up) = C::catch_up(&timer) {
             return self.timers.arm_periodic(timer, Instant::now(), after.start, catch_up);
+        }
+        if C::is_heartbeat(&timer) {
+            return self.timers.arm(timer, beat::end_of_period(Instant::now(), after.start));
         }
         let spread = after.end.saturating_sub(after.start).as_nanos() as u64;
         let drawn = if spread == 0 { 0 } else { self.next_random() % spread };

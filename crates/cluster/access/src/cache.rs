@@ -83,7 +83,7 @@ impl AuthCache {
     /// Renews the lease until the node stops.
     pub(crate) async fn keep_fresh(self: Arc<Self>) {
         loop {
-            let next = self.node.sleep(RENEW_EVERY);
+            let next = self.node.next_round(RENEW_EVERY);
             // Without a leader, the local store decides who may send commands that need no lease, such as `PING`.
             if self.refresh().await.is_err() && self.load().await == Err(Error::Stopped) {
                 return;

@@ -26,10 +26,10 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use quorate_kv::auth::Principal;
 use quorate_root::error::Error;
-use quorate_runtime::tasks;
+use quorate_runtime::{beat, tasks};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval};
 
 use crate::endpoints::Endpoints;
 pub use calls::ConsoleLogin;
@@ -162,7 +162,7 @@ impl Console {
                 // The node cannot read its state. The next look finds what has changed meanwhile.
                 Err(_) => {}
             }
-            sleep(OBSERVE_EVERY).await;
+            beat::next_round(OBSERVE_EVERY).await;
         }
     }
 }

@@ -33,7 +33,7 @@ pub fn start(
             local.spawn("stalled loops", detect_stalls(local.clone(), other, election_timeout));
         }
         while local.loop_count() > 1 {
-            local.sleep(election_timeout / NOTICES_PER_TIMEOUT).await;
+            local.next_round(election_timeout / NOTICES_PER_TIMEOUT).await;
             let is_busy = sample_busy();
             if is_busy && local.call(AnnounceBusy).await.is_err() {
                 break;
@@ -46,7 +46,7 @@ pub fn start(
 /// Announces a stall after 2, 4, 8 and more election timeouts. A pause of the whole process counts as only one.
 async fn detect_stalls(node: LocalNode, other: EventLoop, election_timeout: Duration) {
     loop {
-        node.sleep(election_timeout).await;
+        node.next_round(election_timeout).await;
         // This call changes nothing, and goes first under overload.
         let mut probe = Box::pin(node.call_loop(other, ExcuseMembers(Vec::new())));
         for timeouts in 1..u64::MAX {

@@ -65,6 +65,11 @@ pub trait Process: Debug + Send + Sync {
     /// Waits for at least `duration`.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
 
+    /// Waits between two rounds of a duty. The wait may be up to a quarter shorter than `period`, so that duties wake together.
+    fn next_round(&self, period: Duration) -> BoxFuture<'static, ()> {
+        self.sleep(period)
+    }
+
     /// A number that other processes cannot guess.
     fn random(&self) -> u64;
 

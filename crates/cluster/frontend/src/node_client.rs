@@ -15,7 +15,7 @@ use quorate_kv::auth::Principal;
 use quorate_multiraft::EventLoop;
 use quorate_root::error::Error;
 use quorate_runtime::memory::NodeMemory;
-use quorate_runtime::{Handle, Metrics, Routes, enquire_timed, tasks};
+use quorate_runtime::{Handle, Metrics, Routes, beat, enquire_timed, tasks};
 use ring::rand::{self, SystemRandom};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -234,6 +234,10 @@ impl Process for TokioProcess {
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn next_round(&self, period: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(beat::next_round(period))
     }
 
     fn random(&self) -> u64 {

@@ -73,7 +73,7 @@ async fn report(node: LocalNode, vitals: Vitals) -> Result<(), Error> {
             }
             integrity.unusable = known.iter().filter(|(_, it)| !it.is_repaired).map(|(group, _)| *group).collect();
         });
-        node.sleep(CHECK_EVERY).await;
+        node.next_round(CHECK_EVERY).await;
     }
 }
 
@@ -98,6 +98,6 @@ async fn keep_alarm(local: LocalMember) {
         {
             local.set_alarm(Alarm::Damaged, false).await;
         }
-        node.sleep(CHECK_EVERY).await;
+        node.next_round(CHECK_EVERY).await;
     }
 }

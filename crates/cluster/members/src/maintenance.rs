@@ -69,7 +69,7 @@ impl MemberMaintenance {
     /// Has leases end in time. The node measures the time itself, and counts it only while it leads.
     async fn send_ticks(&self) {
         while self.local.node.tick().await.is_ok() {
-            self.local.node.sleep(TICK_EVERY).await;
+            self.local.node.next_round(TICK_EVERY).await;
         }
     }
 
@@ -139,7 +139,7 @@ impl MemberMaintenance {
                 self.compact(compactor, node.uptime() - began, &status, leads).await;
             }
             let has_started = is_introduced || node.uptime() - began >= STARTS_WITHIN;
-            node.sleep(if has_started { CHECK_EVERY } else { CHECK_AT_FIRST_EVERY }).await;
+            node.next_round(if has_started { CHECK_EVERY } else { CHECK_AT_FIRST_EVERY }).await;
         }
     }
 
@@ -161,7 +161,7 @@ impl MemberMaintenance {
                 }
                 without_leader_since = node.uptime();
             }
-            node.sleep(CHECK_EVERY).await;
+            node.next_round(CHECK_EVERY).await;
         }
     }
 

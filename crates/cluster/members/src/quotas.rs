@@ -75,7 +75,9 @@ impl LocalMember {
                     false => info!(keyspace, used_bytes, "a keyspace is within its quota again"),
                 }
             }
-            self.node.sleep(if quota_bytes.is_some() { CHECK_QUOTA_EVERY } else { REST }).await;
+            self.node
+                .next_round(if quota_bytes.is_some() { CHECK_QUOTA_EVERY } else { REST })
+                .await;
         }
     }
 
@@ -96,7 +98,7 @@ impl LocalMember {
             {
                 warn!(%error, "cannot free the space of deleted data yet");
             }
-            self.node.sleep(REST.max((self.node.uptime() - began) * PAUSE_PER_RECLAIM)).await;
+            self.node.next_round(REST.max((self.node.uptime() - began) * PAUSE_PER_RECLAIM)).await;
         }
     }
 }

@@ -37,7 +37,7 @@ async fn run(node: KafkaClient, redis_check: RedisCheck, runs_here: Chooser) {
     let (me, mut relays, mut of_leader) = (node.me(), BTreeMap::<u64, _>::new(), None);
     while let Ok(catalog) = node.catalog(false).await {
         if catalog.directory().feeds_version() == 0 {
-            node.sleep(CHECK_WITHOUT_FEEDS_EVERY).await;
+            node.next_round(CHECK_WITHOUT_FEEDS_EVERY).await;
             continue;
         }
         let mut started = Vec::new();
@@ -63,7 +63,7 @@ async fn run(node: KafkaClient, redis_check: RedisCheck, runs_here: Chooser) {
             of_leader =
                 Some(spawn(&node, "feed duties", async move { duties::run(&client).await }));
         }
-        node.sleep(CHECK_EVERY).await;
+        node.next_round(CHECK_EVERY).await;
     }
 }
 

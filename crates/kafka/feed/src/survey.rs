@@ -27,7 +27,7 @@ impl FeedSurvey {
             let feeds =
                 commands::inspect(&node, catalog.directory().feeds().collect(), false).await;
             *self.0.lock().unwrap_or_else(PoisonError::into_inner) = feeds;
-            node.sleep(SURVEY_EVERY).await;
+            node.next_round(SURVEY_EVERY).await;
         }
     }
 }

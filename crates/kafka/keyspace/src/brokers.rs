@@ -90,7 +90,7 @@ async fn attempt(
 
 async fn keep_catalog(client: KafkaClient) {
     while client.catalog(false).await.is_ok() {
-        client.sleep(READ_EVERY).await;
+        client.next_round(READ_EVERY).await;
     }
 }
 
@@ -102,6 +102,6 @@ async fn keep_closed(client: KafkaClient, me: NodeId) {
                 "this node runs without --kafka; it is no broker any more, and keeps its replicas as a follower"
             );
         }
-        client.sleep(CHECK_CLOSED_EVERY).await;
+        client.next_round(CHECK_CLOSED_EVERY).await;
     }
 }

@@ -63,7 +63,7 @@ pub fn start(node: &LocalNode) {
 
 async fn run(client: KafkaClient) -> Result<(), Error> {
     while client.catalog(false).await?.coordinators.is_empty() {
-        client.sleep(CHECK_FOR_COORDINATORS_EVERY).await;
+        client.next_round(CHECK_FOR_COORDINATORS_EVERY).await;
     }
     let (counts, mut doubt_at) = (client.state::<TransactionCounts>(), Duration::ZERO);
     let (mut in_flight, (done, mut ended)) = (BTreeSet::new(), mpsc::unbounded_channel());
@@ -90,7 +90,7 @@ async fn run(client: KafkaClient) -> Result<(), Error> {
         for (coordinator, doubts) in by_coordinator {
             begin(Job::Resolve(coordinator), resolve(client.clone(), doubts).boxed());
         }
-        client.sleep(ASK_EVERY).await;
+        client.next_round(ASK_EVERY).await;
         while let Ok(job) = ended.try_recv() {
             in_flight.remove(&job);
         }

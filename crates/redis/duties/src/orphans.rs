@@ -43,7 +43,7 @@ async fn run(node: LocalNode) {
                 finish.send(orphan)
             });
         }
-        node.sleep(ASK_EVERY).await;
+        node.next_round(ASK_EVERY).await;
         for orphan in finished.try_iter() {
             in_flight.remove(&orphan);
         }

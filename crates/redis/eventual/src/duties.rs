@@ -74,6 +74,6 @@ async fn check(node: LocalNode, client: Arc<EventualClient>, vitals: Vitals) -> 
             with_ring_memory(&node, |memory| memory.note_ring(keys, is_complete));
         }
         status.stats.send_replace(stats);
-        node.sleep(CHECK_EVERY).await;
+        node.next_round(CHECK_EVERY).await;
     }
 }

@@ -45,7 +45,7 @@ pub(crate) async fn run(node: LocalNode, vitals: Vitals) {
         clock::correct(status.correction_ms);
         log.update(&status);
         vitals.clocks.send_replace(status);
-        tokio::time::sleep(READ_EVERY).await;
+        node.next_round(READ_EVERY).await;
     }
 }
 

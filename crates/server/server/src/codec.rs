@@ -72,6 +72,10 @@ impl Roster<Node> for NodeCodec {
         (*timer == Timer::Tick).then_some(TICK_CATCH_UP)
     }
 
+    fn is_heartbeat(timer: &Timer) -> bool {
+        matches!(timer, Timer::Heartbeat | Timer::Peers)
+    }
+
     fn is_urgent(request: &NodeRequest) -> bool {
         quorate_node::is_urgent(&request.body)
     }

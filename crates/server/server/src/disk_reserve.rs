@@ -96,7 +96,7 @@ pub(crate) async fn keep(
             is_full: metrics.is_disk_full(),
         });
         let pause = if reserve.is_filling { CHECK_FILLING_DISK_EVERY } else { CHECK_DISK_EVERY };
-        tokio::time::sleep(pause).await;
+        local.node.next_round(pause).await;
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_engine::{Limits, RangeLimits, Resources};
 use quorate_frontend::{memory_size, process_stats};
 use quorate_node::{self as node, ReplicaMemory};
+use quorate_runtime::beat;
 use quorate_runtime::memory::{MemoryShare, NodeMemory};
 use tracing::{info, warn};
 
@@ -83,7 +84,7 @@ pub(crate) fn limit_replicas(config: &mut node::Config, memory: &NodeMemory) {
 pub(crate) async fn shrink_cache_under_pressure(resources: Resources, budget_bytes: usize) {
     let mut divisor = 1_u64;
     loop {
-        tokio::time::sleep(CHECK_EVERY).await;
+        beat::next_round(CHECK_EVERY).await;
         let resident = process_stats::resident_bytes().unwrap_or(0) as usize;
         let wanted = match resident / budget_bytes.div_ceil(8) {
             0..=5 => (divisor / 2).max(1),

@@ -76,7 +76,7 @@ async fn follow_leadership(agent: Arc<Agent>, mut has_view: bool) {
                 Err(_) => {}
             }
         }
-        sleep(LEADERSHIP_EVERY).await;
+        agent.node().next_round(LEADERSHIP_EVERY).await;
     }
 }
 

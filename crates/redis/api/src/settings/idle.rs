@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use quorate_runtime::beat;
+
 use crate::clients::{Client, Gauge, Wait};
 use crate::service::Service;
 
@@ -15,7 +17,7 @@ impl Service {
         // Each idle client's traffic, and since when it has stood still. So commands pay nothing for this.
         let mut known: BTreeMap<u64, (u64, Instant)> = BTreeMap::new();
         loop {
-            tokio::time::sleep(CHECK_EVERY).await;
+            beat::next_round(CHECK_EVERY).await;
             let timeout = Duration::from_secs(self.settings.idle_timeout_s.load(Ordering::Relaxed));
             let before = std::mem::take(&mut known);
             if timeout.is_zero() {
