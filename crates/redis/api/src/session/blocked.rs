@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_redis_duties::waiting::BlockedClient;
+use quorate_runtime::beat;
 use tokio::time::{Instant, timeout_at};
 
 use super::attempt::{Transaction, execute};
@@ -21,6 +22,9 @@ use crate::{answer, loads};
 
 /// A time that is not reached.
 pub(super) const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+/// In a crowd, a timeout of at least this length ends on a [`beat`], so that one wake-up answers many idle workers.
+const ROUNDED_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
@@ -45,13 +49,16 @@ impl Session {
         is_silent: bool,
         output: &mut Output,
     ) -> io::Result<()> {
-        let until = Instant::now() + blocking.timeout.unwrap_or(NEVER).min(NEVER);
+        let mut until = Instant::now() + blocking.timeout.unwrap_or(NEVER).min(NEVER);
         let waiter = self.service.loads.join(&blocking.attempt.command);
         // Without confirmed access, the attempt finds out whether the client may wait.
         let idle_timeout =
             blocking.timeout.filter(|_| !self.was_served && self.access.is_confirmed());
         let wait =
             BlockedClient::new(&self.service.waiting, &blocking.attempt.command, idle_timeout);
+        if wait.is_unchecked() && idle_timeout >= Some(ROUNDED_TIMEOUT_MIN) {
+            until = Instant::from_std(beat::after(until.into_std()));
+        }
         let is_queued = (waiter.is_some() && Instant::now() < until) || wait.is_unchecked();
         self.show(&call);
         self.observer.blocked = Some((call, Duration::ZERO));
