@@ -33,7 +33,7 @@ impl Snapshot {
                 intact_changes(&self.tables, table, from.clone(), doubt.clone())
             }))
         });
-        // A merge reads one change ahead in each source, so it has met a damaged block before it gives a key of its range.
+        // A merge compares the next changes of all sources, so it has met a damaged block before it gives a key of its range.
         Merge::new(in_memory.chain(in_files), true).map(move |change| {
             let (key, value) = change?;
             if value.is_none() || key > *doubt.borrow() {

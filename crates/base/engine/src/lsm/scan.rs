@@ -127,7 +127,6 @@ impl DoubleEndedIterator for Scan<'_> {
 pub(super) struct Merge<'a> {
     sources: Vec<(Source<'a>, Option<Change>)>,
     is_rising: bool,
-    has_begun: bool,
     entries_read: u64,
     entries_hidden: u64,
 }
@@ -135,7 +134,7 @@ pub(super) struct Merge<'a> {
 impl<'a> Merge<'a> {
     pub(super) fn new(sources: impl Iterator<Item = Source<'a>>, is_rising: bool) -> Self {
         let sources = sources.map(|source| (source, None)).collect();
-        Merge { sources, is_rising, has_begun: false, entries_read: 0, entries_hidden: 0 }
+        Merge { sources, is_rising, entries_read: 0, entries_hidden: 0 }
     }
 
     /// How many entries the sources have yielded.
@@ -148,20 +147,26 @@ impl<'a> Merge<'a> {
         self.entries_hidden
     }
 
-    fn advance(&mut self, index: usize) -> Result<Option<Change>> {
-        let (source, head) = &mut self.sources[index];
-        let next = source.next().transpose()?;
-        self.entries_read += u64::from(next.is_some());
-        Ok(std::mem::replace(head, next))
+    /// Reads the next change of each source that lacks one, and drops the sources that have ended. Reading any earlier could
+    /// load a long value that the caller never asks for.
+    fn fill_heads(&mut self) -> Result<()> {
+        let mut index = 0;
+        while let Some((source, head)) = self.sources.get_mut(index) {
+            if head.is_none() {
+                *head = source.next().transpose()?;
+                self.entries_read += u64::from(head.is_some());
+            }
+            if head.is_some() {
+                index += 1;
+            } else {
+                drop(self.sources.remove(index));
+            }
+        }
+        Ok(())
     }
 
     fn step(&mut self) -> Result<Option<Change>> {
-        if !self.has_begun {
-            self.has_begun = true;
-            for index in 0..self.sources.len() {
-                self.advance(index)?;
-            }
-        }
+        self.fill_heads()?;
         let mut best: Option<(usize, &Bytes)> = None;
         for (index, (_, head)) in self.sources.iter().enumerate() {
             let Some((key, _)) = head else { continue };
@@ -175,13 +180,9 @@ impl<'a> Merge<'a> {
             }
         }
         let Some((first, _)) = best else { return Ok(None) };
-        let Some(change) = self.advance(first)? else { return Ok(None) };
-        for index in first + 1..self.sources.len() {
-            let is_older = self.sources[index].1.as_ref().is_some_and(|head| head.0 == change.0);
-            if is_older {
-                self.entries_hidden += 1;
-                self.advance(index)?;
-            }
+        let Some(change) = self.sources[first].1.take() else { return Ok(None) };
+        for (_, head) in &mut self.sources[first + 1..] {
+            self.entries_hidden += u64::from(head.take_if(|older| older.0 == change.0).is_some());
         }
         Ok(Some(change))
     }

@@ -200,7 +200,7 @@ impl<'a> Search<'a> {
                 }
                 break;
             };
-            if self.candidate(key)?.is_some_and(|value| self.rank(key, &value) <= *rank) {
+            if self.candidate(key, None)?.is_some_and(|value| self.rank(key, &value) <= *rank) {
                 return Ok(self.coldness(*rank));
             }
             self.sampler.pool.pop_first();
@@ -232,7 +232,7 @@ impl<'a> Search<'a> {
             victims.are_all = true;
             return Ok(0);
         };
-        let Some(value) = self.candidate(&key)? else { return Ok(0) };
+        let Some(value) = self.candidate(&key, None)? else { return Ok(0) };
         if self.rank(&key, &value) > rank {
             return Ok(0);
         }
@@ -242,6 +242,8 @@ impl<'a> Search<'a> {
             victims.has_spared = true;
             return Ok(0);
         }
+        // The version reads the value again, which may be long.
+        drop(value);
         let version = self.store.read_in(*id, |store| store.version(self.now, name))?;
         let Some(database) = self.store.meta.databases.with_id(*id) else { return Ok(0) };
         victims.versions.entry(database).or_default().push((name.clone(), version));
@@ -279,14 +281,18 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The value of a key, if it may be evicted and is not being evicted.
-    fn candidate(&self, key: &Key) -> Result<Option<Value>, EngineError> {
+    /// The value of a key, if it may be evicted and is not being evicted. `record` is its record, if the caller has read that.
+    fn candidate(&self, key: &Key, record: Option<Bytes>) -> Result<Option<Value>, EngineError> {
         let (id, name) = key;
         if self.chosen.contains(key) || !self.store.meta.owns(Slot::of(name)) {
             return Ok(None);
         }
         self.store.read_in(*id, |store| {
-            let Some(value) = store.load_value(name)? else { return Ok(None) };
+            let value = match record {
+                Some(record) => Some(Value::decode(record)?),
+                None => store.load_value(name)?,
+            };
+            let Some(value) = value else { return Ok(None) };
             Ok(store.may_evict(name, &value)?.then_some(value))
         })
     }
@@ -348,7 +354,7 @@ impl<'a> Search<'a> {
             turn.into_iter().flat_map(|bounds| map::scan(&store.engine, &store.pending, bounds));
         let mut is_empty = true;
         for record in records {
-            let (raw, _) = record?;
+            let (raw, stored) = record?;
             is_empty = false;
             let (RecordKind::Value(_, _, key) | RecordKind::Deadline(_, key)) =
                 layout::place(&raw)?
@@ -356,7 +362,7 @@ impl<'a> Search<'a> {
                 continue;
             };
             let key = (partition.0, key);
-            if let Some(value) = self.candidate(&key)? {
+            if let Some(value) = self.candidate(&key, (!is_volatile).then_some(stored))? {
                 self.passed_bytes += raw.len() + value.data.len();
                 self.sampler.move_hand(partition, &raw);
                 return Ok(Some((key, value)));
