@@ -1,8 +1,11 @@
 //! Finds the data blocks of a table, by the table's index. Like `tables`, this depends on the library's layout.
 
 use std::fs::File;
+use std::io::{BufReader, Seek, SeekFrom};
 
 use bytes::Bytes;
+use lsm_tree::coding::Decode;
+use lsm_tree::table::block::Header;
 use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
 use lsm_tree::{CompressionType, SeqNo, Table};
@@ -78,6 +81,24 @@ pub(super) fn decompressed_bytes(table: &Table) -> lsm_tree::Result<u64> {
     let found = lsm_tree::table::DataBlock::new(block).point_read(b"user_data_size", SeqNo::MAX);
     let bytes = found.and_then(|it| it.value.first_chunk().copied());
     Ok(bytes.map_or(table.metadata.file_size, u64::from_le_bytes))
+}
+
+/// The sizes before compression of the data blocks that take at least `stored_min` bytes in the file.
+pub(super) fn large_blocks(table: &Table, stored_min: u32) -> lsm_tree::Result<Vec<u64>> {
+    let file = File::open(&*table.path)?;
+    let mut headers = BufReader::with_capacity(Header::serialized_len(), &file);
+    let mut sizes = Vec::new();
+    for entry in read_index(&file, table, table.regions.tli)? {
+        let blocks = match table.regions.index {
+            Some(_) => read_index(&file, table, entry.into_inner())?,
+            None => vec![entry],
+        };
+        for block in blocks.iter().filter(|block| block.size() >= stored_min) {
+            headers.seek(SeekFrom::Start(*block.offset()))?;
+            sizes.push(u64::from(Header::decode_from(&mut headers)?.uncompressed_length));
+        }
+    }
+    Ok(sizes)
 }
 
 fn read_index(

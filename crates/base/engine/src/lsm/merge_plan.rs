@@ -6,8 +6,8 @@
 
 use std::collections::HashMap;
 
-use lsm_tree::TableId;
 use lsm_tree::compaction::Leveled;
+use lsm_tree::{Table, TableId};
 
 use super::index;
 use super::tables::Tables;
@@ -23,40 +23,71 @@ const WORKING_BLOCKS: u64 = 6;
 const TABLES_MAX: u64 = 512;
 /// How many new runs with long values start a merge.
 const NEW_RUNS: u8 = 2;
+/// The size at which the library ends a block.
+const BLOCK_BYTES: u64 = 4 << 10;
+/// A block that is smaller on the disk is not measured. LZ4 expands it to 8 MiB at most.
+const MEASURED_FROM_BYTES: u32 = 32 << 10;
+
+/// The long blocks of a table, in decompressed bytes.
+#[derive(Clone, Copy)]
+struct LongBlocks {
+    total: u64,
+    longest: u64,
+}
 
 /// How the next merge of a tree runs.
 #[derive(Default)]
 pub(super) struct MergePlan {
-    /// The decompressed size of each table, so that the next plan need not read it again.
-    decompressed: HashMap<TableId, u64>,
+    /// The long blocks of each table, so that the next plan need not read them again.
+    long_blocks: HashMap<TableId, LongBlocks>,
     /// The size at which the merge begins its next table.
     pub(super) table_bytes: u64,
     /// The approximate memory of the merge; 0 if the tree has no long values.
     pub(super) memory_bytes: u64,
 }
 
+impl LongBlocks {
+    fn of(table: &Table, bytes_max: u64) -> lsm_tree::Result<Self> {
+        let long_from = bytes_max / INDEXED_BLOCKS;
+        let bytes = index::decompressed_bytes(table)?;
+        let count = table.metadata.data_block_count.max(1);
+        // The average hides a few long values among many short ones.
+        let may_hide_some = bytes.saturating_sub(count * BLOCK_BYTES) > bytes_max;
+        let mut sizes = if may_hide_some {
+            index::large_blocks(table, MEASURED_FROM_BYTES)?
+        } else {
+            Vec::new()
+        };
+        sizes.retain(|size| *size > long_from);
+        let longest = sizes.iter().copied().max().unwrap_or(0);
+        Ok(match bytes / count {
+            average if average > long_from => {
+                LongBlocks { total: bytes, longest: longest.max(average) }
+            }
+            _ => LongBlocks { total: sizes.iter().sum(), longest },
+        })
+    }
+}
+
 impl MergePlan {
     /// Plans a merge whose unwritten index holds about `bytes_max`. It reads from the disk.
     pub(super) fn next(&self, tables: &Tables, bytes_max: u64) -> Result<MergePlan> {
-        let (mut decompressed, mut long_bytes, mut longest_block) = (HashMap::new(), 0, 0);
+        let (mut long_blocks, mut long_bytes, mut longest_block) = (HashMap::new(), 0, 0);
         for table in tables.runs().flatten() {
-            let bytes = match self.decompressed.get(&table.id()) {
-                Some(bytes) => *bytes,
-                None => tables.read(table, || index::decompressed_bytes(table))?,
+            let long = match self.long_blocks.get(&table.id()) {
+                Some(long) => *long,
+                None => tables.read(table, || LongBlocks::of(table, bytes_max))?,
             };
-            decompressed.insert(table.id(), bytes);
-            let block_bytes = bytes / table.metadata.data_block_count.max(1);
-            if block_bytes > bytes_max / INDEXED_BLOCKS {
-                long_bytes += bytes;
-                longest_block = block_bytes.max(longest_block);
-            }
+            long_blocks.insert(table.id(), long);
+            long_bytes += long.total;
+            longest_block = long.longest.max(longest_block);
         }
         let table_bytes = match long_bytes / bytes_max.max(1) {
             0 | 1 => TABLE_BYTES,
             count => (tables.disk_bytes() / count.min(TABLES_MAX)).clamp(1, TABLE_BYTES),
         };
         let memory_bytes = longest_block * (tables.newest_runs() as u64 + WORKING_BLOCKS);
-        Ok(MergePlan { decompressed, table_bytes, memory_bytes })
+        Ok(MergePlan { long_blocks, table_bytes, memory_bytes })
     }
 
     pub(super) fn has_long_values(&self) -> bool {
