@@ -1,4 +1,4 @@
-//! Divides the shares of the memory budget among engines and replicas, and shrinks the cache of keys when memory is short.
+//! Divides the shares of the memory budget among engines and replicas, and shrinks some of them when memory is short.
 //!
 //! Each limit holds for all event loops together. Root has parts of its own, so it never waits for a shard. etcd's keys are
 //! either in root or in etcd's shards, so those two have limits of the same size, which count once.
@@ -25,6 +25,8 @@ const PROGRAM_BYTES: usize = 64 << 20;
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// The cache of keys shrinks at most to its size divided by this.
 const CACHE_DIVISOR_MAX: u64 = 64;
+/// For how many checks the pool of replies stays halved. Peaks recur, and rise faster than clients release their replies.
+const HALVED_CHECKS: u32 = 240;
 
 /// Creates a node's budget, and logs it.
 pub(crate) fn budget(bytes: usize) -> NodeMemory {
@@ -79,13 +81,16 @@ pub(crate) fn limit_replicas(config: &mut node::Config, memory: &NodeMemory) {
     config.raft.backlog_bytes_max = unshared.max(replication);
 }
 
-/// Halves the cache of keys while the process is near its budget, and lets the cache grow again afterwards.
-pub(crate) async fn shrink_cache_under_pressure(resources: Resources, budget_bytes: usize) {
-    let mut divisor = 1_u64;
+/// Halves the cache of keys and the pool of replies while the process is near its budget, and restores them afterwards.
+pub(crate) async fn shrink_under_pressure(resources: Resources, memory: NodeMemory) {
+    let (mut divisor, mut halved_for) = (1_u64, 0_u32);
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         let resident = process_stats::resident_bytes().unwrap_or(0) as usize;
-        let wanted = match resident / budget_bytes.div_ceil(8) {
+        let eighths = resident / memory.bytes().div_ceil(8);
+        halved_for = if eighths >= 7 { HALVED_CHECKS } else { halved_for.saturating_sub(1) };
+        memory.replies.set_halved(halved_for > 0);
+        let wanted = match eighths {
             0..=5 => (divisor / 2).max(1),
             6 => divisor,
             _ => (divisor * 2).min(CACHE_DIVISOR_MAX),

@@ -113,6 +113,14 @@ impl MemoryPool {
         guarded(reply, Box::new(reservation))
     }
 
+    /// Sets whether [`Reservation::wait_for`] fills only half of the pool. A larger reservation then waits until it is alone.
+    pub fn set_halved(&self, is_halved: bool) {
+        let mut accounts = self.accounts();
+        if std::mem::replace(&mut accounts.is_halved, is_halved) && !is_halved {
+            accounts.grant(Instant::now());
+        }
+    }
+
     /// The pool's size.
     pub fn bytes(&self) -> usize {
         self.limit.pool_bytes

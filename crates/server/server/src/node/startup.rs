@@ -96,8 +96,8 @@ pub(super) fn start(
     let resources =
         EngineResources::new(&metrics, &budget, keyspaces.redis.choose_cache_bytes(&budget));
     tasks::spawn(
-        "cache size",
-        memory::shrink_cache_under_pressure(resources.of_slots(), budget.bytes()),
+        "memory pressure",
+        memory::shrink_under_pressure(resources.of_slots(), budget.clone()),
     );
     layout::migrate(data_dir, config, &node_config, &resources)?;
     node_config.layout = layout::stored(data_dir)?;

@@ -4,6 +4,7 @@
 //! - The oldest and the newest waiter take turns. So a client that comes after a flood does not wait for all of the flood.
 //! - If the oldest waiter starves, the others pause for a while, so that the pool drains.
 //! - Waiters that hold bytes could deadlock. If almost all bytes are theirs, the largest holder may overdraw the pool.
+//! - While the process is short of memory, claims that can wait get only half of the pool.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -29,6 +30,7 @@ pub(super) struct PoolAccounts {
     bytes_max: usize,
     pub(super) reserved: usize,
     pub(super) shortages: u64,
+    pub(super) is_halved: bool,
     accounts: Vec<ApiAccount>,
     waiters: VecDeque<QueuedClaim>,
     last_ticket: u64,
@@ -83,7 +85,7 @@ impl PoolAccounts {
 
     /// Whether a new claim may pass the queue.
     pub(super) fn admits(&self, claim: ByteClaim, now: Instant) -> bool {
-        self.fits(claim) && !STARVING.contains(&self.time_at_front(now))
+        self.fits_waiter(claim) && !STARVING.contains(&self.time_at_front(now))
     }
 
     pub(super) fn charge(&mut self, claim: ByteClaim) {
@@ -143,7 +145,7 @@ impl PoolAccounts {
 
     fn next_place(&self, now: Instant) -> Option<usize> {
         let claims = || self.waiters.iter().map(|waiter| waiter.claim);
-        let fits = |claim| self.fits(claim);
+        let fits = |claim| self.fits_waiter(claim);
         let fitting = match STARVING.contains(&self.time_at_front(now)) {
             true => claims().take(1).position(fits),
             false if self.serves_newest => claims().rposition(fits),
@@ -154,6 +156,15 @@ impl PoolAccounts {
             let (largest, _) = claims().enumerate().rev().max_by_key(|(_, claim)| claim.held)?;
             (in_use <= self.bytes_max / 8).then_some(largest)
         })
+    }
+
+    /// Whether a claim that can wait fits. The halving spares an API that asks for little.
+    fn fits_waiter(&self, claim: ByteClaim) -> bool {
+        let own = &self.accounts[claim.account];
+        self.fits(claim)
+            && (!self.is_halved
+                || self.reserved + claim.more <= self.bytes_max / 2
+                || own.reserved + claim.more <= self.bytes_max / 8)
     }
 
     fn has_room(&self, account: usize, more: usize) -> bool {

@@ -47,6 +47,19 @@ fn a_reply_counts_until_its_last_slice_is_dropped() {
 }
 
 #[test]
+fn a_halved_pool_serves_a_large_claim_alone() {
+    let (mut accounts, now) = full_accounts();
+    accounts.is_halved = true;
+    accounts.release(0, 6 * MIB);
+    assert!(accounts.admits(claim(0, 2), now) && !accounts.admits(claim(0, 3), now));
+    let (_, mut large) = accounts.enqueue(claim(0, 5), now);
+    assert!(large.try_recv().is_err());
+    accounts.release(0, 2 * MIB);
+    accounts.grant(now);
+    assert!(large.try_recv().is_ok());
+}
+
+#[test]
 fn the_oldest_and_the_newest_waiter_take_turns() {
     let (mut accounts, now) = full_accounts();
     let mut waiters = [(); 4].map(|()| accounts.enqueue(claim(0, 8), now).1);
