@@ -5,7 +5,8 @@
 use std::borrow::Borrow;
 use std::sync::Arc;
 
-const CHUNK_ENTRIES_MAX: usize = 256;
+/// A chunk is split when it is longer than this and than the list of chunks. So both grow with the square root of the entries.
+const SHORT_CHUNK_ENTRIES: usize = 16;
 
 /// Consecutive entries, at least one.
 type Chunk<K, V> = Arc<Vec<(K, V)>>;
@@ -54,13 +55,14 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         if chunks.is_empty() {
             chunks.push(Arc::default());
         }
+        let entries_max = chunks.len().max(SHORT_CHUNK_ENTRIES);
         let entries = Arc::make_mut(&mut chunks[chunk]);
         match place {
             Ok(place) => entries[place].1 = value,
             Err(place) => entries.insert(place, (key, value)),
         }
-        if entries.len() > CHUNK_ENTRIES_MAX {
-            let upper = entries.split_off(CHUNK_ENTRIES_MAX / 2);
+        if entries.len() > entries_max {
+            let upper = entries.split_off(entries.len() / 2);
             entries.shrink_to_fit();
             chunks.insert(chunk + 1, Arc::new(upper));
         }
@@ -90,8 +92,13 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
             let is_shared = |at: usize| other.0.get(at).is_some_and(|it| Arc::ptr_eq(it, chunk));
             let at = if is_shared(next) { next } else { other.find(&chunk[0].0).0 };
             if !is_shared(at) {
-                let differing = chunk.iter().filter(|(key, value)| other.get(key) != Some(value));
-                values.extend(differing.map(|(_, value)| value));
+                let mut others = other.0[at..].iter().flat_map(|it| it.iter()).peekable();
+                for (key, value) in chunk.iter() {
+                    while others.next_if(|it| it.0 < *key).is_some() {}
+                    if others.next_if(|it| it.0 == *key).is_none_or(|it| it.1 != *value) {
+                        values.push(value);
+                    }
+                }
             }
             next = at + 1;
         }
