@@ -85,6 +85,8 @@ pub struct Shards<M: Model> {
     followed: Arc<Directory>,
     /// The groups whose replicas may not be as that directory wants them. All others need no visit until their entries change.
     unsettled: BTreeSet<GroupId>,
+    /// The dropped partitions whose replicas wait for their turn to be removed.
+    dropped: VecDeque<GroupId>,
     survey: survey::ShardSurvey,
     measured: usage::Measurements,
     /// Whether a replica is yet to be recovered, created or removed.
@@ -115,6 +117,7 @@ impl<M: Model> Shards<M> {
             replaced: BTreeSet::new(),
             followed: Arc::default(),
             unsettled: BTreeSet::new(),
+            dropped: VecDeque::new(),
             survey: survey::ShardSurvey::default(),
             measured: usage::Measurements::default(),
             has_pending: false,

@@ -181,7 +181,8 @@ pub(super) enum Arrival {
 
 impl Taken {
     pub(super) fn forget(&mut self, group: GroupId) {
-        self.0.retain(|(of, _), _| *of != group);
+        let of_group = (group, NodeId(0))..=(group, NodeId(u64::MAX));
+        self.0.extract_if(of_group, |_, _| true).for_each(drop);
     }
 
     /// Whether a write was taken before.

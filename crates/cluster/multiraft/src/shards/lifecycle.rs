@@ -214,6 +214,8 @@ impl<M: Model> Shards<M> {
                 self.wake(group);
             }
         }
+        let turn = self.dropped.len().min(PARTITIONS_REMOVED_MAX);
+        groups.extend(self.dropped.drain(..turn));
         self.remove_former(&directory, &groups, cx);
         groups.retain(|group| {
             match wanted(*group, cx.host) {
@@ -225,6 +227,10 @@ impl<M: Model> Shards<M> {
                 }
             }
         });
+        if M::KIND.is_dropped_by_clients() {
+            self.dropped.extend(groups.extract_if(.., |group| directory.was_dropped(*group)));
+            self.has_pending |= !self.dropped.is_empty();
+        }
         self.unsettled.extend(groups);
     }
 
