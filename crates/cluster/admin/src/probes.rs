@@ -8,7 +8,6 @@ use quorate_kv::auth::AuthQuery;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyRange, Query, RangeRequest};
 use quorate_multiraft::ROOT;
-use quorate_multiraft::directory::Kind;
 use quorate_root::error::Error;
 
 use crate::endpoints::{Endpoints, JSON};
@@ -201,8 +200,8 @@ fn name_of(alarm: Alarm) -> &'static str {
 /// Reads from root, and from no shard: a probe that failed with a shard would have all nodes restarted, or taken out of service.
 pub(crate) async fn read(endpoints: &Endpoints, serializable: bool) -> Result<(), Error> {
     let read = async {
-        let keyspaces = endpoints.node.topology().await.map(|it| it.keyspaces).unwrap_or_default();
-        let query = if keyspaces.iter().any(|keyspace| keyspace.kind == Kind::RANGES) {
+        let cluster = endpoints.node.cluster(false).await;
+        let query = if cluster.is_ok_and(|it| !it.directory.ranges().is_empty()) {
             Query::Auth(AuthQuery::TokenKey)
         } else {
             let key = KeyRange::only(&Bytes::from_static(b"health"));
