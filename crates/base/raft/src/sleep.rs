@@ -34,6 +34,9 @@ use super::message::{Message, Outcome};
 use super::replication::Progress;
 use super::{Config, Raft, Role, Timer};
 
+/// A leader without other members wakes without a message, so it stays awake for at most so many election timeouts.
+const LONE_LOOKS_MAX: u32 = 2;
+
 /// What a leader knows of its group's rest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rest {
@@ -148,8 +151,10 @@ impl Raft {
     fn is_idle(&self, config: &Config) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let last = self.log.last_index();
-        let is_quiet = config.sleeps_after.is_some_and(|looks| leader.rest.quiet_looks >= looks)
-            && config.lease.is_none();
+        let looks_max = if leader.progress.is_empty() { LONE_LOOKS_MAX } else { u32::MAX };
+        let looks = config.sleeps_after.map(|looks| looks.min(looks_max));
+        let is_quiet =
+            looks.is_some_and(|looks| leader.rest.quiet_looks >= looks) && config.lease.is_none();
         let is_learner = |node: NodeId| {
             self.memberships.newest().get(node).is_some_and(|it| it.standing == Standing::Learner)
         };
