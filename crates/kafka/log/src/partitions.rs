@@ -375,6 +375,9 @@ impl Partitions {
     }
 
     fn end_waits(&mut self, group: GroupId) {
+        if !self.waits.is_watched(group) {
+            return;
+        }
         let ended = self.waits.end_below(group, self.end_for_waits(group));
         self.answers.extend(ended.into_iter().map(|id| (id, Ok(Reply::Waited))));
     }

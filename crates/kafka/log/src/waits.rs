@@ -32,6 +32,11 @@ impl Waits {
         true
     }
 
+    pub(crate) fn is_watched(&self, group: GroupId) -> bool {
+        let first = self.by_group.range((group, Key::default())..).next();
+        first.is_some_and(|((watched, _), _)| *watched == group)
+    }
+
     pub(crate) fn groups(&self) -> Vec<GroupId> {
         let mut groups: Vec<GroupId> = self.by_group.keys().map(|(group, _)| *group).collect();
         groups.dedup();
