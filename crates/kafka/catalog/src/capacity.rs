@@ -11,6 +11,7 @@ const EARLIER_PARTITIONS_MAX: usize = 4_096;
 const DIRECTORY_BYTES_MAX: usize = 40 << 20;
 
 /// The memory that is counted for a replica at rest, and for a partition in the directory and its indexes.
+/// An empty partition takes 7 to 12 KiB in all (`benches/partitions.py`). The remainder is for its segments and producers.
 const REPLICA_BYTES: usize = 14 << 10;
 const PARTITION_BYTES: usize = 1 << 10;
 /// How often a node holds a topic's name and settings.
