@@ -109,7 +109,9 @@ def one_cut_link(table, from_leader=True, to_leader=True):
 def one_full_disk(table):
     """The other nodes serve, and the documented steps free the space."""
     # Root's log takes 128 MiB, and that of each data loop 32 MiB. A quarter of the disk is the reserve.
-    size_mib, garbage_mib = {"root": 320, "shards": 512}[table.layout], 6
+    size_mib = {"root": 320, "shards": 384}[table.layout]
+    # A full disk must regain its reserve and a sixteenth more.
+    garbage_mib = size_mib // 64 + 3
     on_a_small_disk(table.cluster, size_mib)
     full, *others = nodes = table.start()
 
