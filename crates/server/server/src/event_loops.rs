@@ -159,6 +159,10 @@ impl Threads {
         node: &NodeClient,
         data_dir: &mut DataDir<DiskVfs>,
     ) -> Result<LoopLayout, ServerError> {
+        if node.root_state().await.is_ok_and(|root| is_only_voter(&root, &self.setup.config)) {
+            // This read waits for root's replay. A loop with a damaged log must know whether data nodes have its shards.
+            node.members(true).await.ok();
+        }
         let (layout, count, root) = loop {
             if let Ok(cluster) = node.call(GetCluster).await
                 && let Some(layout) = self.layout_in(&cluster)
@@ -255,9 +259,13 @@ async fn advise_restart(node: NodeClient) {
 /// Whether the only voter's state of root is older than the directory version that a loop has followed. After a kill, that state
 /// may lack the loop's shards.
 fn may_hide_only_copy(root: &RootState, config: &node::Config, followed: u64) -> bool {
+    root.directory_version < followed && is_only_voter(root, config)
+}
+
+fn is_only_voter(root: &RootState, config: &node::Config) -> bool {
     let is_unknown = root.members.members.is_empty();
     let voters = if is_unknown { config.raft.bootstrap.voters() } else { root.members.voters() };
-    root.directory_version < followed && voters.iter().eq([&config.raft.me])
+    voters.iter().eq([&config.raft.me])
 }
 
 /// Runs one loop on this thread, until the sender of `stopped` is gone.
