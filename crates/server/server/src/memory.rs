@@ -1,14 +1,13 @@
-//! Divides the shares of the memory budget among engines and replicas, and shrinks some of them when memory is short.
+//! Divides the shares of the memory budget among engines and replicas.
 //!
 //! Each limit holds for all event loops together. Root has parts of its own, so it never waits for a shard. etcd's keys are
 //! either in root or in etcd's shards, so those two have limits of the same size, which count once.
 
-use std::time::Duration;
+pub(crate) mod pressure;
 
-use quorate_engine::{Limits, RangeLimits, Resources};
-use quorate_frontend::{memory_size, process_stats};
+use quorate_engine::{Limits, RangeLimits};
+use quorate_frontend::memory_size;
 use quorate_node::{self as node, ReplicaMemory};
-use quorate_runtime::beat;
 use quorate_runtime::memory::{MemoryShare, NodeMemory};
 use tracing::{info, warn};
 
@@ -22,12 +21,6 @@ const REPLICA_BYTES_MAX: usize = 1 << 30;
 const KEPT_REPLY_BYTES_MAX: usize = 64 << 20;
 /// About what code and stacks take.
 const PROGRAM_BYTES: usize = 64 << 20;
-/// The interval between two checks of the process' memory.
-const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// The cache of keys shrinks at most to its size divided by this.
-const CACHE_DIVISOR_MAX: u64 = 64;
-/// For how many checks the pool of replies stays halved. Peaks recur, and rise faster than clients release their replies.
-const HALVED_CHECKS: u32 = 240;
 
 /// Creates a node's budget, and logs it.
 pub(crate) fn budget(bytes: usize) -> NodeMemory {
@@ -80,26 +73,4 @@ pub(crate) fn limit_replicas(config: &mut node::Config, memory: &NodeMemory) {
     // Backlogs are rare and large, so they use the quarter of the budget that is in no share.
     let unshared = (memory.bytes() / 4).saturating_sub(PROGRAM_BYTES);
     config.raft.backlog_bytes_max = unshared.max(replication);
-}
-
-/// Halves the cache of keys and the pool of replies while the process is near its budget, and restores them afterwards.
-pub(crate) async fn shrink_under_pressure(resources: Resources, memory: NodeMemory) {
-    let (mut divisor, mut halved_for) = (1_u64, 0_u32);
-    loop {
-        beat::next_round(CHECK_EVERY).await;
-        let resident = process_stats::resident_bytes().unwrap_or(0) as usize;
-        let eighths = resident / memory.bytes().div_ceil(8);
-        halved_for = if eighths >= 7 { HALVED_CHECKS } else { halved_for.saturating_sub(1) };
-        memory.replies.set_halved(halved_for > 0);
-        let wanted = match eighths {
-            0..=5 => (divisor / 2).max(1),
-            6 => divisor,
-            _ => (divisor * 2).min(CACHE_DIVISOR_MAX),
-        };
-        if std::mem::replace(&mut divisor, wanted) != wanted {
-            let resources = resources.clone();
-            // Evicting takes too long for an event loop. The call fails only if the process is ending.
-            let _ = tokio::task::spawn_blocking(move || resources.resize_rows(wanted)).await;
-        }
-    }
 }

@@ -97,7 +97,7 @@ pub(super) fn start(
         EngineResources::new(&metrics, &budget, keyspaces.redis.choose_cache_bytes(&budget));
     tasks::spawn(
         "memory pressure",
-        memory::shrink_under_pressure(resources.of_slots(), budget.clone()),
+        memory::pressure::relieve(resources.of_slots(), budget.clone()),
     );
     layout::migrate(data_dir, config, &node_config, &resources)?;
     node_config.layout = layout::stored(data_dir)?;
