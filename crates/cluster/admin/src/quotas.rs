@@ -66,12 +66,11 @@ pub(crate) async fn set(
     }
     let users = newest_users(node).await?;
     if !quotas.iter().any(|it| users.quotas().contains_key(&it.key)) {
+        let is_removal = quotas.iter().all(|it| it.per_second == 0);
         if !user.is_empty() && !users.has_user_on_any_api(user) {
-            return Err(CommandError::Refused(format!(
-                "there is no user {}; add the user first",
-                part(user)
-            )));
-        } else if quotas.iter().all(|it| it.per_second == 0) {
+            let advice = if is_removal { "" } else { "; add the user first" };
+            return Err(CommandError::Refused(format!("there is no user {}{advice}", part(user))));
+        } else if is_removal {
             return Ok(wire::SetQuotaResponse {});
         }
     }
