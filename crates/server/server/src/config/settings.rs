@@ -134,7 +134,7 @@ pub struct Settings {
     #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_LISTEN_METRICS_URLS")]
     pub listen_metrics_urls: Vec<String>,
 
-    /// How many threads run shards beside root's thread, each with its own log, up to 16 [default: the cores less one, 1 to 8]
+    /// How many threads run shards beside root's, 1 to 16 [default: the cores less one, 1 to 8; fewer with little --memory]
     #[arg(long, value_name = "N", env = "QUORATE_EVENT_LOOPS")]
     pub event_loops: Option<usize>,
 
