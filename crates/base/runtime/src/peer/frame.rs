@@ -101,7 +101,9 @@ pub(crate) fn take(
         return Err(FrameError::Version(version));
     }
     if buffer.len() < HEADER_BYTES + length {
-        buffer.reserve(HEADER_BYTES + length - buffer.len());
+        // Whatever listens at an address can send an answer, so its buffer grows only with the bytes that arrive.
+        let trusted = if kind == Kind::Answer { READ_BYTES } else { usize::MAX };
+        buffer.reserve((HEADER_BYTES + length - buffer.len()).min(trusted));
         return Ok(None);
     }
     buffer.advance(HEADER_BYTES);
