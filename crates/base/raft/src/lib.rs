@@ -183,6 +183,8 @@ pub struct Config {
     pub awaits_founders: bool,
     /// Whether a busy group saves messages and syncs ([`thrift`]). Members may differ in this.
     pub is_thrifty: bool,
+    /// For how many further election timeouts a leader bears a slow sync, before its disk counts as stuck.
+    pub slow_sync_timeouts: u32,
     /// Deliberate bugs.
     pub mutants: Mutants,
 }
@@ -213,6 +215,7 @@ impl Config {
             readmit_members: true,
             awaits_founders: false,
             is_thrifty: false,
+            slow_sync_timeouts: 0,
             mutants: Mutants::NONE,
         }
     }

@@ -3,7 +3,7 @@
 //! A leader does not need its disk to lead: its entries reach the others before its own copy is durable, and they make a
 //! majority without it. So a leader whose disk is full would lead on, and keep in memory all that the others commit.
 //! At each look for its majority it notes the oldest record that waits for its disk. If that is the same one at the next
-//! look, the disk is stuck, and until it takes something again:
+//! look, and [some more](Config::slow_sync_timeouts), the disk is stuck, and until it takes something again:
 //!
 //! - The leader appends no proposals and takes none. Each stays with the member that it was put to, which bounds them.
 //! - The leader hands over if others have committed what its own disk lacks. That shows that a majority can write, and
@@ -19,7 +19,9 @@ use super::{Config, Raft, Role, Timer};
 pub(super) struct OwnDisk {
     /// The oldest record that waited at the last look.
     waited: Option<u64>,
-    /// That record, if it had waited since the look before.
+    /// How many of [`Config::slow_sync_timeouts`] that record has used.
+    slow_timeouts: u32,
+    /// That record, once it has waited too long.
     stuck: Option<u64>,
     /// The member that leadership was last offered to.
     offered_to: Option<NodeId>,
@@ -41,7 +43,10 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         let oldest = self.unsynced.front().map(|(number, _)| *number);
         let disk = &mut leader.own_disk;
-        disk.stuck = oldest.filter(|_| disk.waited == oldest);
+        let is_slow = oldest.is_some() && disk.waited == oldest;
+        disk.stuck = oldest.filter(|_| is_slow && disk.slow_timeouts == config.slow_sync_timeouts);
+        disk.slow_timeouts =
+            if is_slow { config.slow_sync_timeouts.min(disk.slow_timeouts + 1) } else { 0 };
         disk.waited = oldest;
         if self.is_stuck(config) && self.commit > self.durable {
             self.step_aside(config, out);

@@ -22,3 +22,14 @@ fn a_leader_that_leads_on_without_a_disk_is_caught() {
     assert!(!leads_on(Mutants::NONE));
     assert!(leads_on(Mutants::only(MUTANT_STUCK)), "{MUTANT_STUCK} goes unnoticed");
 }
+
+#[test]
+fn a_patient_leader_bears_a_slow_sync_and_still_leaves_a_stuck_disk() {
+    let transfers_within = |timeouts: usize| {
+        let start = "members 3 patient\nelect n1\nstall n1\nask n1 propose a\ndeliver all\n";
+        let rounds =
+            "fire n1 heartbeat\ndeliver all\nfire n1 quorum\ndeliver all\n".repeat(timeouts);
+        script::run(&format!("{start}{rounds}---\n"), Mutants::NONE).unwrap().contains("TimeoutNow")
+    };
+    assert_eq!([3, 4].map(transfers_within), [false, true]);
+}

@@ -129,6 +129,9 @@ impl Script {
                 })
             }
             ["members", count] => self.start(number(count), 0, |_| {}),
+            ["members", count, "patient"] => {
+                self.start(number(count), 0, |config| config.slow_sync_timeouts = 2)
+            }
             ["members", count, "bytes", append_bytes_max] => {
                 self.start(number(count), 0, |config| {
                     config.append_bytes_max = number(append_bytes_max) as usize;

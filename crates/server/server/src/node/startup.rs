@@ -43,6 +43,8 @@ const LOOP_STARTS_WITHIN: Duration = Duration::from_secs(5);
 /// After how many election timeouts without a request a shard sends no more heartbeats. Waking delays no request. Root stays
 /// awake.
 const SLEEPS_AFTER: u32 = 10;
+/// A flood in one keyspace slows the syncs of all logs on the disk. For so long, that costs no leader its place.
+const SLOW_SYNC_PATIENCE: Duration = Duration::from_secs(2);
 
 type FirstLoop = Driver<Node, NodeCodec, DiskVfs>;
 
@@ -184,6 +186,7 @@ fn node_config(
     raft.entries_kept = raft.entries_kept.min(config.snapshot_count);
     raft.awaits_founders = !config.founds_with_majority;
     raft.is_thrifty = true;
+    raft.slow_sync_timeouts = SLOW_SYNC_PATIENCE.div_duration_f64(config.election_timeout) as u32;
     raft.mutants = config.mutants;
     let mut node = node::Config::new(vec![DEFAULT_GROUP], raft);
     node.slot_shards_sleep_after = Some(SLEEPS_AFTER);

@@ -187,7 +187,10 @@ impl<S: Subject> Pattern<S> {
     fn check_in(&self, setting: Setting) {
         let (early, late) = self.costs(RangeLimits::default(), setting);
         // A scan may step over 15 dead entries without caching its range, however cheap the round is otherwise.
-        assert!(late <= early + early.max(15.0), "{setting:?}: a round took {early} steps, and later {late}");
+        assert!(
+            late <= early + early.max(15.0),
+            "{setting:?}: a round took {early} steps, and later {late}"
+        );
     }
 }
 
