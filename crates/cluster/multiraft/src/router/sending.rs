@@ -18,6 +18,11 @@ const TICKS_PER_TIMEOUT: u32 = 4;
 /// An attempt without an answer is *late* after each so many ticks.
 const PATIENCE: u32 = 3;
 
+/// How long each whole MiB of a write delays its repetition. A long write is usually late, and each repetition copies it twice.
+const REPEAT_DELAY_PER_MIB: Duration = Duration::from_millis(125);
+/// The longest such delay, so that a lost write is still repeated before its timeout.
+const REPEAT_DELAY_MAX: Duration = Duration::from_secs(2);
+
 /// For how many election timeouts a former leader may be connected and silent before its answers are no longer awaited.
 const SILENT_TIMEOUTS: u32 = 4;
 
@@ -47,6 +52,8 @@ struct Attempt {
     /// The term is 0 if the receiver is not known to lead. Then it executes no write.
     to: Leader,
     ticks: u32,
+    /// The command is not sent again before `ticks` has reached this.
+    repeat_from: u32,
     /// Given if the log records the write: an index that was committed before it was sent.
     recorded_after: Option<Index>,
     /// Whether a node has said that it cannot give the reply.
@@ -154,7 +161,7 @@ impl<M: Model> Shards<M> {
                 open.access == Access::Write && to.node != me && to.term > 0 && cx.host.has_level();
             let recorded_after =
                 is_recorded.then(|| self.commit_of(group).max(cx.host.leaders.commit(group)));
-            Attempt { group, to, ticks: 0, recorded_after, is_in_doubt: false }
+            Attempt { group, to, ticks: 0, repeat_from: 0, recorded_after, is_in_doubt: false }
         });
         if open.attempt.is_none()
             && let Some(failure) = self.why_lost(group, cx.host)
@@ -210,19 +217,28 @@ impl<M: Model> Shards<M> {
         (needs_leader || open.hops < nodes.len()).then_some(Leader { node, term: 0 })
     }
 
-    fn forward(&self, id: u64, host: &mut Host) {
-        let Some(Open { command, attempt: Some(attempt), .. }) = self.router.open.get(&id) else {
+    fn forward(&mut self, id: u64, host: &mut Host) {
+        let interval = self.request_interval();
+        let settled_below = self.router.open.keys().next().copied().unwrap_or(id);
+        let Some(Open { command, attempt: Some(attempt), .. }) = self.router.open.get_mut(&id)
+        else {
             return;
         };
+        if attempt.ticks < attempt.repeat_from {
+            return;
+        }
         let forward = Forward {
             id,
             run: host.root().run,
-            settled_below: self.router.open.keys().next().copied().unwrap_or(id),
+            settled_below,
             group: attempt.group,
             term: attempt.to.term,
             is_recorded: attempt.recorded_after.is_some(),
-            command: (M::COMMAND.encode)(command),
+            command: (M::COMMAND.encode)(&*command),
         };
+        let mib = (forward.command.len() >> 20) as u32;
+        let delay = REPEAT_DELAY_MAX.min(REPEAT_DELAY_PER_MIB * mib);
+        attempt.repeat_from = attempt.ticks + delay.div_duration_f64(interval) as u32;
         // The answer must not be taken for that to a request of a later run.
         host.outbox.push_relay(
             attempt.to.node,
