@@ -51,6 +51,15 @@ pub enum WireError {
 
 /// Adds an envelope to `buffer`.
 pub fn encode_envelope(envelope: &Envelope, buffer: &mut impl BufMut) {
+    encode_envelope_reserving(envelope, buffer, |_, _| {});
+}
+
+/// As [`encode_envelope`]. For a long one, it first calls `reserve` with the number of bytes to make room for.
+pub fn encode_envelope_reserving<B: BufMut>(
+    envelope: &Envelope,
+    buffer: &mut B,
+    reserve: fn(&mut B, usize),
+) {
     let parts = envelope
         .messages
         .iter()
@@ -59,12 +68,12 @@ pub fn encode_envelope(envelope: &Envelope, buffer: &mut impl BufMut) {
     let relays = envelope.relays.iter().map(Into::into).collect();
     let notices = envelope.notices.iter().map(Into::into).collect();
     let traced = envelope.traced.iter().map(Into::into).collect();
-    append(&WireEnvelope { parts, relays, notices, traced }, buffer);
+    append(&WireEnvelope { parts, relays, notices, traced }, buffer, reserve);
 }
 
 /// Appends a message to a buffer. It is encoded into a slice first, since `BytesMut` needs two calls for each varint byte. That
 /// does not pay for a long message, which is mostly payloads.
-fn append(message: &impl prost::Message, buffer: &mut impl BufMut) {
+fn append<B: BufMut>(message: &impl prost::Message, buffer: &mut B, reserve: fn(&mut B, usize)) {
     const SHORT_BYTES: usize = 512;
     const LONG_BYTES: usize = 32 << 10;
     let mut through = |slice: &mut [u8]| {
@@ -74,7 +83,11 @@ fn append(message: &impl prost::Message, buffer: &mut impl BufMut) {
     match message.encoded_len() {
         bytes @ ..=SHORT_BYTES => through(&mut [0; SHORT_BYTES][..bytes]),
         bytes @ ..=LONG_BYTES => through(&mut vec![0; bytes]),
-        _ => message.encode_raw(buffer),
+        bytes => {
+            // A buffer that grows copies its payloads, so there is room for the next messages too.
+            reserve(buffer, bytes + bytes / 4);
+            message.encode_raw(buffer);
+        }
     }
 }
 
@@ -116,6 +129,15 @@ fn detached(mut message: raft::Message) -> raft::Message {
 
 /// Adds a record to `buffer`.
 pub fn encode_record(record: &Record, buffer: &mut impl BufMut) {
+    encode_record_reserving(record, buffer, |_, _| {});
+}
+
+/// As [`encode_record`]. For a long one, it first calls `reserve` with the number of bytes to make room for.
+pub fn encode_record_reserving<B: BufMut>(
+    record: &Record,
+    buffer: &mut B,
+    reserve: fn(&mut B, usize),
+) {
     let (kind, born) = match &record.record {
         RecordBody::Raft(body @ raft::Record::Booted { born, .. }) => {
             (wire_record(body), Some(*born))
@@ -123,7 +145,7 @@ pub fn encode_record(record: &Record, buffer: &mut impl BufMut) {
         RecordBody::Raft(body) => (wire_record(body), None),
         RecordBody::Guest(body) => (WireRecordKind::Guest(body.clone()), None),
     };
-    append(&WireRecord { group: record.group.0, kind: Some(kind), born }, buffer);
+    append(&WireRecord { group: record.group.0, kind: Some(kind), born }, buffer, reserve);
 }
 
 fn wire_record(record: &raft::Record) -> WireRecordKind {

@@ -22,7 +22,7 @@ pub(crate) struct NodeCodec;
 
 impl Codec<Node> for NodeCodec {
     fn encode_message(message: &Envelope, buffer: &mut BytesMut) {
-        wire::encode_envelope(message, buffer);
+        wire::encode_envelope_reserving(message, buffer, BytesMut::reserve);
     }
 
     fn decode_message(bytes: Bytes) -> Result<Envelope, Undecodable> {
@@ -32,7 +32,7 @@ impl Codec<Node> for NodeCodec {
     }
 
     fn encode_record(record: &Record, buffer: &mut BytesMut) {
-        wire::encode_record(record, buffer);
+        wire::encode_record_reserving(record, buffer, BytesMut::reserve);
     }
 
     fn decode_record(bytes: Bytes) -> Result<Record, Undecodable> {
