@@ -114,6 +114,8 @@ def one_full_disk(table):
     garbage_mib = size_mib // 64 + 3
     on_a_small_disk(table.cluster, size_mib)
     full, *others = nodes = table.start()
+    # A log allocates that file at its first rest. Later, it would take more space than the steps free.
+    table.cluster.until("root's log has its next file", lambda: any(data_directory(full).glob("log/next*")))
 
     def write_garbage(client):
         for number in range(garbage_mib):

@@ -48,7 +48,11 @@ def leave_free(node, mib):
     """Another program's file takes all of a small disk but so much. Returns the file."""
     path = data_directory(node) / "other"
     with path.open("ab") as file:
-        os.posix_fallocate(file.fileno(), file.tell(), shutil.disk_usage(path).free - (mib << 20))
+        excess = shutil.disk_usage(path).free - (mib << 20)
+        if excess > 0:
+            os.posix_fallocate(file.fileno(), file.tell(), excess)
+        else:
+            file.truncate(max(0, file.tell() + excess))
     return path
 
 

@@ -51,14 +51,20 @@ def test_a_long_entry_causes_no_election_and_a_paused_leader_is_replaced(cluster
 def test_a_flood_of_puts_refuses_no_renewal_and_no_probe(cluster):
     node, *_ = cluster.start(3, NO_ELECTIONS)
     lease = etcd(cluster, node, "lease/grant", TTL=600)["ID"]
-    load = ("--clients", 30_000, "--conns", 16, "--seconds", 1, "--json")
+    load = ("--clients", 30_000, "--conns", 16, "--seconds", 1, "--json", f"--timeout={WITHIN_S}")
+
+    def has_flooded():
+        # The generator gives up if it cannot connect within two seconds.
+        print(figures := node.command("bench", "put", *map(str, load)))
+        return figures is not None
+
     with ThreadPoolExecutor() as pool:
-        flood = pool.submit(run, cluster, "bench", "put", *load, *at(node))
+        flood = pool.submit(cluster.until, "the flood has run", has_flooded)
         while not flood.done():
             _, renewal = http(node, "/v3/lease/keepalive", json.dumps({"ID": lease}).encode())
             assert '"TTL":"600"' in renewal or "timed out" in renewal
             assert "too many requests" not in http(node, "/readyz?verbose")[1]
-    print(flood.result().stdout)
+    flood.result()
 
 
 def test_a_backup_keeps_to_the_rate_limit(cluster):
@@ -76,13 +82,15 @@ def test_the_snapshot_for_a_new_disk_keeps_to_the_rate_limit(cluster):
     client = redis(cluster, others[0])
     for number in range(64):
         client.ask("SET", number, random.randbytes(MIB // 16))
-    for node in others:
-        run(cluster, "defrag", *at(node))
+    cluster.until("all replicas have the keys", lambda: all(it.metric("quorate_shard_keys") == 64 for it in cluster.nodes))
+    cluster.until("the logs are compacted", lambda: all(it.command("defrag") is not None for it in others))
     began = time.monotonic()
+    # A follower that fell behind may have had a snapshot already.
+    before = {it: it.metric("quorate_repair_bytes_total") for it in others}
     replace_disk(replaced)
     cluster.await_ready(replaced)
     cluster.until("the replica is whole", lambda: replaced.metric("quorate_shard_keys") == 64)
-    sent_mib = max(it.metric("quorate_repair_bytes_total") for it in others) / MIB
+    sent_mib = max(it.metric("quorate_repair_bytes_total") - before[it] for it in others) / MIB
     assert 2 < sent_mib < time.monotonic() - began + 1
 
 
@@ -97,13 +105,22 @@ def test_etcd_goes_on_beside_a_topic_that_has_filled_the_disk(cluster, shards):
         broker.create_topic("large")
         for _ in range(RESERVE_MIB):
             broker.produce("large", records)
-        leave_free(node, RESERVE_MIB - 8)
-        cluster.until("the topic is refused", lambda: broker.produce("large", records)["ErrorCode"] == KAFKA_STORAGE_ERROR)
-        cluster.until("the alarm is raised", lambda: "NOSPACE" in (node.command("alarm", "list") or ""))
 
-        lease = etcd(cluster, node, "lease/grant", TTL=600)["ID"]
-        etcd(cluster, node, "kv/put", key=b64("key"), lease=lease)
-        assert node.metric("quorate_disk_is_full") == 1
+        def on_the_full_disk(what, condition):
+            def holds():
+                # Flushes and the logs take and release space at their own pace.
+                leave_free(node, RESERVE_MIB - 8)
+                return node.metric("quorate_disk_is_full") == 1 and condition() and node.metric("quorate_disk_is_full") == 1
+
+            cluster.until(what, holds)
+
+        def put_with_a_lease():
+            lease = try_etcd(node, "lease/grant", TTL=600)
+            return lease and try_etcd(node, "kv/put", key=b64("key"), lease=lease["ID"])
+
+        on_the_full_disk("the topic is refused", lambda: broker.produce("large", records)["ErrorCode"] == KAFKA_STORAGE_ERROR)
+        on_the_full_disk("the alarm is raised", lambda: "NOSPACE" in (node.command("alarm", "list") or ""))
+        on_the_full_disk("etcd takes a lease and a put", put_with_a_lease)
         broker.ask("DeleteTopics", 5, TopicNames=["large"], TimeoutMs=WITHIN_S * 1000)
     cluster.until("the alarm ends", lambda: node.command("alarm", "list") == "")
 

@@ -12,12 +12,13 @@ import pytest
 from clusters import Cluster, http
 from kafka_connection import Connection as KafkaConnection
 from kafka_protocol import batch, batches
-from nodes import WITHIN_S, Node
+from nodes import WITHIN_S, Node, has_timed_out
+from restoring import redis
 from wire import Error, Status, encode
 
 MIB = 1 << 20
 FLAGS = ("--redis", "--memory", "256MiB")
-EVICTION = "(--memory 256MiB): clients that have stopped"
+EVICTION = "clients that have stopped"
 
 
 def b64(data: bytes) -> str:
@@ -39,32 +40,46 @@ def narrow_socket(cluster: Cluster, port: int) -> socket.socket:
     return client
 
 
-def test_stalled_redis_readers_make_room_for_one_that_reads(cluster: Cluster) -> None:
-    (node,) = cluster.start(1, FLAGS)
-    reader, value = cluster.connect(node), os.urandom(15 * MIB)
-    assert reader.ask("SET", "report", value) == Status("OK")
-    for _ in range(2):
+def stall_readers(cluster: Cluster, shards: int, command: tuple, first_byte: bytes) -> tuple[Node, bytes]:
+    """Starts a node with a long value at the key `a`. Unread replies to the command leave no room for one more."""
+    # In a smaller budget, a flush of the value could make memory tight, which halves the pool.
+    (node,) = cluster.start(1, ("--redis", "--redis-shards", str(shards), "--memory", "512MiB"))
+    value = os.urandom(15 * MIB)
+    assert redis(cluster, node).ask("SET", "a", value) == Status("OK")
+    for _ in range(4):
         stalled = narrow_socket(cluster, node.redis_port)
-        stalled.sendall(encode("GET", "report"))
-        assert stalled.recv(1) == b"$"
-    assert reader.pipeline([("INCR", "small"), ("GET", "small")]) == [1, b"1"]
+        stalled.sendall(encode(*command))
+        assert stalled.recv(1) == first_byte
+    return node, value
+
+
+def read_whole(cluster: Cluster, node: Node, *commands: tuple) -> list:
+    """The replies to reads. A stall of the host can time them out, or rightly have this reader cut off too."""
+    replies = []
+
+    def is_answered() -> bool:
+        with suppress(ConnectionError), closing(cluster.connect(node)) as reader:
+            replies[:] = reader.pipeline([*commands, ("PING",)])
+        return bool(replies) and not any(map(has_timed_out, replies))
+
+    cluster.until("the reads are answered", is_answered)
+    return replies[:-1]
+
+
+def test_stalled_redis_readers_make_room_for_one_that_reads(cluster: Cluster) -> None:
+    node, value = stall_readers(cluster, 1, ("GET", "a"), b"$")
+    assert redis(cluster, node).ask_all([("SET", "small", 1), ("GET", "small")]) == [Status("OK"), b"1"]
     assert EVICTION not in node.log.read_text()
-    replies = reader.pipeline([("GET", "report")] * 3 + [("MULTI",), ("GET", "report"), ("EXEC",)])
+    replies = read_whole(cluster, node, *[("GET", "a")] * 3, ("MULTI",), ("GET", "a"), ("EXEC",))
     are_right = replies == [value] * 3 + [Status("OK"), Status("QUEUED"), [value]]
-    assert are_right and EVICTION in node.log.read_text()
+    assert are_right and f"(--memory 512MiB): {EVICTION}" in node.log.read_text()
 
 
 def test_a_read_across_shards_waits_for_room_only_if_it_is_long(cluster: Cluster) -> None:
-    (node,) = cluster.start(1, (*FLAGS, "--redis-shards", "2"))
-    reader, value = cluster.connect(node), os.urandom(15 * MIB)
-    assert reader.ask("SET", "a", value) == Status("OK")
-    for _ in range(2):
-        stalled = narrow_socket(cluster, node.redis_port)
-        stalled.sendall(encode("MGET", "a", "b"))
-        assert stalled.recv(1) == b"*"
-    assert reader.ask("MGET", "{a}small", "b") == [None, None]
+    node, value = stall_readers(cluster, 2, ("MGET", "a", "b"), b"*")
+    assert redis(cluster, node).ask("MGET", "{a}small", "b") == [None, None]
     assert EVICTION not in node.log.read_text()
-    is_right = reader.ask("MGET", "a", "b") == [value, None]
+    is_right = read_whole(cluster, node, ("MGET", "a", "b")) == [[value, None]]
     assert is_right and EVICTION in node.log.read_text()
 
 
@@ -75,12 +90,14 @@ def test_an_unfinished_request_makes_room_and_is_told_the_limit(cluster: Cluster
     cluster.until(
         "the request has begun", lambda: node.metric('quorate_memory_pool_reserved_bytes{pool="requests"}') > MIB
     )
-    assert cluster.connect(node).ask("SET", "whole", value) == Status("OK")
+    assert redis(cluster, node).ask("SET", "whole", value) == Status("OK")
     refusal = stalled.read()
     assert isinstance(refusal, Error) and "--memory 256MiB" in refusal.text
 
 
+@pytest.mark.full
 def test_simultaneous_large_writes_and_ranges_of_the_gateway_wait_and_arrive_whole(cluster: Cluster) -> None:
+    """This demands a speed: a client that gets no core for two seconds is cut off."""
     (node,) = cluster.start(1, FLAGS)
     pairs = [(b64(b"file/%02d" % number), b64(os.urandom(MIB))) for number in range(12)]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from clusters import FOUR_SHARDS
 from guarantee_table import Table
-from nodes import WITHIN_S, PatientConnection
+from nodes import WITHIN_S, PatientConnection, await_leaders
 
 LOOPS = "QUORATE_EVENT_LOOPS"
 KEYS = [f"key:{number}".encode() for number in range(200)]
@@ -65,14 +65,15 @@ def test_a_restart_moves_the_replicas_and_their_logs(cluster):
     assert engines_by_loop(node) == [1, 4]
     for loops, engines in (4, [1] * 5), (2, [1, 2, 2]):
         restart(cluster, node, loops)
+        check_keys(node)
         assert engines_by_loop(node) == engines
         assert len(cpu_ticks(node)) == len(list(logs.iterdir())) == 1 + loops
-        check_keys(node)
 
 
 def test_a_restart_spreads_the_shards_that_splits_have_made(cluster):
     node = start_with_keys(cluster, 1, ["--redis"])
     restart(cluster, node, 2)
+    await_leaders([node], 1)
     split = ("shards", "split", str(node.shards()[0]["id"]), "--at", "8000")
 
     def is_split():
@@ -81,7 +82,7 @@ def test_a_restart_spreads_the_shards_that_splits_have_made(cluster):
 
     cluster.until("the shard is split", is_split)
     check_keys(node)
-    assert engines_by_loop(node) == [1, 2, 0]
+    cluster.until("both halves have an engine", lambda: engines_by_loop(node) == [1, 2, 0])
     restart(cluster, node, 2)
     assert engines_by_loop(node) == [1, 1, 1]
     check_keys(node)

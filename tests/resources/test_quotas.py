@@ -30,7 +30,14 @@ def set_quota(cluster, node, *words):
 
 
 def listed(cluster, node, *flags):
-    quotas = json.loads(quota(cluster, node, "list", "--json", *flags).stdout)["quotas"]
+    outputs = []
+
+    def is_listed():
+        outputs.append(node.command("user", "quota", "list", "--json", *flags))
+        return outputs[-1] is not None
+
+    cluster.until("the quotas are listed", is_listed)
+    quotas = json.loads(outputs[-1])["quotas"]
     return [(it["user"], it["kind"], it["per_second"]) for it in quotas]
 
 
@@ -96,7 +103,12 @@ def test_one_bucket_holds_a_user_on_every_api_and_spares_its_lease(cluster):
 def test_an_etcd_cluster_gets_quotas_and_keeps_them(cluster):
     first, second, _ = cluster.start(3, ())
     assert first.command("user", "quota", "set", "ann", "--requests=5") is None, "there is no such user"
-    run(cluster, "user", "add", f"ann:{SECRET}", *at(first))
+
+    def is_added():
+        first.command("user", "add", f"ann:{SECRET}")
+        return first.command("user", "get", "ann") is not None
+
+    cluster.until("the user is added", is_added)
     set_quota(cluster, first, "ann", "--requests=5")
     set_quota(cluster, second, "--each-user", "--bytes=1.5MiB")
     for size in ("0", "0.5", "-1", "fast"):
@@ -107,7 +119,7 @@ def test_an_etcd_cluster_gets_quotas_and_keeps_them(cluster):
     cluster.await_ready(second)
     assert listed(cluster, second) == both
     backup = cluster.directory / "backup"
-    run(cluster, "snapshot", "save", backup, *at(second))
+    cluster.until("the backup is saved", lambda: second.command("snapshot", "save", str(backup)) is not None)
     [node] = restore(cluster, backup, 1, ())
     assert listed(cluster, node) == both
     run(cluster, "user", "delete", "ann", *at(node))

@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 import time
 
+import pytest
 from clusters import FOUR_SHARDS, NO_ELECTIONS, http
-from nodes import ask
+from nodes import ask, await_leaders
+from restoring import redis
 
 # Of four shards, each has one of these keys.
 QUEUES = ["a", "b", "c", "d"]
@@ -55,12 +57,15 @@ def test_blocked_clients_share_their_polls(cluster):
     sent = total(nodes[:1], "quorate_peer_messages_sent_total") - before
     # Each reader's own polls would be three messages a second to each of at least two leaders.
     assert sent < 4 * len(readers) * (time.monotonic() - began)
+    writer = redis(cluster, nodes[2])
     for reader, keys in zip(readers, streams, strict=True):
-        ask(nodes[2], "XADD", keys[-1], "1-1", "f", "v")
+        writer.ask("XADD", keys[-1], "1-1", "f", "v")
         assert reader.read()[0][0] == keys[-1].encode()
 
 
+@pytest.mark.full
 def test_a_crowd_is_served_in_order_and_before_later_commands(cluster):
+    """This demands a speed: a fence waits only half a second for a hidden client."""
     (node,) = cluster.start(1, FOUR_SHARDS)
     workers = block(cluster, node, [["BLPOP", *QUEUES[it % 4 :], *QUEUES[: it % 4], 600] for it in range(40)])
     feeder = cluster.connect()
@@ -76,10 +81,16 @@ def test_a_crowd_times_out_finds_wrong_types_and_outlasts_a_split(cluster):
     (node,) = cluster.start(1, ["--redis", "--redis-shards", "1"])
     workers = block(cluster, node, [["BLPOP", *QUEUES, 600]] * 20)
     assert ask(node, "BLPOP", *QUEUES, "0.05") is None
-    assert node.command("shards", "split", str(node.shards()[0]["id"]), "--at", "8192") is not None
-    cluster.until("the shard is split", lambda: len(node.shards()) == 2)
+    split = ("shards", "split", str(node.shards()[0]["id"]), "--at", "8192")
+
+    def is_split():
+        node.command(*split)
+        return len(node.shards()) == 2
+
+    cluster.until("the shard is split", is_split)
+    await_leaders([node], 2)
     ask(node, "RPUSH", "a", *range(20))
     assert sorted(int(worker.read()[1]) for worker in workers) == list(range(20))
     block(cluster, node, [["BLPOP", "e", 600]] * 20)
-    ask(node, "SET", "e", "text")
+    redis(cluster, node).ask("SET", "e", "text")
     assert "WRONGTYPE" in repr(cluster.connect().ask("BLPOP", "e", 600))
