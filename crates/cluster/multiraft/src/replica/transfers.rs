@@ -224,9 +224,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// Takes a view of the state as it is, for a transfer that begins.
     fn offer(&mut self, peer: NodeId, cx: &mut Context<'_>) -> bool {
-        if self.applied() < self.raft().commit() {
+        if self.applied() < self.raft().commit() && !self.is_throttled {
             // The engine could not be read for a while. The member's log may begin behind that state, which would then be sent
-            // in vain again and again.
+            // in vain again and again. A throttled state does advance, but may lag for as long as its clients write.
             return false;
         }
         let Some(snapshot) = self.applied_snapshot() else { return false };

@@ -69,3 +69,11 @@ fn unequal_nodes_need_their_loops_to_hand_messages_over() {
         );
     }
 }
+
+#[test]
+fn a_leader_that_is_short_of_memory_still_sends_snapshots() {
+    assert_eq!(
+        EVERYTHING.run(Mutants::NONE, 1_612_057_715_280).result.err().map(|it| it.what),
+        None
+    );
+}
