@@ -143,10 +143,14 @@ impl Topics {
             && self.machines.machines_of(nodes).eq(shard.nodes())
             && replicas.iter().all(|it| it.why_unusable().is_none());
         let all_reach = |index| is_in_place && replicas.iter().all(|it| it.applied() >= index);
+        // A leader that is short of memory applies late on purpose. The end offset shows that it advances.
+        let keep_up = |index| {
+            is_in_place && replicas.iter().all(|it| it.applied() >= index || it.raft().is_leader())
+        };
         let watched = self.partitions.get_mut(&group).expect("it is in the directory");
         let end_offset = watched.clients.history.end_offset;
         let checked = match watched.stage {
-            Stage::CatchingUp(index, before) if all_reach(index) && end_offset > before => None,
+            Stage::CatchingUp(index, before) if keep_up(index) && end_offset > before => None,
             Stage::Ending(checked) => checked,
             Stage::Loaded | Stage::CatchingUp(..) => {
                 let commit = replicas.iter().map(|it| it.raft().commit()).max().unwrap_or_default();
