@@ -33,6 +33,7 @@ def led_keys(node: Node) -> int:
 @pytest.mark.parametrize("cause", ["drain", "restart"])
 def test_the_last_node_covers_the_shards_that_it_has_just_given_away(cluster: Cluster, cause: str) -> None:
     *others, last = nodes = cluster.start_shards(3, 6, NO_ELECTIONS)
+    cluster.until("the balancer has chosen each node", lambda: len({it["preferred_leader"] for it in last.shards()} - {0}) == 3)
     cluster.settle_leaders()
     client = cluster.connect()
     assert client.ask("MSET", *(word for key in KEYS for word in (key, 1))) == Status("OK")
