@@ -6,18 +6,23 @@
 //! a query are checked when it is answered. So a revoked permission is never used. The API layer only identifies the user.
 
 pub mod acl;
+pub mod grants;
+pub mod policy;
 pub mod quota;
 pub mod redis;
 pub mod scram;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::error::Error;
 use crate::request::{KeyRange, LeaseId, Revision};
 use acl::AccessCommand;
+use grants::{Grants, UserChange};
+use policy::PolicyChange;
 use redis::RedisChange;
 use scram::Verifier;
 
@@ -151,6 +156,10 @@ pub enum AuthCommand {
     Access(Box<AccessCommand>),
     /// A change of Redis users. It needs [`redis::LEVEL`].
     Redis(Box<RedisChange>),
+    /// A change of one user on all APIs. It needs [`grants::LEVEL`].
+    User(Box<UserChange>),
+    /// A change of the registry's policies and tokens. It needs [`grants::LEVEL`].
+    Policies(Box<PolicyChange>),
 }
 
 impl AuthCommand {
@@ -252,4 +261,6 @@ pub(crate) struct User {
     /// The revision at which the password became what it is.
     pub(crate) since: u64,
     pub(crate) roles: BTreeSet<String>,
+    /// None instead of empty grants.
+    pub(crate) grants: Option<Arc<Grants>>,
 }

@@ -111,7 +111,7 @@ pub enum Error {
     /// The directory of shards is not the one any more that the new one was made from.
     #[error("the directory of shards has changed meanwhile; try again")]
     DirectoryChanged,
-    /// What a write of a sharded keyspace assumes is not true any more.
+    /// What a write of a sharded keyspace, or a change of grants or policies, assumes is not true any more.
     #[error("the request has kept meeting other writes; try again")]
     Conflict,
     /// A request that the store does not carry out.

@@ -136,6 +136,7 @@ fn check_auth(command: &AuthCommand) -> Result<(), Error> {
             }
         },
         AuthCommand::Redis(change) => change.set.iter().try_for_each(|user| check_name(&user.name)),
+        AuthCommand::User(change) => check_acls(&change.created_acls),
         AuthCommand::AddRole(name) => check_name(name),
         AuthCommand::GrantPermission { permission: Some(permission), .. } => {
             // That there must be a key is for the store to say, in its turn.
@@ -146,6 +147,7 @@ fn check_auth(command: &AuthCommand) -> Result<(), Error> {
         }
         AuthCommand::Enable(_)
         | AuthCommand::Disable
+        | AuthCommand::Policies(_)
         | AuthCommand::DeleteUser(_)
         | AuthCommand::GrantRole { .. }
         | AuthCommand::RevokeRole { .. }

@@ -17,6 +17,7 @@
 
 mod barrier;
 mod cache;
+pub mod level;
 mod node_users;
 #[expect(clippy::disallowed_types, reason = "the simulator checks no passwords")]
 #[cfg_attr(test, allow(clippy::disallowed_methods, reason = "the tests run on tokio"))]

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_duties::LocalNode;
-use quorate_kv::auth::quota::{LEVEL, QuotaRates};
+use quorate_kv::auth::quota::QuotaRates;
 use quorate_kv::request::Revision;
 use quorate_kv::watch::Known;
 use quorate_root::error::Error;
@@ -26,8 +26,6 @@ use buckets::QuotaBuckets;
 pub use meter::{QuotaClient, QuotaMeter, QuotaRefusal};
 
 const RETRY_EVERY: Duration = Duration::from_millis(50);
-/// How long a change waits for the feature level.
-const LEVEL_WITHIN: Duration = Duration::from_secs(4);
 
 /// A node's copy of the quotas, and their buckets. [`LocalNode::state`] holds it. A late change does no harm, so the copy has
 /// no lease.
@@ -94,18 +92,6 @@ impl NodeQuotas {
             changed.await;
         }
     }
-}
-
-/// Waits a few seconds for the feature level of quotas, which a cluster may be about to reach. Returns whether it has the level.
-pub async fn await_level(node: &LocalNode) -> Result<bool, Error> {
-    let deadline = node.uptime() + LEVEL_WITHIN;
-    while node.status().await?.level < LEVEL {
-        if node.uptime() >= deadline {
-            return Ok(false);
-        }
-        node.sleep(RETRY_EVERY).await;
-    }
-    Ok(true)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

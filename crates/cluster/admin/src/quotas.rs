@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use prometheus_client::encoding::DescriptorEncoder;
-use quorate_access::quotas::{NodeQuotas, await_level};
+use quorate_access::level::{await_level, demand};
+use quorate_access::quotas::NodeQuotas;
 use quorate_admin_proto::shards as wire;
-use quorate_duties::service::MemberChange;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::acl::{AccessChange, AccessCommand};
 use quorate_kv::auth::quota::{
@@ -93,12 +93,9 @@ async fn newest_users(node: &NodeClient) -> Result<Arc<AuthTable>, Error> {
 /// A cluster that has only etcd's keys stays at its feature level until it gets its first quota.
 async fn raise_level(node: &NodeClient, leader: &NodeClient) -> Result<(), CommandError> {
     if node.status().await?.level < LEVEL {
-        // This number has the bit `MemberInfo::DEMANDS_LEVEL`, and names no run. Each member then announces its own run.
-        leader
-            .change_members(MemberChange::Announce { node: node.me(), level: LEVEL, run: u64::MAX })
-            .await?;
+        leader.change_members(demand(node)).await?;
     }
     let why = "the quota was not set: the first one needs all members to run, with feature level 17; see `quorate status`. \
                The members keep asking for that level. Once it is reached, they cannot go back to an earlier version";
-    if await_level(node).await? { Ok(()) } else { Err(CommandError::Refused(why.into())) }
+    if await_level(node, LEVEL).await? { Ok(()) } else { Err(CommandError::Refused(why.into())) }
 }

@@ -54,7 +54,17 @@ use crate::{Config, Root};
 /// | 15 | replica counts that the cluster chooses: of coordinators, of the topics of feeds, and of topics with two replicas |
 /// | 16 | compactions of the service registry's prefix |
 /// | 17 | each node chooses its own event loops; quotas of clients; more than 4,096 partitions |
-pub const LEVEL: Level = Level(17);
+/// | 18 | direct grants and login names of users; the registry's policies and tokens; Kafka's further settings and records |
+pub const LEVEL: Level = Level(18);
+
+/// The level that a cluster with shards of any kind rises to.
+pub const WITH_SHARDS: Level = Level(18);
+
+/// The level from which on users may have direct grants and login names, and the registry may have policies and tokens.
+pub const GRANTS: Level = quorate_kv::auth::grants::LEVEL;
+
+/// The level from which on Kafka's topics, brokers and groups may have the settings and records that level 17 does not know.
+pub const KAFKA_EXTENSIONS: Level = Level(18);
 
 /// The level from which on there may be a Redis keyspace.
 pub const HASH_KEYSPACE: Level = Level(1);
@@ -75,7 +85,7 @@ pub const KEYSPACES: Level = Level(quorate_multiraft::LEVEL);
 /// [recovery](quorate_multiraft::recovery::LEVEL) needs a level too, and none can be raised once members are lost.
 pub const RESERVATIONS: Level = Level(12);
 
-/// The level from which on each node chooses its event loops. A cluster with shards of any kind rises to it.
+/// The level from which on each node chooses its event loops.
 pub const OWN_LOOPS: Level = Level(quorate_multiraft::layout::LEVEL);
 
 /// The level from which on Redis shards take locks, for transactions and for the cut of a backup.
@@ -122,12 +132,14 @@ impl Root {
 
     /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.
     fn level_wanted(&self) -> Level {
-        let of_shards = if self.store().directory_version() == 0 { Level(0) } else { OWN_LOOPS };
+        let of_shards = if self.store().directory_version() == 0 { Level(0) } else { WITH_SHARDS };
         let needed = self.config.level_needed.max(of_shards);
         let has = needed.max(self.store().level());
         // A member that runs without any flag for shards keeps the others from creating them, which cannot be undone.
         let wanted = if self.awaited_registry >= REGISTRY_FIRST_AFTER {
             REGISTRY
+        } else if (RESERVATIONS..WITH_SHARDS).contains(&has) && self.is_announced(WITH_SHARDS) {
+            WITH_SHARDS
         } else if (RESERVATIONS..OWN_LOOPS).contains(&has) && self.is_announced(OWN_LOOPS) {
             OWN_LOOPS
         } else if has < REGISTRY && self.is_announced(REGISTRY) {
@@ -157,13 +169,16 @@ impl Root {
         is_wanted.then_some(MemberChange::Announce { node, level, run })
     }
 
-    /// The level that this node asks for, and whether an operator has [demanded](MemberInfo::DEMANDS_LEVEL) the level of quotas.
+    /// The level that this node asks for, and whether an operator has [demanded](MemberInfo::DEMANDS_LEVEL) a higher level.
     fn level_to_reach(&self) -> (Level, bool) {
-        let of_quotas = self.config.level.min(quorate_kv::auth::quota::LEVEL);
-        let mut members = self.raft().committed_membership().members.values();
-        let is_demanded = self.store().level() < of_quotas
-            && members.any(|it| MemberInfo::decode_or_default(&it.context).demands_level());
-        (self.level_wanted().max(if is_demanded { of_quotas } else { Level(0) }), is_demanded)
+        let members = self.raft().committed_membership().members.values();
+        let demands = members
+            .map(|it| MemberInfo::decode_or_default(&it.context))
+            .filter(MemberInfo::demands_level);
+        let is_behind = self.store().level() < self.config.level;
+        let highest = if is_behind { demands.map(|it| it.level).max() } else { None };
+        let demanded = self.config.level.min(Level(highest.unwrap_or(0)));
+        (self.level_wanted().max(demanded), demanded > self.store().level())
     }
 
     /// The level that every member knows, if this node leads and the cluster's level is lower.

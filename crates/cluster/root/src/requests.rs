@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::RequestId;
-use quorate_kv::auth::{AuthCommand, AuthQuery, Principal, acl, quota};
+use quorate_kv::auth::{AuthCommand, AuthQuery, Principal, acl, grants, quota};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyValue, Query, Response, Revision, TxnRequest,
 };
@@ -195,6 +195,11 @@ impl Root {
             && self.store().level() < REDIS_USERS
         {
             return Err(Error::Unsupported("Redis users before the cluster has feature level 11"));
+        }
+        if matches!(command, Command::Auth(AuthCommand::User(_) | AuthCommand::Policies(_)))
+            && self.store().level() < grants::LEVEL
+        {
+            return Err(Error::Unsupported(grants::BEFORE_LEVEL));
         }
         // The replica itself has higher limits, so a flood of writes leaves room for renewals, probes and root's own entries.
         if !matches!(command, Command::LeaseRenew(_))

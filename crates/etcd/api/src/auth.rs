@@ -446,6 +446,8 @@ fn affects_connections(command: &AuthCommand) -> bool {
         | AuthCommand::RevokeRole { .. }
         | AuthCommand::DeleteRole(_)
         | AuthCommand::Access(_)
+        | AuthCommand::User(_)
+        | AuthCommand::Policies(_)
         | AuthCommand::Redis(_) => true,
         AuthCommand::SetPassword { is_new, .. } => !is_new,
         AuthCommand::AddUser { .. }

@@ -90,7 +90,7 @@ impl EtcdPlugin {
 
 impl KeyspacePlugin for EtcdPlugin {
     fn needs(&self) -> PluginNeeds {
-        let level = (self.config.shards > 0).then_some(levels::OWN_LOOPS);
+        let level = (self.config.shards > 0).then_some(levels::WITH_SHARDS);
         PluginNeeds { level, has_connections: true, ..PluginNeeds::default() }
     }
 

@@ -97,7 +97,7 @@ impl KeyspacePlugin for KafkaPlugin {
     fn needs(&self) -> PluginNeeds {
         let is_served = self.config.api.is_some();
         PluginNeeds {
-            level: is_served.then_some(levels::OWN_LOOPS),
+            level: is_served.then_some(levels::WITH_SHARDS),
             quota: Some(quorate_kafka_keyspace::quota(self.config.quota_bytes)),
             has_connections: is_served,
             keeps_users_lease: is_served,

@@ -165,7 +165,7 @@ impl KeyspacePlugin for RedisPlugin {
 
     fn needs(&self) -> PluginNeeds {
         PluginNeeds {
-            level: self.is_served().then_some(levels::OWN_LOOPS),
+            level: self.is_served().then_some(levels::WITH_SHARDS),
             quota: Some(quorate_redis_duties::quota(self.config.quota_bytes)),
             has_connections: self.is_served(),
             keeps_users_lease: self.is_served(),

@@ -198,7 +198,11 @@ impl Permissions {
                 role.retain(|permission| permission.range != *range);
                 role.len() < before
             }
-            AuthCommand::SetPassword { .. } | AuthCommand::Access(_) | AuthCommand::Redis(_) => {
+            AuthCommand::SetPassword { .. }
+            | AuthCommand::Access(_)
+            | AuthCommand::Redis(_)
+            | AuthCommand::User(_)
+            | AuthCommand::Policies(_) => {
                 unreachable!("no client of the trial has verifiers or ACLs")
             }
         }

@@ -7,12 +7,11 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_engine::{AnyView, Engine, EngineError};
 
-use super::Store;
 use super::layout::{all_keys, history_bounds, history_prefix, split_history};
 use super::map::Map;
 use super::range_tombstones::RangeTombstone;
 use super::version::Version;
-use crate::auth::quota::QuotaRates;
+use super::{AuthTable, Store};
 use crate::error::Error;
 use crate::request::{Event, Revision};
 
@@ -90,12 +89,21 @@ pub fn hash_of_event(event: &Event) -> u64 {
     digest.finish()
 }
 
-/// A hash of all quotas. They have no history, so only stores with one version of the users can be compared.
-pub fn hash_of_quotas(quotas: &QuotaRates) -> u64 {
+/// A hash of all quotas, direct grants, policies and tokens. They have no history, so only stores with one version of the users
+/// can be compared. Absent records add nothing, so earlier versions compute the same hash.
+pub fn hash_of_access(users: &AuthTable) -> u64 {
     let mut digest = Digest::new();
-    for (key, per_second) in quotas {
+    for (key, per_second) in users.quotas().iter() {
         digest.add_bytes(&key.encode_to_vec());
         digest.add_word(*per_second);
+    }
+    for (name, grants) in users.user_names().filter_map(|name| Some((name, users.grants(name)?))) {
+        digest.add_bytes(name.as_bytes());
+        digest.add_bytes(&grants.encode_to_vec());
+    }
+    let policies = users.policies().dump().encode_to_vec();
+    if !policies.is_empty() {
+        digest.add_bytes(&policies);
     }
     digest.finish()
 }

@@ -130,7 +130,7 @@ use arena::Arena;
 pub use auth::{AuthDump, AuthTable, UserDump};
 use changes::Followers;
 pub use changes::{Changes, Detail, PageOfChanges, Portion, PreparedChanges};
-pub use digest::{PreparedDigest, hash_of_event, hash_of_quotas, hash_of_revisions};
+pub use digest::{PreparedDigest, hash_of_access, hash_of_event, hash_of_revisions};
 use directory::Directory;
 use emptied::Emptied;
 pub use following::FollowingPart;

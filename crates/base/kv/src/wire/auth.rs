@@ -47,6 +47,8 @@ pub(super) fn encode(command: &AuthCommand) -> messages::Auth {
             AuthChange::SetPassword(SetPassword { user, is_new: *is_new, hash, verifiers })
         }
         AuthCommand::Access(command) => AuthChange::Access((**command).clone()),
+        AuthCommand::User(change) => AuthChange::User(change.clone()),
+        AuthCommand::Policies(change) => AuthChange::Policies(change.clone()),
         AuthCommand::Redis(change) => AuthChange::Redis((**change).clone()),
     };
     messages::Auth { change: Some(change) }
@@ -88,6 +90,8 @@ pub(super) fn decode(message: messages::Auth) -> Result<AuthCommand, WireError> 
             return Err(WireError::Missing("kind of change of ACLs or verifiers"));
         }
         AuthChange::Access(command) => AuthCommand::Access(Box::new(command)),
+        AuthChange::User(change) => AuthCommand::User(change),
+        AuthChange::Policies(change) => AuthCommand::Policies(change),
         AuthChange::Redis(change) => AuthCommand::Redis(Box::new(change)),
     })
 }

@@ -5,6 +5,8 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::auth::acl::AccessCommand;
+use crate::auth::grants::UserChange;
+use crate::auth::policy::PolicyChange;
 use crate::auth::redis::RedisChange;
 use crate::auth::scram::Verifier;
 use crate::ledger::LedgerCommand;
@@ -88,7 +90,7 @@ pub(super) struct RaiseLevel {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Auth {
-    #[prost(oneof = "AuthChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(oneof = "AuthChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
     pub(super) change: Option<AuthChange>,
 }
 
@@ -126,6 +128,12 @@ pub(super) enum AuthChange {
     /// Since level 11.
     #[prost(message, tag = "14")]
     Redis(RedisChange),
+    /// Since level 18.
+    #[prost(message, tag = "15")]
+    User(Box<UserChange>),
+    /// Since level 18.
+    #[prost(message, tag = "16")]
+    Policies(Box<PolicyChange>),
 }
 
 #[derive(Clone, PartialEq, Message)]

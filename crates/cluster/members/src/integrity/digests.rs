@@ -14,7 +14,7 @@ use quorate_duties::LocalNode;
 use quorate_duties::peers::{PeerCall, PeerError, PeerServices};
 use quorate_duties::service::Member;
 use quorate_kv::request::Revision;
-use quorate_kv::store::hash_of_quotas;
+use quorate_kv::store::hash_of_access;
 use quorate_multiraft::care::{Answer, Task};
 use quorate_raft::Index;
 use quorate_root::error::Error;
@@ -283,7 +283,7 @@ async fn compute_root(node: &LocalNode, upto: Revision) -> DigestOutcome {
     let digest = node.digest(Some(upto)).await?;
     let (compacted, is_sharded) = (digest.compact_revision, Some(digest.is_sharded));
     let users = node.history(None).await?.auth;
-    let (second_hash, users_version) = (Some(hash_of_quotas(users.quotas())), users.version());
+    let (second_hash, users_version) = (Some(hash_of_access(&users)), users.version());
     let hash = node.run_blocking(move || digest.compute()).await??;
     Ok(DigestState::Computed(Fingerprint {
         compacted,

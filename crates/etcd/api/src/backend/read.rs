@@ -17,8 +17,8 @@ use thiserror::Error;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KEY, LEASE,
-    Lease, META, PREFIX_COMPACTION, QUOTA, REDIS_GUARD, REDIS_USER, Role, SCHEDULED_COMPACTION,
-    User, parse_revision,
+    Lease, META, POLICIES, PREFIX_COMPACTION, QUOTA, REDIS_GUARD, REDIS_USER, Role,
+    SCHEDULED_COMPACTION, User, parse_revision,
 };
 use crate::auth::permission;
 use crate::proto::mvccpb;
@@ -173,6 +173,7 @@ impl<R: ReadAt> Backend<R> {
                     let revision = value.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
                     dump.revision = revision.ok_or(damaged(AUTH, "a revision is cut short"))?;
                 }
+                POLICIES => dump.policies = decode(AUTH, value)?,
                 REDIS_GUARD => {
                     let [is_guarded, ignores_roles] = value[..] else {
                         return Err(damaged(AUTH, "the state of the Redis users is cut short"));
@@ -190,7 +191,7 @@ impl<R: ReadAt> Backend<R> {
             }
         }
         for entry in self.entries(AUTH_USERS)? {
-            let User { name, password, roles, options, verifiers } =
+            let User { name, password, roles, options, verifiers, grants } =
                 decode(AUTH_USERS, entry?.value)?;
             let has_password = !options.is_some_and(|options| options.no_password);
             let password = text(AUTH_USERS, &password)?;
@@ -200,6 +201,7 @@ impl<R: ReadAt> Backend<R> {
                 password,
                 verifiers,
                 roles,
+                grants,
             });
         }
         for entry in self.entries(AUTH_ROLES)? {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_kv::auth::grants::Grants;
 use quorate_kv::auth::scram::Verifier;
 use quorate_kv::request::Revision;
 
@@ -24,6 +25,8 @@ pub(super) const QUOTA: &[u8] = b"quota";
 pub(super) const REDIS_USER: &[u8] = b"redisUser";
 /// Two bytes in [`AUTH`], if there are Redis users: whether they guard the data, and whether roles are ignored.
 pub(super) const REDIS_GUARD: &[u8] = b"redisGuard";
+/// The registry's policies and tokens in [`AUTH`], if there are any.
+pub(super) const POLICIES: &[u8] = b"registryPolicies";
 pub(super) const CONF_STATE: &[u8] = b"confState";
 pub(super) const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 pub(super) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
@@ -61,6 +64,9 @@ pub(super) struct User {
     /// Only Quorate has this field.
     #[prost(message, repeated, tag = "100")]
     pub(super) verifiers: Vec<Verifier>,
+    /// Only Quorate has this field.
+    #[prost(message, optional, tag = "101")]
+    pub(super) grants: Option<Grants>,
 }
 
 /// A role.

@@ -17,9 +17,9 @@ use quorate_root::backup::Contents;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, CONF_STATE, CONSISTENT_INDEX,
-    FINISHED_COMPACTION, KEY, LEASE, Lease, META, OTHERS, PREFIX_COMPACTION, QUOTA, REDIS_GUARD,
-    REDIS_USER, REVISION_BYTES, Role, SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES, User,
-    revision_key,
+    FINISHED_COMPACTION, KEY, LEASE, Lease, META, OTHERS, POLICIES, PREFIX_COMPACTION, QUOTA,
+    REDIS_GUARD, REDIS_USER, REVISION_BYTES, Role, SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES,
+    User, revision_key,
 };
 use crate::auth::permission_to_wire;
 use crate::convert;
@@ -116,7 +116,7 @@ impl BackendWriter {
 
     /// Begins the file, and writes all buckets except `key`.
     fn begin(&self, keys: Extent) -> Result<Writer, EngineError> {
-        let AuthDump { revision, enabled, users, roles, acls, redis, quotas } =
+        let AuthDump { revision, enabled, users, roles, acls, redis, quotas, policies } =
             self.contents.auth();
         let leases = self.contents.leases()?.into_iter().map(|(id, ttl_seconds)| {
             let lease = Lease { id: id.0, ttl_seconds };
@@ -146,6 +146,9 @@ impl BackendWriter {
             let key = |number: u32| [REDIS_USER, &number.to_be_bytes()[..]].concat();
             let users = (0..).zip(redis.users.values());
             auth.extend(users.map(|(number, user)| (key(number), user.encode_to_vec())));
+        }
+        if policies.encoded_len() > 0 {
+            auth.push((POLICIES.to_vec(), policies.encode_to_vec()));
         }
         let mut buckets: Vec<(&[u8], Bucket)> = vec![
             (AUTH, auth),
@@ -228,7 +231,7 @@ fn record(event: &Event) -> KeyValue {
 }
 
 fn user(user: UserDump) -> (Vec<u8>, Vec<u8>) {
-    let UserDump { name, password, verifiers, roles } = user;
+    let UserDump { name, password, verifiers, roles, grants } = user;
     let options = UserAddOptions { no_password: password.is_none() };
     let password = password.map_or(Vec::new(), |PasswordHash(hash)| hash.into_bytes());
     let record = User {
@@ -237,6 +240,7 @@ fn user(user: UserDump) -> (Vec<u8>, Vec<u8>) {
         roles,
         options: Some(options),
         verifiers,
+        grants,
     };
     (name.into_bytes(), record.encode_to_vec())
 }

@@ -1,6 +1,6 @@
 //! DescribeClientQuotas and AlterClientQuotas. They know only the quotas on topics, because an ACL gives no say over other APIs.
 
-use quorate_access::quotas::await_level;
+use quorate_access::level::await_level;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
@@ -8,7 +8,9 @@ use quorate_kafka_wire::messages::{
     QuotaOperation, QuotaValue,
 };
 use quorate_kv::auth::acl::{AccessChange, CLUSTER_NAME};
-use quorate_kv::auth::quota::{DEFAULT_LABEL, Quota, QuotaChange, QuotaKey, QuotaKind, QuotaRates};
+use quorate_kv::auth::quota::{
+    DEFAULT_LABEL, LEVEL, Quota, QuotaChange, QuotaKey, QuotaKind, QuotaRates,
+};
 
 use super::{Operation, Resource, TIMEOUT_MS, refusal};
 use crate::audit::Entry;
@@ -62,7 +64,7 @@ pub(crate) async fn alter(
                 let entry = audit(cx, &alteration.entity, &quotas);
                 let change = async {
                     // Root refuses the change if the level has not come.
-                    await_level(&node).await.map_err(refusal)?;
+                    await_level(&node, LEVEL).await.map_err(refusal)?;
                     cx.change_users(&node, AccessChange::Quotas(QuotaChange { quotas })).await
                 };
                 let outcome = attempt(cx, None, deadline, change).await;

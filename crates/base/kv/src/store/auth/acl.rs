@@ -8,8 +8,9 @@ use quorate_core::Mutants;
 use super::records;
 use super::table::AuthTable;
 use crate::auth::acl::{ACLS_MAX, AccessChange, AccessCommand, Acl, Operation, VerifierChange};
-use crate::auth::{Denial, PasswordHash, Principal, User};
+use crate::auth::{Denial, PasswordHash, Principal, User, grants};
 use crate::error::Error;
+use crate::request::Level;
 use crate::store::Store;
 
 impl AuthTable {
@@ -18,14 +19,15 @@ impl AuthTable {
         &self,
         principal: Option<&Principal>,
         command: &AccessCommand,
+        level: Level,
     ) -> Result<(), Denial> {
         if self.rights(principal, Mutants::NONE)?.require_root().is_ok() {
             return Ok(());
         }
-        // A role gives more than any ACL does, so no ACL lets a client take over or log out a user that has one.
-        let has_role = |name: &String| self.users.get(name).is_some_and(|it| !it.roles.is_empty());
         let (operation, needs_root) = match &command.change {
-            Some(AccessChange::Verifiers(it)) => (Operation::Alter, has_role(&it.user)),
+            Some(AccessChange::Verifiers(it)) => {
+                (Operation::Alter, self.has_rights_beyond_acls(&it.user, level))
+            }
             Some(AccessChange::Quotas(it)) => {
                 (Operation::AlterConfigs, it.quotas.iter().any(|it| !it.key.kind().is_for_topics()))
             }
@@ -35,6 +37,15 @@ impl AuthTable {
             .zip(command.host.parse().ok())
             .is_some_and(|(it, address)| self.acls.permit_on_cluster(operation, &it.user, address));
         if may_alter && !needs_root { Ok(()) } else { Err(Denial::PermissionDenied) }
+    }
+
+    /// Whether a user has rights that no ACL can give. No ACL lets a client take over or log out such a user.
+    fn has_rights_beyond_acls(&self, name: &str, level: Level) -> bool {
+        let has_redis_rules =
+            self.redis.users.get(name).is_some_and(|it| it.takes_cluster_password);
+        self.users.get(name).is_some_and(|it| !it.roles.is_empty() || it.grants.is_some())
+            || self.policies.tokens_of(name).next().is_some()
+            || (level >= grants::LEVEL && has_redis_rules)
     }
 }
 
@@ -51,12 +62,18 @@ impl Store {
         }
     }
 
-    fn create_acls(&mut self, acls: &[Acl]) -> Result<(), Error> {
+    /// The ACLs that do not exist yet, if the store has room for them.
+    pub(super) fn new_acls<'a>(&self, acls: &'a [Acl]) -> Result<BTreeSet<&'a Acl>, Error> {
         let new: BTreeSet<&Acl> = acls.iter().filter(|it| !self.auth.acls.contains(it)).collect();
         if self.auth.acls.count() + new.len() > ACLS_MAX {
             return Err(Error::Unsupported("more than 16,384 ACLs; use prefixes"));
         }
         new.iter().try_for_each(|acl| self.check_fits(&records::acl_key(acl)))?;
+        Ok(new)
+    }
+
+    fn create_acls(&mut self, acls: &[Acl]) -> Result<(), Error> {
+        let new = self.new_acls(acls)?;
         if !new.is_empty() {
             self.count_change();
         }
@@ -71,7 +88,7 @@ impl Store {
         Arc::make_mut(&mut self.auth).acls.insert(acl);
     }
 
-    fn delete_acls(&mut self, acls: &[Acl]) {
+    pub(super) fn delete_acls(&mut self, acls: &[Acl]) {
         let present: Vec<&Acl> = acls.iter().filter(|it| self.auth.acls.contains(it)).collect();
         if !present.is_empty() {
             self.count_change();
@@ -107,8 +124,9 @@ impl Store {
         user.verifiers.extend_from_slice(set);
         user.verifiers.sort_by_key(|it| it.mechanism);
         // A user that is nothing but its verifiers ends with the last one.
-        let is_left =
-            !user.verifiers.is_empty() || user.password != unset || !user.roles.is_empty();
+        let is_left = !user.verifiers.is_empty()
+            || user.password != unset
+            || self.auth.has_rights_beyond_acls(name, self.meta.level);
         self.set_user(name, is_left.then_some(user));
         Ok(())
     }

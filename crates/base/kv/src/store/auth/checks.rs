@@ -27,13 +27,13 @@ impl Store {
                 | Command::RaiseLevel(_)
                 | Command::SetDirectory(_)
                 | Command::Ledger(_)
-                | Command::Auth(AuthCommand::Redis(_))
+                | Command::Auth(AuthCommand::Redis(_) | AuthCommand::Policies(_))
         );
         if !self.auth.is_enabled() || is_of_node {
             return Ok(());
         }
         if let Command::Auth(AuthCommand::Access(command)) = command {
-            return Ok(self.auth.authorize_access(principal, command)?);
+            return Ok(self.auth.authorize_access(principal, command, self.meta.level)?);
         }
         let rights = self.auth.rights(principal, self.mutants)?;
         if matches!(command, Command::Compact(_) | Command::CompactPrefix(_) | Command::Auth(_)) {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use super::records;
 use super::table::AuthTable;
 use crate::auth::acl::{self, Acl};
+use crate::auth::grants::{self, Grants};
+use crate::auth::policy::PolicyChange;
 use crate::auth::quota::{self, Quota};
 use crate::auth::redis::{self, RedisUser, RedisUsers};
 use crate::auth::scram::Verifier;
@@ -31,6 +33,8 @@ pub struct AuthDump {
     pub redis: RedisUsers,
     /// The quotas of users and clients.
     pub quotas: Vec<Quota>,
+    /// The change that creates the registry's policies and tokens.
+    pub policies: PolicyChange,
 }
 
 /// One user.
@@ -44,6 +48,8 @@ pub struct UserDump {
     pub verifiers: Vec<Verifier>,
     /// The names of its roles.
     pub roles: Vec<String>,
+    /// Its direct grants and login names.
+    pub grants: Option<Grants>,
 }
 
 impl AuthTable {
@@ -53,6 +59,7 @@ impl AuthTable {
             password: user.password.clone(),
             verifiers: user.verifiers.clone(),
             roles: user.roles.iter().cloned().collect(),
+            grants: user.grants.as_deref().cloned(),
         });
         let roles = self.roles.iter().map(|(name, role)| (name.clone(), role.permissions.clone()));
         AuthDump {
@@ -62,6 +69,7 @@ impl AuthTable {
             roles: roles.collect(),
             acls: self.acls.iter().cloned().collect(),
             redis: self.redis.clone(),
+            policies: self.policies.dump(),
             quotas: self
                 .quotas
                 .iter()
@@ -74,7 +82,7 @@ impl AuthTable {
 impl Store {
     /// Sets the users and roles of a store that has none.
     pub(in crate::store) fn load_auth(&mut self, dump: AuthDump) -> Result<(), Error> {
-        let AuthDump { revision, enabled, users, roles, acls, mut redis, quotas } = dump;
+        let AuthDump { revision, enabled, users, roles, acls, mut redis, quotas, policies } = dump;
         check_acls(&acls)?;
         check_quotas(&quotas)?;
         users.iter().try_for_each(|user| check_verifiers(&user.verifiers))?;
@@ -92,6 +100,10 @@ impl Store {
         if !quotas.is_empty() {
             self.meta.level = self.meta.level.max(quota::LEVEL);
         }
+        if policies != PolicyChange::default() || users.iter().any(|user| user.grants.is_some()) {
+            self.meta.level = self.meta.level.max(grants::LEVEL);
+        }
+        self.set_policies(&policies)?;
         quotas.iter().for_each(|quota| self.set_quota(quota));
         for acl in acls {
             self.add_acl(acl);
@@ -109,9 +121,11 @@ impl Store {
         for (name, permissions) in roles {
             self.set_role(&name, Some(permissions));
         }
-        for UserDump { name, password, verifiers, roles } in users {
+        for UserDump { name, password, verifiers, roles, grants } in users {
+            grants.iter().try_for_each(|grants| self.auth.check_grants(&name, grants))?;
+            let grants = grants.map(Arc::new);
             let roles = roles.into_iter().collect::<BTreeSet<_>>();
-            self.set_user(&name, Some(User { password, verifiers, since, roles }));
+            self.set_user(&name, Some(User { password, verifiers, since, roles, grants }));
         }
         Ok(())
     }

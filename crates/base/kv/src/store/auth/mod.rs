@@ -13,9 +13,11 @@
 //! | `a` | the revision, and what tokens are signed with; since level 11, whether Redis users guard the data | |
 //! | `e` ACL | the same | a grant or denial on named resources; since level 9 |
 //! | `p` name | permissions | a role |
-//! | `u` name | password, since when, roles; since level 9, verifiers | a user |
+//! | `u` name | password, since when, roles; since level 9, verifiers; since level 18, grants | a user |
 //! | `v` name | rules, since when | a Redis user; since level 11 |
 //! | `w` user, client id, kind | the same, and a rate | a quota; since level 17 |
+//! | `x` id | name, rules | a policy of the registry; since level 18 |
+//! | `y` accessor | hash of the secret, policies | a token of the registry; since level 18 |
 //!
 //! All of it is in memory too, for checks, and as an immutable table for watches.
 //!
@@ -28,6 +30,8 @@ mod acl;
 mod checks;
 mod demands;
 mod dump;
+mod grants;
+mod policy;
 mod quota;
 mod records;
 mod redis;
@@ -85,6 +89,8 @@ impl Store {
             }
             AuthCommand::Access(command) => self.change_access(command)?,
             AuthCommand::Redis(change) => self.change_redis_users(change)?,
+            AuthCommand::User(change) => self.change_user(change)?,
+            AuthCommand::Policies(change) => self.change_policies(change)?,
             AuthCommand::GrantRole { user, role } => self.grant_role(user, role)?,
             AuthCommand::RevokeRole { user, role } => self.revoke_role(user, role)?,
             AuthCommand::AddRole(name) => self.add_role(name)?,
@@ -317,11 +323,10 @@ impl Store {
 
     fn set_user(&mut self, name: &str, user: Option<User>) {
         self.pending.set(records::user_key(name), user.as_ref().map(records::user_record));
-        let table = Arc::make_mut(&mut self.auth);
-        match user {
-            Some(user) => table.users.insert(name.to_owned(), user),
-            None => table.users.remove(name),
-        };
+        if user.is_none() {
+            self.remove_tokens_of(name);
+        }
+        Arc::make_mut(&mut self.auth).set_user(name, user);
         self.remove_orphaned_quotas(name);
     }
 

@@ -10,11 +10,12 @@ use quorate_engine::EngineError;
 
 use super::table::{AuthTable, Role, Settings};
 use crate::auth::acl::Acl;
+use crate::auth::grants::{Grants, KeyGrant};
+use crate::auth::policy::PolicyChange;
 use crate::auth::quota::{Quota, QuotaKey};
 use crate::auth::redis::RedisUser;
 use crate::auth::scram::Verifier;
-use crate::auth::{Access, PasswordHash, Permission, TokenKey, User};
-use crate::request::{KeyRange, RangeEnd};
+use crate::auth::{PasswordHash, Permission, TokenKey, User};
 use crate::store::layout::{Bounds, damaged};
 use crate::store::map::Map;
 
@@ -24,6 +25,8 @@ const ROLE: u8 = b'p';
 const USER: u8 = b'u';
 const REDIS_USER: u8 = b'v';
 const QUOTA: u8 = b'w';
+const POLICY: u8 = b'x';
+const TOKEN: u8 = b'y';
 
 #[derive(Clone, PartialEq, Message)]
 struct SettingsRecord {
@@ -40,6 +43,9 @@ struct SettingsRecord {
     /// Since level 11.
     #[prost(bool, tag = "5")]
     redis_ignores_roles: bool,
+    /// Since level 18.
+    #[prost(uint64, tag = "6")]
+    bootstrap_index: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -54,28 +60,15 @@ struct UserRecord {
     /// Since level 9.
     #[prost(message, repeated, tag = "4")]
     verifiers: Vec<Verifier>,
+    /// Since level 18.
+    #[prost(message, optional, tag = "5")]
+    grants: Option<Grants>,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct RoleRecord {
     #[prost(message, repeated, tag = "1")]
-    permissions: Vec<PermissionRecord>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct PermissionRecord {
-    #[prost(bytes = "bytes", tag = "1")]
-    start: Bytes,
-    /// The first key behind it; absent if it has no end.
-    #[prost(bytes = "bytes", optional, tag = "2")]
-    end: Option<Bytes>,
-    /// It is its start alone.
-    #[prost(bool, tag = "3")]
-    is_single: bool,
-    #[prost(bool, tag = "4")]
-    may_read: bool,
-    #[prost(bool, tag = "5")]
-    may_write: bool,
+    permissions: Vec<KeyGrant>,
 }
 
 pub(super) fn user_key(name: &str) -> Bytes {
@@ -106,11 +99,19 @@ pub(super) fn quota_key(key: &QuotaKey) -> Bytes {
     [&[QUOTA], &key.encode_to_vec()[..]].concat().into()
 }
 
+pub(super) fn policy_key(id: &str) -> Bytes {
+    key(POLICY, id)
+}
+
+pub(super) fn token_key(accessor: &str) -> Bytes {
+    key(TOKEN, accessor)
+}
+
 fn key(family: u8, name: &str) -> Bytes {
     [&[family], name.as_bytes()].concat().into()
 }
 
-pub(super) fn settings_record(AuthTable { settings, redis, .. }: &AuthTable) -> Bytes {
+pub(super) fn settings_record(AuthTable { settings, redis, policies, .. }: &AuthTable) -> Bytes {
     let (token_key, enabled_at) = match &settings.enabled {
         Some((TokenKey(key), since)) => (Some(key.clone()), *since),
         None => (None, 0),
@@ -121,6 +122,7 @@ pub(super) fn settings_record(AuthTable { settings, redis, .. }: &AuthTable) -> 
         enabled_at,
         is_redis_guarded: redis.is_guarded,
         redis_ignores_roles: redis.ignores_roles,
+        bootstrap_index: policies.bootstrap_index,
     };
     record.encode_to_vec().into()
 }
@@ -130,6 +132,7 @@ pub(super) fn user_record(user: &User) -> Bytes {
         password: user.password.as_ref().map(|PasswordHash(hash)| hash.clone()),
         verifiers: user.verifiers.clone(),
         since: user.since,
+        grants: user.grants.as_deref().cloned(),
         roles: user.roles.iter().cloned().collect(),
     };
     record.encode_to_vec().into()
@@ -137,42 +140,40 @@ pub(super) fn user_record(user: &User) -> Bytes {
 
 /// Whether a key of the map is of one of these records.
 pub(in crate::store) fn holds(raw: &[u8]) -> bool {
-    raw == SETTINGS_KEY || matches!(raw.first(), Some(&(ACL | ROLE | USER | REDIS_USER | QUOTA)))
+    raw == SETTINGS_KEY
+        || matches!(raw.first(), Some(&(ACL | ROLE | USER | REDIS_USER | QUOTA | POLICY | TOKEN)))
 }
 
 pub(super) fn role_record(permissions: &[Permission]) -> Bytes {
-    let permissions = permissions.iter().map(|Permission { range, access }| PermissionRecord {
-        start: range.start.clone(),
-        end: match &range.end {
-            RangeEnd::Before(end) => Some(end.clone()),
-            RangeEnd::Single | RangeEnd::Unbounded => None,
-        },
-        is_single: range.end == RangeEnd::Single,
-        may_read: access.includes(Access::Read),
-        may_write: access.includes(Access::Write),
-    });
+    let permissions = permissions.iter().map(KeyGrant::new);
     RoleRecord { permissions: permissions.collect() }.encode_to_vec().into()
 }
 
 /// All users and roles in a map.
 pub(super) fn read(map: Map<'_>) -> Result<AuthTable, EngineError> {
     let mut table = AuthTable::default();
+    let mut policies = PolicyChange::default();
     if let Some(record) = map.get(SETTINGS_KEY)? {
         let record: SettingsRecord = decode("the record about authentication", record)?;
         let enabled = record.token_key.map(|key| (TokenKey(key), record.enabled_at));
         table.settings = Settings { revision: record.revision, enabled };
         table.redis.is_guarded = record.is_redis_guarded;
         table.redis.ignores_roles = record.redis_ignores_roles;
+        policies.bootstrap_index = Some(record.bootstrap_index);
     }
     table.redis.users = family(map, REDIS_USER, Arc::<RedisUser>::new)?;
-    table.users = family(map, USER, |record: UserRecord| User {
+    let users = family(map, USER, |record: UserRecord| User {
         password: record.password.map(PasswordHash),
         verifiers: record.verifiers,
         since: record.since,
         roles: record.roles.into_iter().collect(),
+        grants: record.grants.map(Arc::new),
     })?;
+    for (name, user) in users {
+        table.set_user(&name, Some(user));
+    }
     table.roles = family(map, ROLE, |record: RoleRecord| {
-        Arc::new(Role::new(record.permissions.into_iter().map(permission).collect()))
+        Arc::new(Role::new(record.permissions.iter().map(KeyGrant::permission).collect()))
     })?;
     for pair in map.scan(bounds(ACL)) {
         table.acls.insert(decode("the record of an ACL", pair?.1)?);
@@ -181,21 +182,14 @@ pub(super) fn read(map: Map<'_>) -> Result<AuthTable, EngineError> {
         let Quota { key, per_second } = decode("the record of a quota", pair?.1)?;
         Arc::make_mut(&mut table.quotas).insert(key, per_second);
     }
+    for pair in map.scan(bounds(POLICY)) {
+        policies.set_policies.push(decode("the record of a policy", pair?.1)?);
+    }
+    for pair in map.scan(bounds(TOKEN)) {
+        policies.set_tokens.push(decode("the record of a token", pair?.1)?);
+    }
+    Arc::make_mut(&mut table.policies).apply(&policies);
     Ok(table)
-}
-
-fn permission(record: PermissionRecord) -> Permission {
-    let end = match record.end {
-        _ if record.is_single => RangeEnd::Single,
-        Some(end) => RangeEnd::Before(end),
-        None => RangeEnd::Unbounded,
-    };
-    let access = match (record.may_read, record.may_write) {
-        (true, true) => Access::ReadWrite,
-        (true, false) => Access::Read,
-        (false, _) => Access::Write,
-    };
-    Permission { range: KeyRange { start: record.start, end }, access }
 }
 
 /// The records of a family by name.

@@ -8,6 +8,8 @@ use quorate_core::Mutants;
 
 use super::spans::{Reach, Spans, cover, reach};
 use crate::auth::acl::Acls;
+use crate::auth::grants::LoginName;
+use crate::auth::policy::Policies;
 use crate::auth::quota::QuotaRates;
 use crate::auth::redis::RedisUsers;
 use crate::auth::scram::Verifier;
@@ -23,6 +25,11 @@ pub struct AuthTable {
     pub(super) acls: Acls,
     pub(super) redis: RedisUsers,
     pub(super) quotas: Arc<QuotaRates>,
+    pub(super) policies: Arc<Policies>,
+    /// Each user's direct grants on keys, in the form of a role.
+    pub(super) direct_roles: BTreeMap<String, Arc<Role>>,
+    /// The user of each login name.
+    pub(super) login_names: Arc<BTreeMap<LoginName, String>>,
 }
 
 /// What a role permits. Its users look it up here: a copy for each of thousands would take the memory of all nodes.
@@ -54,11 +61,12 @@ pub(super) struct Settings {
     pub(super) enabled: Option<(TokenKey, u64)>,
 }
 
-/// What a user may do: all that one of their roles permits.
+/// What a user may do: all that one of their roles or direct grants permits.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rights<'a> {
     table: &'a AuthTable,
     user: &'a User,
+    direct: Option<&'a Arc<Role>>,
 }
 
 impl<'a> Rights<'a> {
@@ -93,6 +101,7 @@ impl<'a> Rights<'a> {
 
     fn spans(self, access: Access) -> impl Iterator<Item = &'a Spans> + Clone {
         let roles = self.user.roles.iter().filter_map(move |role| self.table.roles.get(role));
+        let roles = roles.chain(self.direct);
         roles.map(move |role| if access == Access::Read { &role.readable } else { &role.writable })
     }
 }
@@ -111,6 +120,9 @@ impl Default for AuthTable {
             acls: Acls::default(),
             redis: RedisUsers::default(),
             quotas: Arc::default(),
+            policies: Arc::default(),
+            direct_roles: BTreeMap::new(),
+            login_names: Arc::default(),
         }
     }
 }
@@ -223,7 +235,8 @@ impl AuthTable {
             }
         }
         let user = user.ok_or(Denial::PermissionDenied)?;
-        Ok(Rights { table: self, user })
+        let direct = user.grants.as_ref().and_then(|_| self.direct_roles.get(&principal.user));
+        Ok(Rights { table: self, user, direct })
     }
 
     /// The users of a role.

@@ -1,0 +1,263 @@
+//! The rules, policies and tokens of the service registry, as Consul has them.
+//!
+//! The store only keeps these records. The registry's API parses and evaluates the rules, sets indexes and times, and checks who
+//! may make a change. The records need [`grants::LEVEL`](super::grants::LEVEL).
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::{Enumeration, Message};
+
+use super::grants::ENTRY_BYTES;
+
+/// The most bytes of all policies and tokens. Every node has all of them in memory.
+pub const BYTES_MAX: usize = 8 << 20;
+/// The memory that a policy or token takes beside its encoded fields.
+const RECORD_BYTES: usize = 384;
+
+/// The kind of resource that a [`Rule`] is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Enumeration)]
+pub enum Resource {
+    /// Services, by name.
+    Service = 1,
+    /// Nodes, by name.
+    Node = 2,
+    /// The keys of Consul's key-value store.
+    Key = 3,
+    /// Sessions, by the name of their node.
+    Session = 4,
+    /// Agents, by the name of their node.
+    Agent = 5,
+    /// Policies and tokens. The rule has no name.
+    Acl = 6,
+    /// The operator's calls. The rule has no name.
+    Operator = 7,
+}
+
+/// The right that a [`Rule`] gives. Each includes the ones before it: as in Consul, `list` includes `read`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Enumeration)]
+#[expect(missing_docs, reason = "the variants are Consul's")]
+pub enum Disposition {
+    Deny = 1,
+    Read = 2,
+    List = 3,
+    Write = 4,
+}
+
+/// A right on the resources with one name or prefix.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Message)]
+pub struct Rule {
+    /// The kind of the resources.
+    #[prost(enumeration = "Resource", required, tag = "1")]
+    pub resource: i32,
+    /// The name of the resources, or its beginning.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// Whether `name` is a prefix.
+    #[prost(bool, tag = "3")]
+    pub is_prefix: bool,
+    /// The right.
+    #[prost(enumeration = "Disposition", required, tag = "4")]
+    pub disposition: i32,
+}
+
+/// A named list of rules.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct Policy {
+    /// The UUID by which tokens name the policy.
+    #[prost(string, tag = "1")]
+    pub id: String,
+    /// The name, which the API keeps unique.
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// The operator's note.
+    #[prost(string, tag = "3")]
+    pub description: String,
+    /// The rules as the client wrote them.
+    #[prost(string, tag = "4")]
+    pub text: String,
+    /// The parsed rules.
+    #[prost(message, repeated, tag = "5")]
+    pub rules: Vec<Rule>,
+    /// The datacenters in which the policy counts; empty for all.
+    #[prost(string, repeated, tag = "6")]
+    pub datacenters: Vec<String>,
+    /// Consul's `CreateIndex`.
+    #[prost(uint64, tag = "7")]
+    pub create_index: u64,
+    /// Consul's `ModifyIndex`.
+    #[prost(uint64, tag = "8")]
+    pub modify_index: u64,
+}
+
+/// A service or node whose usual rights a token has.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct Identity {
+    /// The name of the service or node.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The datacenters in which the identity counts; empty for all.
+    #[prost(string, repeated, tag = "2")]
+    pub datacenters: Vec<String>,
+}
+
+/// A secret that gives rights in the registry.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+#[prost(skip_debug)]
+pub struct Token {
+    /// The token's public id.
+    #[prost(string, tag = "1")]
+    pub accessor: String,
+    /// The SHA-256 of the secret. No two tokens have the same.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub secret_hash: Bytes,
+    /// The operator's note.
+    #[prost(string, tag = "3")]
+    pub description: String,
+    /// The ids of the token's policies. The id of a deleted policy stays here, and gives no right.
+    #[prost(string, repeated, tag = "4")]
+    pub policies: Vec<String>,
+    /// Consul's `ServiceIdentities`.
+    #[prost(message, repeated, tag = "5")]
+    pub service_identities: Vec<Identity>,
+    /// Consul's `NodeIdentities`.
+    #[prost(message, repeated, tag = "6")]
+    pub node_identities: Vec<Identity>,
+    /// The time of creation, since the Unix epoch.
+    #[prost(uint64, tag = "7")]
+    pub created_at_ms: u64,
+    /// The time of expiry, since the Unix epoch.
+    #[prost(uint64, optional, tag = "8")]
+    pub expires_at_ms: Option<u64>,
+    /// The user that the token belongs to. The token is deleted with that user.
+    #[prost(string, optional, tag = "9")]
+    pub user: Option<String>,
+    /// Consul's `Local`.
+    #[prost(bool, tag = "10")]
+    pub is_local: bool,
+    /// Consul's `CreateIndex`.
+    #[prost(uint64, tag = "11")]
+    pub create_index: u64,
+    /// Consul's `ModifyIndex`.
+    #[prost(uint64, tag = "12")]
+    pub modify_index: u64,
+}
+
+/// All policies and tokens.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Policies {
+    /// The policies by id.
+    pub policies: BTreeMap<String, Arc<Policy>>,
+    /// The tokens by accessor.
+    pub tokens: BTreeMap<String, Arc<Token>>,
+    /// The index of the bootstrap; 0 before it.
+    pub bootstrap_index: u64,
+    by_secret: BTreeMap<Bytes, Arc<Token>>,
+}
+
+/// A change of policies and tokens. The registry's API has checked that its client may make it.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct PolicyChange {
+    /// The [version](crate::store::AuthTable::version) that the change was made from. At any other it gets `Conflict`.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// The policies that are created or replaced.
+    #[prost(message, repeated, tag = "2")]
+    pub set_policies: Vec<Policy>,
+    /// The ids of the policies that are deleted.
+    #[prost(string, repeated, tag = "3")]
+    pub deleted_policies: Vec<String>,
+    /// The tokens that are created or replaced.
+    #[prost(message, repeated, tag = "4")]
+    pub set_tokens: Vec<Token>,
+    /// The accessors of the tokens that are deleted.
+    #[prost(string, repeated, tag = "5")]
+    pub deleted_tokens: Vec<String>,
+    /// Replaces [`Policies::bootstrap_index`].
+    #[prost(uint64, optional, tag = "6")]
+    pub bootstrap_index: Option<u64>,
+}
+
+impl Rule {
+    /// A rule for one name, or for all names with a prefix.
+    pub fn new(resource: Resource, name: &str, is_prefix: bool, disposition: Disposition) -> Self {
+        Rule {
+            resource: resource.into(),
+            name: name.into(),
+            is_prefix,
+            disposition: disposition.into(),
+        }
+    }
+
+    pub(crate) fn fault(&self) -> Option<&'static str> {
+        let is_known = Resource::try_from(self.resource).is_ok()
+            && Disposition::try_from(self.disposition).is_ok();
+        (!is_known).then_some("a rule with an unknown resource or right")
+    }
+}
+
+impl Policies {
+    /// The token whose secret has this SHA-256. It may have expired.
+    pub fn token_with_secret(&self, secret_hash: &[u8]) -> Option<&Arc<Token>> {
+        self.by_secret.get(secret_hash)
+    }
+
+    /// The tokens that belong to a user.
+    pub fn tokens_of(&self, user: &str) -> impl Iterator<Item = &Arc<Token>> {
+        self.tokens.values().filter(move |token| token.user.as_deref() == Some(user))
+    }
+
+    pub(crate) fn apply(&mut self, change: &PolicyChange) {
+        for id in &change.deleted_policies {
+            self.policies.remove(id);
+        }
+        for accessor in &change.deleted_tokens {
+            self.tokens.remove(accessor);
+        }
+        for policy in &change.set_policies {
+            self.policies.insert(policy.id.clone(), Arc::new(policy.clone()));
+        }
+        for token in &change.set_tokens {
+            // A decoded hash shares the bytes of its log entry, and would keep them in memory.
+            let secret_hash = Bytes::copy_from_slice(&token.secret_hash);
+            self.tokens
+                .insert(token.accessor.clone(), Arc::new(Token { secret_hash, ..token.clone() }));
+        }
+        self.by_secret.clear();
+        self.by_secret.extend(self.tokens.values().map(|it| (it.secret_hash.clone(), it.clone())));
+        self.bootstrap_index = change.bootstrap_index.unwrap_or(self.bootstrap_index);
+    }
+
+    /// The change that creates these records in an empty store.
+    pub(crate) fn dump(&self) -> PolicyChange {
+        PolicyChange {
+            set_policies: self.policies.values().map(|it| Policy::clone(it)).collect(),
+            set_tokens: self.tokens.values().map(|it| Token::clone(it)).collect(),
+            bootstrap_index: (self.bootstrap_index > 0).then_some(self.bootstrap_index),
+            ..PolicyChange::default()
+        }
+    }
+
+    /// Describes why these records cannot be stored, if they cannot.
+    pub(crate) fn fault(&self) -> Option<&'static str> {
+        let policies =
+            self.policies.values().map(|it| it.encoded_len() + ENTRY_BYTES * it.rules.len());
+        let identities = |it: &Token| it.service_identities.len() + it.node_identities.len();
+        let tokens = self.tokens.values().map(|it| it.encoded_len() + ENTRY_BYTES * identities(it));
+        if policies.chain(tokens).map(|bytes| bytes + RECORD_BYTES).sum::<usize>() > BYTES_MAX {
+            Some("more than 8 MiB of policies and tokens")
+        } else if self.by_secret.len() < self.tokens.len() {
+            Some("two tokens with one secret")
+        } else {
+            self.policies.values().flat_map(|it| &it.rules).find_map(Rule::fault)
+        }
+    }
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Token({:?})", self.accessor)
+    }
+}

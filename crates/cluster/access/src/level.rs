@@ -1,0 +1,31 @@
+//! Raises the feature level on demand. A cluster without shards stays at its level until its first quota, grant or policy.
+
+use std::time::Duration;
+
+use quorate_duties::LocalNode;
+use quorate_duties::service::MemberChange;
+use quorate_kv::request::Level;
+use quorate_root::error::Error;
+use quorate_root::levels::GRANTS;
+
+const RETRY_EVERY: Duration = Duration::from_millis(50);
+/// How long a change waits for the feature level.
+const LEVEL_WITHIN: Duration = Duration::from_secs(4);
+
+/// The change that makes all members ask for [`GRANTS`], which includes quotas. Root's leader must make it.
+pub fn demand(node: &LocalNode) -> MemberChange {
+    // This number has the bit `MemberInfo::DEMANDS_LEVEL`, and names no run. Each member then announces its own run.
+    MemberChange::Announce { node: node.me(), level: GRANTS, run: u64::MAX }
+}
+
+/// Waits a few seconds for a feature level that the cluster may be about to reach. Returns whether it has the level.
+pub async fn await_level(node: &LocalNode, level: Level) -> Result<bool, Error> {
+    let deadline = node.uptime() + LEVEL_WITHIN;
+    while node.status().await?.level < level {
+        if node.uptime() >= deadline {
+            return Ok(false);
+        }
+        node.sleep(RETRY_EVERY).await;
+    }
+    Ok(true)
+}
