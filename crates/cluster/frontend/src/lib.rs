@@ -11,6 +11,7 @@
 //! | [`head_timeout`] | closes a connection whose client is too slow with the head of a request |
 //! | [`memory`] | has the pools that requests and replies are reserved from |
 //! | [`access`] | checks that a user may send a request that names no keys |
+//! | [`denials`] | logs each denied request, within bounds |
 //! | [`plain_http`] | builds HTTP responses, and lets another API share the client port |
 //! | [`duration`] | parses durations like `1h30m` |
 //! | [`node_client`] | runs calls and duties in the real process |
@@ -34,6 +35,7 @@ pub mod access;
 pub mod backups;
 mod blocking;
 pub mod clock;
+pub mod denials;
 pub mod duration;
 pub mod event_loops;
 pub mod flags;

@@ -1,0 +1,86 @@
+//! Logs the requests that are denied for lack of a login or a permission, in one form for all APIs.
+//!
+//! A client chooses how often it is denied, so the lines are bounded. Within a minute, a denial is logged once, and each API has
+//! a limit for one user and a limit for all. The field `omitted` counts the denials of that API since its previous line.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+const WINDOW: Duration = Duration::from_secs(60);
+const USER_LINES_MAX: usize = 100;
+const API_LINES_MAX: usize = 500;
+const FIELD_BYTES_MAX: usize = 256;
+
+/// The window of each API.
+static WINDOWS: Mutex<BTreeMap<&'static str, Window>> = Mutex::new(BTreeMap::new());
+
+#[derive(Default)]
+struct Window {
+    began: Option<Instant>,
+    /// For each line, the hash of its user and the hash of its request.
+    logged: BTreeSet<(u64, u64)>,
+    omitted: u64,
+}
+
+impl Window {
+    /// Counts a denial. If it is to be logged, returns how many were omitted before it.
+    fn admit(&mut self, now: Instant, user: u64, request: u64) -> Option<u64> {
+        if self.began.is_none_or(|began| now.duration_since(began) >= WINDOW) {
+            self.began = Some(now);
+            self.logged.clear();
+        }
+        let has_room = self.logged.len() < API_LINES_MAX
+            && self.logged.range((user, 0)..=(user, u64::MAX)).count() < USER_LINES_MAX;
+        if has_room && self.logged.insert((user, request)) {
+            return Some(std::mem::take(&mut self.omitted));
+        }
+        self.omitted += 1;
+        None
+    }
+}
+
+/// Logs that `user` was denied `action` on `resource`. `user` is empty for a client without a login.
+///
+/// `api` is in lower case, such as `etcd`. Long texts are cut. No argument may contain a value, a password or a token.
+#[cold]
+pub fn log_denial(api: &'static str, user: &str, action: &str, resource: &str) {
+    let [user, action, resource] =
+        [user, action, resource].map(|text| &text[..text.floor_char_boundary(FIELD_BYTES_MAX)]);
+    let (who, what) = (hash(&[user]), hash(&[action, resource]));
+    let mut windows = WINDOWS.lock().unwrap_or_else(PoisonError::into_inner);
+    let admitted = windows.entry(api).or_default().admit(Instant::now(), who, what);
+    drop(windows);
+    if let Some(omitted) = admitted {
+        let omitted = Some(omitted).filter(|count| *count > 0);
+        tracing::warn!(api, user, action, resource, omitted, "access denied");
+    }
+}
+
+fn hash(texts: &[&str]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    texts.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_denial_is_logged_once_a_minute_and_counted() {
+        let (mut window, now) = (Window::default(), Instant::now());
+        assert_eq!(window.admit(now, 1, 1), Some(0));
+        assert_eq!(window.admit(now, 1, 1), None);
+        assert_eq!(window.admit(now + WINDOW, 1, 1), Some(1));
+    }
+
+    #[test]
+    fn a_flood_is_bounded_and_one_user_does_not_silence_the_others() {
+        let (mut window, now) = (Window::default(), Instant::now());
+        assert_eq!((0..1000).filter_map(|key| window.admit(now, 0, key)).count(), USER_LINES_MAX);
+        let others = (1..1000).filter_map(|user| window.admit(now, user, 0)).count();
+        assert_eq!(others, API_LINES_MAX - USER_LINES_MAX);
+    }
+}
