@@ -18,6 +18,8 @@ pub const LEVEL: Level = Level(11);
 pub const USERS_MAX: usize = 16_384;
 /// The most bytes of their names and rules together.
 pub const BYTES_MAX: usize = 8 << 20;
+/// The most [revoked logins](RedisUsers::revoked) that are kept.
+pub const REVOKED_MAX: usize = 4096;
 
 /// One Redis user.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
@@ -38,6 +40,9 @@ pub struct RedisUser {
     /// Whether it comes from a node's configuration or ACL file.
     #[prost(bool, tag = "5")]
     pub is_configured: bool,
+    /// Whether the cluster's user with the same name logs in without the role `redis`. It ends with that user. Since level 18.
+    #[prost(bool, tag = "6")]
+    pub needs_no_role: bool,
 }
 
 /// All Redis users.
@@ -50,6 +55,8 @@ pub struct RedisUsers {
     /// Whether authentication was enabled while they did. Any etcd client could have done that, and made itself `root`. So
     /// roles give no access to Redis data then.
     pub ignores_roles: bool,
+    /// Fingerprints of the logins that were taken away, the oldest first. An old ACL file does not restore them. Since level 18.
+    pub revoked: Vec<u64>,
 }
 
 /// A change of Redis users. The Redis API has checked that its client may make it.
@@ -67,6 +74,12 @@ pub struct RedisChange {
     /// [`RedisUsers::is_guarded`] after the change.
     #[prost(bool, tag = "4")]
     pub is_guarded: bool,
+    /// The fingerprints that join [`RedisUsers::revoked`].
+    #[prost(fixed64, repeated, tag = "5")]
+    pub revoked: Vec<u64>,
+    /// The fingerprints that leave that list.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub restored: Vec<u64>,
 }
 
 impl RedisUser {

@@ -21,7 +21,7 @@ fn change(store: &mut Store, change: RedisChange) -> Result<(), Error> {
 }
 
 fn setting(store: &Store, set: Vec<RedisUser>, is_guarded: bool) -> RedisChange {
-    RedisChange { version: store.auth().version(), set, deleted: Vec::new(), is_guarded }
+    RedisChange { version: store.auth().version(), set, is_guarded, ..RedisChange::default() }
 }
 
 #[test]

@@ -17,7 +17,7 @@ use thiserror::Error;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KEY, LEASE,
-    Lease, META, POLICIES, PREFIX_COMPACTION, QUOTA, REDIS_GUARD, REDIS_USER, Role,
+    Lease, META, POLICIES, PREFIX_COMPACTION, QUOTA, REDIS_GUARD, REDIS_REVOKED, REDIS_USER, Role,
     SCHEDULED_COMPACTION, User, parse_revision,
 };
 use crate::auth::permission;
@@ -174,6 +174,10 @@ impl<R: ReadAt> Backend<R> {
                     dump.revision = revision.ok_or(damaged(AUTH, "a revision is cut short"))?;
                 }
                 POLICIES => dump.policies = decode(AUTH, value)?,
+                REDIS_REVOKED => {
+                    dump.redis.revoked =
+                        value.as_chunks::<8>().0.iter().map(|it| u64::from_be_bytes(*it)).collect();
+                }
                 REDIS_GUARD => {
                     let [is_guarded, ignores_roles] = value[..] else {
                         return Err(damaged(AUTH, "the state of the Redis users is cut short"));

@@ -25,6 +25,8 @@ pub(super) const QUOTA: &[u8] = b"quota";
 pub(super) const REDIS_USER: &[u8] = b"redisUser";
 /// Two bytes in [`AUTH`], if there are Redis users: whether they guard the data, and whether roles are ignored.
 pub(super) const REDIS_GUARD: &[u8] = b"redisGuard";
+/// The fingerprints of revoked Redis logins, of eight bytes each.
+pub(super) const REDIS_REVOKED: &[u8] = b"redisRevoked";
 /// The registry's policies and tokens in [`AUTH`], if there are any.
 pub(super) const POLICIES: &[u8] = b"registryPolicies";
 pub(super) const CONF_STATE: &[u8] = b"confState";

@@ -18,8 +18,8 @@ use quorate_root::backup::Contents;
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, CONF_STATE, CONSISTENT_INDEX,
     FINISHED_COMPACTION, KEY, LEASE, Lease, META, OTHERS, POLICIES, PREFIX_COMPACTION, QUOTA,
-    REDIS_GUARD, REDIS_USER, REVISION_BYTES, Role, SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES,
-    User, revision_key,
+    REDIS_GUARD, REDIS_REVOKED, REDIS_USER, REVISION_BYTES, Role, SCHEDULED_COMPACTION, TERM,
+    TOMBSTONE_BYTES, User, revision_key,
 };
 use crate::auth::permission_to_wire;
 use crate::convert;
@@ -146,6 +146,12 @@ impl BackendWriter {
             let key = |number: u32| [REDIS_USER, &number.to_be_bytes()[..]].concat();
             let users = (0..).zip(redis.users.values());
             auth.extend(users.map(|(number, user)| (key(number), user.encode_to_vec())));
+        }
+        if self.has_redis_users && !redis.revoked.is_empty() {
+            auth.push((
+                REDIS_REVOKED.to_vec(),
+                redis.revoked.iter().flat_map(|it| it.to_be_bytes()).collect(),
+            ));
         }
         if policies.encoded_len() > 0 {
             auth.push((POLICIES.to_vec(), policies.encode_to_vec()));

@@ -181,6 +181,7 @@ impl Acl {
         let user = User::new(false).with(&record.rules, false, Source::Store);
         let mut user = user.unwrap_or_else(|_| User::new(false));
         user.takes_cluster_password = record.takes_cluster_password;
+        user.needs_no_role = record.needs_no_role;
         let since = if name == DEFAULT { 0 } else { record.since };
         let account = Arc::new(Account { rights: user.rights(name), user, since });
         let mut parsed = lock(&self.parsed);
@@ -280,6 +281,14 @@ pub(super) fn role_of(table: &AuthTable, name: &str, checked_at: Option<u64>) ->
         .filter(|(it, _)| roles_apply(table) && table.has_role(&principal, it))
         .map(|(_, role)| role)
         .next()
+}
+
+/// Whether a role opens the Redis API to one of the cluster's users, or would if authentication were enabled now.
+pub(super) fn enters_by_role(table: &AuthTable, name: &str) -> bool {
+    let principal = Principal { user: name.to_owned(), checked_at: None };
+    let would_apply = !table.is_enabled() && !table.redis().is_guarded;
+    (roles_apply(table) || would_apply)
+        && [ROOT, REDIS_ROLE].iter().any(|role| table.has_role(&principal, role))
 }
 
 /// `auth enable` must close the Redis ports too, so `nopass` does not hold for `default` then.

@@ -9,11 +9,11 @@ use quorate_kv::auth::{AuthCommand, Principal, ROOT};
 use quorate_kv::store::AuthTable;
 use tokio::task::spawn_blocking;
 
-use super::DEFAULT;
-use super::accounts::{Acl, ChangeError, REDIS_ROLE, Role, role_of, roles_apply};
+use super::accounts::{Acl, ChangeError, REDIS_ROLE, Role, enters_by_role, role_of, roles_apply};
 use super::configured::{Configured, write_file};
 use super::selector::Source;
 use super::user::{User, valid_name};
+use super::{DEFAULT, revoked};
 use crate::access::Access;
 use crate::keyspace::{Credential, VerifiedLogin};
 use crate::mutex::lock;
@@ -24,12 +24,16 @@ const NO_FILE: &str = "ERR This instance is not configured to use an ACL file. I
 
 /// The users to store, by their names. None deletes one.
 #[derive(Default)]
-struct Edit {
-    users: BTreeMap<String, Option<User>>,
+pub(super) struct Edit {
+    pub(super) users: BTreeMap<String, Option<User>>,
     /// Whether they come from the configuration or its ACL file.
     is_configured: bool,
     /// Whether those of them that a client has created count as configured from now on.
     takes_over: bool,
+    /// Whether the edit comes from the file of the only member. No older file exists then, so no login counts as revoked.
+    is_of_only_file: bool,
+    /// The configured users whose lines are outdated, and were not stored as they are.
+    outdated: Vec<String>,
 }
 
 impl Acl {
@@ -45,7 +49,14 @@ impl Acl {
         let users = read(self.configured.clone()).await?;
         self.store.refresh().await?;
         let is_alone = self.store.is_only_member().await?;
-        self.commit(None, |table| Ok(self.configuring(table, users.clone(), is_alone))).await?;
+        let edit =
+            self.commit(None, |table| Ok(self.configuring(table, users.clone(), is_alone))).await?;
+        for user in &edit.outdated {
+            tracing::warn!(
+                ?user,
+                "the configuration has Redis access that was revoked; remove it, or restore it with ACL SETUSER"
+            );
+        }
         self.store.refresh().await?;
         self.is_stored.store(true, Ordering::Release);
         self.is_ready.store(true, Ordering::Release);
@@ -111,8 +122,21 @@ impl Acl {
             users.insert(DEFAULT.into(), self.default_with(table, password));
         }
         let deletes = is_alone || self.configured.lists_users();
-        let edit = replacing(table, users, |stored| deletes && stored.is_configured);
-        Edit { takes_over: is_alone, ..edit }
+        let mut edit = replacing(table, users, |stored| deletes && stored.is_configured);
+        let mut outdated = Vec::new();
+        edit.users.retain(|name, user| {
+            let Some(user) = user else { return true };
+            let (stored, line) = (table.redis().users.get(name), user.rules());
+            let is_revoked = revoked::strip(table, name, user);
+            // The rules of such a user are its grants, of which a file has at most a copy.
+            let has_other_grants = stored.is_some_and(|it| it.needs_no_role && it.rules != line);
+            if is_revoked || has_other_grants || user.rules() != line {
+                outdated.push(name.clone());
+            }
+            // Without any rules, a user with a role could do everything.
+            !(is_revoked || has_other_grants) || (stored.is_none() && enters_by_role(table, name))
+        });
+        Edit { takes_over: is_alone, is_of_only_file: is_alone, outdated, ..edit }
     }
 
     /// `ACL SETUSER`
@@ -133,8 +157,20 @@ impl Acl {
             let user = self
                 .account(table, name)
                 .map_or_else(|| User::new(all_channels), |it| it.user.clone());
-            let user = user.with(rules, all_channels, Source::Client);
-            Ok(Edit::of(name, user.map_err(|error| refused(error.for_client()))?))
+            let is_new = name != DEFAULT && !table.redis().users.contains_key(name);
+            let mut changed = user.with(rules, all_channels, Source::Client);
+            if changed.is_err() && is_new && role_of(table, name, None).is_some() {
+                // No pattern can follow the role's `~*` and `&*`. Rules with a pattern are meant for a new user.
+                let mut blank = User::new(all_channels);
+                (blank.is_on, blank.takes_cluster_password) = (true, true);
+                changed = blank.with(rules, all_channels, Source::Client);
+            }
+            let mut user = changed.map_err(|error| refused(error.for_client()))?;
+            if name != DEFAULT && table.has_user(name) && means_cluster_password(&user, rules) {
+                user.takes_cluster_password = true;
+                user.needs_no_role |= !enters_by_role(table, name);
+            }
+            Ok(Edit::of(name, user))
         };
         self.change(author, edit).await.map(drop)
     }
@@ -182,7 +218,11 @@ impl Acl {
         self.configured.file.as_ref().ok_or_else(|| refused(NO_FILE))?;
         let (password, all_channels) = (lock(&self.password).clone(), self.all_channels());
         let users = read(Configured { password, all_channels, ..self.configured.clone() }).await?;
-        self.change(author, |table| Ok(replacing(table, users.clone(), |_| true))).await.map(drop)
+        let is_of_only_file = self.store.is_only_member().await?;
+        let edit = |table: &AuthTable| {
+            Ok(Edit { is_of_only_file, ..replacing(table, users.clone(), |_| true) })
+        };
+        self.change(author, edit).await.map(drop)
     }
 
     /// `ACL SAVE`
@@ -244,23 +284,33 @@ impl Acl {
     }
 
     /// The part of an edit that differs from the stored users.
-    fn change_of(&self, table: &AuthTable, edit: &Edit) -> RedisChange {
+    pub(super) fn change_of(&self, table: &AuthTable, edit: &Edit) -> RedisChange {
         let mut change = RedisChange {
             version: table.version(),
             is_guarded: table.redis().is_guarded,
             ..RedisChange::default()
         };
         for (name, user) in &edit.users {
+            let stored = table.redis().users.get(name).map(|stored| &**stored);
+            let before =
+                stored.filter(|_| !edit.is_of_only_file).and_then(|_| self.account(table, name));
+            revoked::note(
+                &mut change,
+                table,
+                name,
+                before.as_ref().map(|it| &it.user),
+                user.as_ref(),
+            );
             let Some(user) = user else {
                 change.deleted.push(name.clone());
                 continue;
             };
-            let stored = table.redis().users.get(name).map(|stored| &**stored);
             let record = RedisUser {
                 name: name.clone(),
                 rules: user.rules(),
                 since: stored.map_or(0, |it| it.since),
                 takes_cluster_password: user.takes_cluster_password,
+                needs_no_role: user.needs_no_role,
                 is_configured: stored
                     .map_or(edit.is_configured, |it| it.is_configured || edit.takes_over),
             };
@@ -293,9 +343,20 @@ impl Acl {
 }
 
 impl Edit {
-    fn of(name: &str, user: User) -> Self {
+    pub(super) fn of(name: &str, user: User) -> Self {
         Edit { users: [(name.to_owned(), Some(user))].into(), ..Edit::default() }
     }
+}
+
+/// Whether rules turn a user on that has no password, and take none away. Only the cluster's password can be meant then.
+fn means_cluster_password(user: &User, rules: &[Bytes]) -> bool {
+    let removes_password = |rule: &Bytes| {
+        rule.eq_ignore_ascii_case(b"resetpass") || matches!(rule[..], [b'<' | b'!', ..])
+    };
+    !user.is_nopass
+        && user.passwords.is_empty()
+        && rules.iter().any(|rule| rule.eq_ignore_ascii_case(b"on"))
+        && !rules.iter().any(removes_password)
 }
 
 /// Whether a change ends the Redis logins of one of the cluster's users. While roles give no access to Redis data, the cluster's
@@ -330,11 +391,14 @@ fn replacing(
     let stored = table.redis().users.values();
     let gone = stored.filter(|it| is_replaced(it) && it.name != DEFAULT && !has_role(&it.name));
     let gone = gone.map(|it| (it.name.clone(), None)).collect();
-    let mut edit = Edit { users: gone, is_configured: true, takes_over: true };
+    let mut edit = Edit { users: gone, is_configured: true, takes_over: true, ..Edit::default() };
     for (name, mut user) in users {
         // A line cannot name the password of the cluster's user, so it keeps the state that the name has.
-        let takes_it = table.redis().users.get(&name).is_none_or(|it| it.takes_cluster_password);
-        user.takes_cluster_password = takes_it && has_role(&name) && user.passwords.is_empty();
+        let stored = table.redis().users.get(&name);
+        let takes_it = stored.is_none_or(|it| it.takes_cluster_password);
+        user.needs_no_role = stored.is_some_and(|it| it.needs_no_role);
+        user.takes_cluster_password = user.needs_no_role
+            || (takes_it && enters_by_role(table, &name) && user.passwords.is_empty());
         edit.users.insert(name, Some(user));
     }
     edit

@@ -17,7 +17,7 @@ use quorate_kv::request::Command;
 use quorate_kv::store::AuthTable;
 use quorate_redis_eventual::{EventualClient, PrefixDirectory};
 use quorate_root::error::Error;
-use quorate_root::levels::REDIS_USERS;
+use quorate_root::levels::{GRANTS, REDIS_USERS};
 use quorate_tls::LogThrottle;
 use tokio::time::{Instant, sleep};
 
@@ -116,10 +116,20 @@ async fn store_configured(acl: Arc<Acl>) {
 }
 
 impl ClusterStore {
-    async fn commit(&self, change: RedisChange) -> Result<(), Error> {
+    async fn commit(&self, mut change: RedisChange) -> Result<(), Error> {
+        let needed =
+            if change.set.iter().any(|it| it.needs_no_role) { GRANTS } else { REDIS_USERS };
         let deadline = Instant::now() + LEVEL_WITHIN;
-        while self.node.status().await?.level < REDIS_USERS && Instant::now() < deadline {
+        while self.node.status().await?.level < needed && Instant::now() < deadline {
             sleep(RETRY_EVERY).await;
+        }
+        if self.node.status().await?.level < GRANTS {
+            if needed == GRANTS {
+                return Err(Error::Unsupported(
+                    "a login with the cluster's password and without the role redis, before feature level 18",
+                ));
+            }
+            change.revoked.clear();
         }
         let propose =
             |change| self.node.command(Command::Auth(AuthCommand::Redis(Box::new(change))));

@@ -161,7 +161,13 @@ impl Acl {
                 Some(Role::Redis) => {
                     account.is_some_and(|it| it.user.is_on && it.user.takes_cluster_password)
                 }
-                None => false,
+                None => {
+                    account.is_some_and(|it| it.user.is_on && it.user.needs_no_role)
+                        && table.is_valid(&Principal {
+                            user: name.clone(),
+                            checked_at: Some(*revision),
+                        })
+                }
             },
             Credential::Redis(digest) => same.is_some_and(|user| {
                 user.is_on && (takes_any_password(table, name, user) || user.has_password(digest))

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `cluster_store.rs` | keeps the users in root, and stores the configured users at the start |
 //! | `changes.rs`, `logins.rs` | change the stored users; decide who may log in, and whose login still holds |
+//! | `revoked.rs` | keeps an old ACL file from restoring the logins that were taken away |
 //! | `accounts.rs` | reads the users from this node's copy of the cluster's |
 //! | `configured.rs`, `log.rs` | read and write ACL files; keep `ACL LOG` |
 //! | `user.rs`, `rights.rs` | the rules of one user, and what they permit |
@@ -18,6 +19,7 @@ mod command_set;
 mod configured;
 pub(crate) mod log;
 mod logins;
+mod revoked;
 pub(crate) mod rights;
 pub(crate) mod selector;
 #[cfg(test)]

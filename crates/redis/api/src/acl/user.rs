@@ -29,6 +29,8 @@ pub(crate) struct User {
     pub(crate) passwords: Vec<Digest>,
     /// See [`quorate_kv::auth::redis::RedisUser::takes_cluster_password`].
     pub(crate) takes_cluster_password: bool,
+    /// See [`quorate_kv::auth::redis::RedisUser::needs_no_role`].
+    pub(crate) needs_no_role: bool,
     /// The selector of the rules without parentheses.
     pub(crate) root: Selector,
     pub(crate) selectors: Vec<Selector>,
@@ -51,6 +53,7 @@ impl User {
             skips_sanitizing: false,
             passwords: Vec::new(),
             takes_cluster_password: false,
+            needs_no_role: false,
             root: Selector::new(all_channels),
             selectors: Vec::new(),
         }
@@ -125,6 +128,7 @@ impl User {
 
     fn reset_passwords(&mut self) {
         (self.is_nopass, self.takes_cluster_password, self.passwords) = (false, false, Vec::new());
+        self.needs_no_role = false;
     }
 
     fn add_password(&mut self, digest: Digest) {

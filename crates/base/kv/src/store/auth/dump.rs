@@ -100,7 +100,11 @@ impl Store {
         if !quotas.is_empty() {
             self.meta.level = self.meta.level.max(quota::LEVEL);
         }
-        if policies != PolicyChange::default() || users.iter().any(|user| user.grants.is_some()) {
+        if policies != PolicyChange::default()
+            || !redis.revoked.is_empty()
+            || redis.users.values().any(|user| user.needs_no_role)
+            || users.iter().any(|user| user.grants.is_some())
+        {
             self.meta.level = self.meta.level.max(grants::LEVEL);
         }
         self.set_policies(&policies)?;

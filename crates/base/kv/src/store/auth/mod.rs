@@ -325,6 +325,7 @@ impl Store {
         self.pending.set(records::user_key(name), user.as_ref().map(records::user_record));
         if user.is_none() {
             self.remove_tokens_of(name);
+            self.detach_redis_user(name);
         }
         Arc::make_mut(&mut self.auth).set_user(name, user);
         self.remove_orphaned_quotas(name);

@@ -46,6 +46,9 @@ struct SettingsRecord {
     /// Since level 18.
     #[prost(uint64, tag = "6")]
     bootstrap_index: u64,
+    /// Since level 18.
+    #[prost(fixed64, repeated, tag = "7")]
+    redis_revoked: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -122,6 +125,7 @@ pub(super) fn settings_record(AuthTable { settings, redis, policies, .. }: &Auth
         enabled_at,
         is_redis_guarded: redis.is_guarded,
         redis_ignores_roles: redis.ignores_roles,
+        redis_revoked: redis.revoked.clone(),
         bootstrap_index: policies.bootstrap_index,
     };
     record.encode_to_vec().into()
@@ -159,6 +163,7 @@ pub(super) fn read(map: Map<'_>) -> Result<AuthTable, EngineError> {
         table.settings = Settings { revision: record.revision, enabled };
         table.redis.is_guarded = record.is_redis_guarded;
         table.redis.ignores_roles = record.redis_ignores_roles;
+        table.redis.revoked = record.redis_revoked;
         policies.bootstrap_index = Some(record.bootstrap_index);
     }
     table.redis.users = family(map, REDIS_USER, Arc::<RedisUser>::new)?;

@@ -1,9 +1,10 @@
 //! Applies the changes of Redis users.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::records;
-use crate::auth::redis::{BYTES_MAX, RedisChange, RedisUser, USERS_MAX};
+use crate::auth::redis::{BYTES_MAX, REVOKED_MAX, RedisChange, RedisUser, USERS_MAX};
 use crate::error::Error;
 use crate::store::Store;
 
@@ -29,6 +30,11 @@ impl Store {
         }
         redis.is_guarded = change.is_guarded;
         redis.ignores_roles &= change.is_guarded;
+        let mut restored = BTreeSet::<u64>::new();
+        restored.extend(&change.restored);
+        redis.revoked.retain(|login| !restored.contains(login));
+        redis.revoked.extend(&change.revoked);
+        redis.revoked = redis.revoked[redis.revoked.len().saturating_sub(REVOKED_MAX)..].to_vec();
         for name in change.set.iter().map(|user| &user.name).chain(&change.deleted) {
             let (key, user) = (records::redis_user_key(name), redis.users.get(name));
             if user.is_some() || self.auth.redis.users.contains_key(name) {
@@ -39,5 +45,15 @@ impl Store {
         change.deleted.iter().for_each(|name| self.remove_orphaned_quotas(name));
         self.count_change();
         Ok(())
+    }
+
+    /// Ends the Redis access of a deleted user, so that a later user with its name does not inherit that access.
+    pub(super) fn detach_redis_user(&mut self, name: &str) {
+        let Some(user) = self.auth.redis.users.get(name).filter(|it| it.needs_no_role) else {
+            return;
+        };
+        let user = RedisUser { needs_no_role: false, ..RedisUser::clone(user) };
+        self.pending.set(records::redis_user_key(name), Some(records::redis_user_record(&user)));
+        Arc::make_mut(&mut self.auth).redis.users.insert(name.to_owned(), Arc::new(user));
     }
 }
