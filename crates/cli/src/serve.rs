@@ -105,7 +105,10 @@ fn yield_to_event_loop() {
 pub(crate) fn run(args: ServeArgs) -> Result<ExitCode, CliError> {
     let config = args.config(args.settings.clone())?;
     let is_seen = args.log.start()?;
-    quorate_allocator::return_freed_memory(config.memory_bytes);
+    quorate_allocator::return_freed_memory(
+        config.memory_bytes,
+        quorate_frontend::process_stats::resident_bytes,
+    );
     let runtime = event_loop(yield_to_event_loop)?;
     let (force_new_cluster, exit_with_stdin) = (args.force_new_cluster, args.exit_with_stdin);
     let outcome = run_as_task(&runtime, async move {

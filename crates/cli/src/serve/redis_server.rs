@@ -92,7 +92,10 @@ fn start(name: &str, words: &[OsString], parent: Option<Parent>) -> Result<ExitC
     args.log.follow_redis(options.log_filter(), options.log_file.clone(), &args.sources);
     let node = Node::new(options, &args)?;
     args.log.start()?;
-    quorate_allocator::return_freed_memory(node.config.memory_bytes);
+    quorate_allocator::return_freed_memory(
+        node.config.memory_bytes,
+        quorate_frontend::process_stats::resident_bytes,
+    );
     let outcome = lock_dir().and_then(|_lock| serve(node, args.force_new_cluster, parent));
     outcome.inspect_err(|error| tracing::error!("{error}")).map(|()| ExitCode::SUCCESS)
 }
