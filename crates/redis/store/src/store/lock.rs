@@ -10,7 +10,7 @@ use super::Store;
 use super::elements::Outcome;
 use super::strings::string;
 use super::value::Value;
-use crate::command::{Expiry, Set, SetCondition, UnixMillis};
+use crate::command::{Expiry, Kind, Set, SetCondition, UnixMillis};
 use crate::lock::{Comparison, Lock, OWNER_BYTES_MAX, digest};
 use crate::number::parse_integer;
 use crate::reply::{Refusal, Reply};
@@ -40,6 +40,16 @@ impl Held {
     fn encode(&self) -> Value {
         let data = [PREFIX, self.token.to_string().as_bytes(), b":", &self.owner].concat();
         Value::string(data.into(), self.until)
+    }
+}
+
+impl Value {
+    /// Whether it is a lock that is held at a time.
+    pub(super) fn is_held_lock(&self, now: UnixMillis) -> bool {
+        self.kind == Kind::String
+            && !self.is_paged
+            && self.is_live(now)
+            && Held::decode(self).is_some()
     }
 }
 

@@ -6,6 +6,7 @@ use sha2::{Digest, Sha256};
 
 use super::Store;
 use super::elements::Elements;
+use super::value::Value;
 use crate::command::{Command, DESCRIBED_MAX, UnixMillis};
 use crate::database::{Database, WATCH_VERSION_BYTES};
 use crate::level::StoreLevel;
@@ -20,10 +21,23 @@ impl Store {
         now: UnixMillis,
         key: &Bytes,
     ) -> Result<Option<Bytes>, EngineError> {
-        let value = self.live(now, key)?;
-        let value = value.map(|it| self.without_field_deadlines(now, key, it)).transpose()?;
-        let hash = |record: Bytes| Bytes::copy_from_slice(&Sha256::digest(&record));
-        Ok(value.map(|value| hash(value.encode())))
+        self.live(now, key)?.map_or(Ok(None), |value| self.version_of(now, key, &value))
+    }
+
+    /// The [version](Store::version) of a key whose value is loaded. It does not copy the value, which may be long.
+    pub(super) fn version_of(
+        &self,
+        now: UnixMillis,
+        key: &[u8],
+        value: &Value,
+    ) -> Result<Option<Bytes>, EngineError> {
+        if !value.is_live(now) {
+            return Ok(None);
+        }
+        let mut head = self.without_field_deadlines(now, key, value.clone())?;
+        let data = std::mem::take(&mut head.data);
+        let hash = Sha256::new().chain_update(head.encode()).chain_update(data).finalize();
+        Ok(Some(Bytes::copy_from_slice(&hash)))
     }
 
     /// The reply to a command that is not carried out, because a value has another version than it names.

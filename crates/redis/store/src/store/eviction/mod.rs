@@ -27,12 +27,11 @@ mod victims;
 use bytes::{Buf, BufMut, Bytes};
 use quorate_engine::EngineError;
 
-use super::elements::{Outcome, told};
+use super::elements::Outcome;
 use super::value::Value;
 use super::{Store, layout};
 use crate::command::{Kind, UnixMillis};
 use crate::eviction::{Eviction, NOT_TRACKED, OTHER_MEASURE, Policy, Settings, Usage};
-use crate::lock::Lock;
 use crate::reply::{Refusal, Reply};
 use crate::slot::{SLOTS, Slot, SlotRange};
 pub use account::Urgency;
@@ -176,7 +175,10 @@ impl Store {
             }
             if !value.is_live(self.meta.now) {
                 self.write(key, Some(&value), None)?;
-            } else if self.version(self.meta.now, key)? == *version {
+                continue;
+            }
+            self.charge_lookup(key, &value)?;
+            if self.version_of(self.meta.now, key, &value)? == *version {
                 self.evict(key, &value)?;
                 evicted += 1;
             }
@@ -198,8 +200,17 @@ impl Store {
         {
             return Ok(false);
         }
-        let holder = told(self.read_lock(self.meta.now, &Lock::Holder { key: key.clone() }))?;
-        Ok(!matches!(holder, Reply::List(_)))
+        self.charge_lookup(key, value)?;
+        Ok(!value.is_held_lock(self.meta.now))
+    }
+
+    /// Charges as much as loading a value again would. Replicas of earlier versions load it, and all must stop at the same point.
+    fn charge_lookup(&self, key: &[u8], value: &Value) -> Result<(), EngineError> {
+        self.pending.budget.check()?;
+        if value.is_live(self.meta.now) {
+            self.pending.budget.charge_work(value.cost(key));
+        }
+        Ok(())
     }
 
     /// Deletes a key to make room. Every eviction goes through here.

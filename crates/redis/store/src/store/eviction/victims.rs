@@ -242,9 +242,7 @@ impl<'a> Search<'a> {
             victims.has_spared = true;
             return Ok(0);
         }
-        // The version reads the value again, which may be long.
-        drop(value);
-        let version = self.store.read_in(*id, |store| store.version(self.now, name))?;
+        let version = self.store.read_in(*id, |store| store.version_of(self.now, name, &value))?;
         let Some(database) = self.store.meta.databases.with_id(*id) else { return Ok(0) };
         victims.versions.entry(database).or_default().push((name.clone(), version));
         victims.keys.push(key.clone());
