@@ -1,5 +1,6 @@
 //! Connections to peers, on which messages are sent.
 
+use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
@@ -25,11 +26,11 @@ pub(crate) struct Outgoing {
     /// Whether it is for messages that may take long.
     is_bulk: bool,
     stream: Option<Arc<Link>>,
+    /// The older parts of the queue. A large buffer takes no further message, so it is not copied, and is freed when sent.
+    sealed: VecDeque<BytesMut>,
     queue: BytesMut,
     /// Covers the queue without its last message, so a message of any size can be sent.
     reservation: Reservation,
-    /// Whether the queue's memory is to be freed once the queue is empty.
-    is_oversized: bool,
     /// Whether the connection was full, and [`PeerEvent::Writable`] is to come.
     is_blocked: bool,
     /// Whether the first attempt to connect is in flight. A starting node hears its peers before it has reached them, and its
@@ -42,9 +43,9 @@ impl Outgoing {
         Outgoing {
             is_bulk,
             stream: None,
+            sealed: VecDeque::new(),
             queue: BytesMut::new(),
             reservation: pool.reservation(),
-            is_oversized: false,
             is_blocked: false,
             is_opening: true,
         }
@@ -60,21 +61,25 @@ impl Outgoing {
     pub(crate) fn disconnect(&mut self) {
         (self.stream, self.is_opening, self.is_blocked) = (None, false, false);
         self.queue = BytesMut::new();
+        self.sealed.clear();
         self.reservation.shrink_to(0);
     }
 
     /// Queues a message whose bytes `write` adds, or drops it. Returns whether it is queued.
     pub(crate) fn push(&mut self, metrics: &Metrics, write: impl FnOnce(&mut BytesMut)) -> bool {
+        let queued = self.queued_bytes();
         if (self.stream.is_none() && !self.is_opening)
-            || self.queue.len() > QUEUE_BYTES_MAX
-            || self.reservation.grow_to(self.queue.len().saturating_sub(UNRESERVED_BYTES)).is_err()
+            || queued > QUEUE_BYTES_MAX
+            || self.reservation.grow_to(queued.saturating_sub(UNRESERVED_BYTES)).is_err()
         {
             Metrics::count(&metrics.messages_dropped);
             return false;
         }
         Metrics::count(&metrics.messages_sent);
         frame::put(&mut self.queue, Kind::Message, write);
-        self.is_oversized |= self.queue.len() > BUFFER_BYTES_KEPT;
+        if self.queue.len() > BUFFER_BYTES_KEPT {
+            self.sealed.push_back(std::mem::take(&mut self.queue));
+        }
         true
     }
 
@@ -91,20 +96,20 @@ impl Outgoing {
         }
         let Some(stream) = &self.stream else { return };
         loop {
-            let attempt = match self.queue.is_empty() {
+            let oldest = self.sealed.front_mut().unwrap_or(&mut self.queue);
+            let attempt = match oldest.is_empty() {
                 true => stream.try_flush().map(|()| None),
-                false => stream.try_write(&self.queue).map(Some),
+                false => stream.try_write(oldest).map(Some),
             };
             match attempt {
                 Ok(None) => return,
                 Ok(Some(written)) => {
                     Metrics::add(&metrics.bytes_sent, written);
                     Metrics::add(&bytes.sent, written);
-                    self.queue.advance(written);
-                    self.reservation.shrink_to(self.queue.len().saturating_sub(UNRESERVED_BYTES));
-                    if self.queue.is_empty() && std::mem::take(&mut self.is_oversized) {
-                        self.queue = BytesMut::new();
-                    }
+                    oldest.advance(written);
+                    self.sealed.pop_front_if(|part| part.is_empty());
+                    let queued = self.queued_bytes();
+                    self.reservation.shrink_to(queued.saturating_sub(UNRESERVED_BYTES));
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.is_blocked = true;
@@ -128,5 +133,9 @@ impl Outgoing {
 
     pub(crate) fn unblock(&mut self) {
         self.is_blocked = false;
+    }
+
+    fn queued_bytes(&self) -> usize {
+        self.queue.len() + self.sealed.iter().map(BytesMut::len).sum::<usize>()
     }
 }
