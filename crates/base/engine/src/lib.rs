@@ -33,7 +33,9 @@ use thiserror::Error;
 
 pub use any::{AnyEngine, AnyImport, AnyView, ViewRef};
 pub use disk::DiskSpace;
-pub use lsm::{EngineOptions, FlushObserver, Limits, LsmEngine, RangeLimits, Resources};
+pub use lsm::{
+    EngineOptions, FlushObserver, Limits, LongWrites, LsmEngine, RangeLimits, Resources,
+};
 pub use memory::{MemoryDisk, MemoryEngine};
 pub use reclaim::{Effort, Reclaim};
 
@@ -153,7 +155,7 @@ pub struct Size {
     pub fresh_bytes: u64,
     /// The memory that flushes will free, including the flushes that have begun.
     pub memory_bytes: u64,
-    /// The approximate memory of a merge of long values that runs or is due.
+    /// The approximate memory of a merge of long values that runs or is due; 0 while merges wait for [`LongWrites`].
     pub merge_bytes: u64,
     /// Whether its files were being merged when it was last polled. The old ones stay until a poll finds that done.
     pub is_merging: bool,

@@ -26,7 +26,7 @@ use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tracing::{error, warn};
 
-use crate::memory::{ROOT_QUARTERS, SHARD_QUARTERS, engine_limits};
+use crate::memory::{LongRequests, ROOT_QUARTERS, SHARD_QUARTERS, engine_limits};
 
 pub(crate) const DIRECTORY: &str = "engine";
 /// The folder of Kafka's partitions, which have no engines.
@@ -91,6 +91,7 @@ impl EngineResources {
         let threads = NonZero::<usize>::MIN.saturating_add((cores / 4).clamp(1, 7));
         let (limits, ranges) = engine_limits(memory, SHARD_QUARTERS);
         let resources = root.resources.beside(Limits { threads, ..limits }).with_ranges(ranges);
+        let resources = resources.with_long_writes(Box::new(LongRequests(memory.clone())));
         let ranges =
             EngineOptions { memtable_bytes: SHARD_MEMTABLE_BYTES, resources, ..root.clone() };
         let resources = ranges.resources.clone().with_rows(rows_bytes);

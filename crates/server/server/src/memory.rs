@@ -5,7 +5,7 @@
 
 pub(crate) mod pressure;
 
-use quorate_engine::{Limits, RangeLimits};
+use quorate_engine::{Limits, LongWrites, RangeLimits};
 use quorate_frontend::memory_size;
 use quorate_node::{self as node, ReplicaMemory};
 use quorate_runtime::memory::{MemoryShare, NodeMemory};
@@ -21,6 +21,28 @@ const REPLICA_BYTES_MAX: usize = 1 << 30;
 const KEPT_REPLY_BYTES_MAX: usize = 64 << 20;
 /// About what code and stacks take.
 const PROGRAM_BYTES: usize = 64 << 20;
+
+/// The requests that take much of their pool. A large merge uses their memory while they pause.
+pub(crate) struct LongRequests(pub(crate) NodeMemory);
+
+impl LongWrites for LongRequests {
+    fn conflict_with(&self, merge_bytes: u64) -> bool {
+        merge_bytes > self.0.requests.bytes() as u64
+    }
+
+    fn set_paused(&self, is_paused: bool) {
+        self.0.requests.pause_largest(is_paused);
+    }
+
+    fn are_waiting(&self) -> bool {
+        self.0.requests.is_short()
+    }
+
+    fn are_in_flight(&self) -> bool {
+        // Up to a quarter of the pool may only be withheld by `pressure`.
+        self.0.requests.reserved_bytes() > self.0.requests.bytes() / 2
+    }
+}
 
 /// Creates a node's budget, and logs it.
 pub(crate) fn budget(bytes: usize) -> NodeMemory {

@@ -1,12 +1,12 @@
 //! The two jobs of a tree: one writes memtables to files, the other merges files. They run on shared threads, and only if
-//! there is work. A job does one flush or one merge, and then queues up again behind those of other trees.
+//! there is work. A job does one flush or one turn of merges, and then queues up again behind those of other trees.
 //!
 //! While they work, neither holds a lock that readers or the writer need. Their results become visible as a new set of
 //! tables, which the engine adopts when it is polled.
 
 use std::collections::{HashSet, VecDeque};
 use std::ops::Bound;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,11 +15,12 @@ use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Table, ValueType};
 
 use super::fault;
 use super::garbage::{Garbage, TombstoneFilter};
+use super::long_merges::MergeTurn;
 use super::memtable::Memtable;
 use super::merge_plan::MergePlan;
 use super::ranges::Ranges;
 use super::scan::Merge;
-use super::steps::{Orders, PAUSE_MAX, Steps, stopped};
+use super::steps::{Orders, Steps, stopped};
 use super::tables::Tables;
 use super::tree_dir::{self, TreeDir};
 use super::{FlushObserver, Resources};
@@ -240,11 +241,12 @@ impl Background {
         let error = found.or(flushing.error.as_ref()).or(merging.error.as_ref()).cloned();
         let is_merging = state.has_new_tables || merging.is_under_way || !state.wanted.is_empty();
         let reclaimed = std::mem::take(&mut state.reclaimed);
+        let delays_writes = is_merging && !self.shared.tree.resources.long_merges.awaits_writes();
         Progress {
             tables: state.tables.clone(),
             durable: state.durable,
             is_merging,
-            merge_bytes: if is_merging { state.plan.memory_bytes } else { 0 },
+            merge_bytes: if delays_writes { state.plan.memory_bytes } else { 0 },
             error,
             reclaimed,
         }
@@ -437,6 +439,7 @@ impl Shared {
         });
         let tables = write_tables(&self.tree, changes)?;
         resources.steps.add(sealed.iter().map(|sealed| sealed.memtable.entries()).sum());
+        resources.long_merges.note_flushed(sealed.iter().map(|it| it.memtable.bytes()).sum());
         // There are none if the batches have left nothing to write.
         if tables.is_empty() { Ok(()) } else { take_up(&self.tree, &tables) }
     }
@@ -451,8 +454,20 @@ impl Shared {
         });
     }
 
-    /// Does one merge, if there is a reason to. Its new tables are the reason to look again.
+    /// Does one merge, and further ones while long writes are paused for them.
     fn merge(&self) -> Result<()> {
+        let mut turn = None;
+        loop {
+            self.merge_once(&mut turn)?;
+            let has_more = !self.is_stopped() && self.state().may_merge();
+            if !has_more || !turn.as_ref().is_some_and(MergeTurn::has_time_left) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Does one merge, if there is a reason to. Its new tables are the reason to look again.
+    fn merge_once<'a>(&'a self, turn: &mut Option<MergeTurn<'a>>) -> Result<()> {
         let mut state = self.state();
         if self.is_stopped() || !state.may_merge() {
             return Ok(());
@@ -462,8 +477,12 @@ impl Shared {
         let due: Vec<Wanted> = state.wanted.extract_if(.., |it| it.upto <= durable).collect();
         drop(state);
         let is_full = due.iter().any(|wanted| wanted.effort == Effort::Full);
-        let outcome = self.plan_merge().and_then(|plan| {
-            let _turn = plan.has_long_values().then(|| self.await_long_merges());
+        let outcome = self.plan_merge().and_then(|mut plan| {
+            if plan.has_long_values() && turn.is_none() {
+                *turn = MergeTurn::take(&self.tree.resources, &self.tree.orders, &plan);
+                // Flushes have gone on meanwhile.
+                plan = self.plan_merge()?;
+            }
             match due.first() {
                 None => self.merge_or_rewrite(&plan),
                 Some(_) if is_full => self.rewrite(Some(Effort::Full), &plan),
@@ -495,16 +514,6 @@ impl Shared {
         self.tree.orders.set_long(plan.has_long_values());
         self.state().plan = plan.clone();
         Ok(plan)
-    }
-
-    /// Waits until no other tree merges long values. An engine that closes does not wait.
-    fn await_long_merges(&self) -> Option<MutexGuard<'_, ()>> {
-        loop {
-            match self.tree.resources.long_merge.try_lock() {
-                Err(TryLockError::WouldBlock) if !self.is_stopped() => thread::sleep(PAUSE_MAX),
-                outcome => return outcome.ok(),
-            }
-        }
     }
 
     fn merge_or_rewrite(&self, plan: &MergePlan) -> Result<Merged> {

@@ -2,7 +2,7 @@
 //!
 //! A long value fills a block by itself. A merge holds one decompressed block of each run that it reads. The table that it writes
 //! holds dozens more, because each key in its unwritten index is a slice of a block. So such merges begin with fewer runs, write
-//! smaller tables, and run one at a time.
+//! smaller tables, and take turns (`long_merges`).
 
 use std::collections::HashMap;
 
@@ -44,6 +44,8 @@ pub(super) struct MergePlan {
     pub(super) table_bytes: u64,
     /// The approximate memory of the merge; 0 if the tree has no long values.
     pub(super) memory_bytes: u64,
+    /// The decompressed size of the longest block; 0 if the tree has no long values.
+    pub(super) longest_block: u64,
 }
 
 impl LongBlocks {
@@ -87,7 +89,7 @@ impl MergePlan {
             count => (tables.disk_bytes() / count.min(TABLES_MAX)).clamp(1, TABLE_BYTES),
         };
         let memory_bytes = longest_block * (tables.newest_runs() as u64 + WORKING_BLOCKS);
-        Ok(MergePlan { long_blocks, table_bytes, memory_bytes })
+        Ok(MergePlan { long_blocks, table_bytes, memory_bytes, longest_block })
     }
 
     pub(super) fn has_long_values(&self) -> bool {

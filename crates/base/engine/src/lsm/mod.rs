@@ -38,6 +38,7 @@ mod fault;
 mod garbage;
 mod import;
 mod index;
+mod long_merges;
 mod memtable;
 mod merge_plan;
 mod ranges;
@@ -76,6 +77,7 @@ use steps::{MergeInSteps, Orders};
 use tree_dir::TreeDir;
 
 pub use import::LsmImport;
+pub use long_merges::LongWrites;
 pub use ranges::RangeLimits;
 pub use resources::{Limits, Resources};
 
@@ -87,6 +89,9 @@ const SEALED_MAX: usize = 64;
 
 /// How many keys a poll passes of a range that a view has asked to be cached: some tens of microseconds of work.
 const HINTED_KEYS_MAX: usize = 256;
+
+/// A batch of this size is reported to the budget without waiting for a poll, because a merge may be about to begin.
+const LONG_BATCH_BYTES: u64 = 1 << 20;
 
 /// A smaller block cache may have no room for the whole filter of a table, which each read would then load again.
 const WHOLE_FILTERS_FROM_BYTES: u64 = 64 << 20;
@@ -337,11 +342,15 @@ impl Engine for LsmEngine {
         self.now.steps.add(batch.changes().len() as u64);
         Ranges::write(&mut self.now.ranges, batch.changes());
         let active = Arc::make_mut(&mut self.now.memtables[0]);
+        let bytes_before = active.bytes();
         for (key, value) in batch.drain() {
             if let Some(rows) = &self.rows {
                 rows.set(&key, value.as_deref());
             }
             active.insert(key, value);
+        }
+        if active.bytes() >= bytes_before + LONG_BATCH_BYTES {
+            self.report();
         }
         self.written.0 += 1;
         self.written

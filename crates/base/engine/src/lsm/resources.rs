@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::num::NonZero;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use lsm_tree::{Cache, DescriptorTable};
 
 use super::budget::Budget;
+use super::long_merges::{LongMerges, LongWrites};
 use super::ranges::{Pool, RangeLimits};
 use super::rows::{RowCache, Rows};
 use super::workers::Workers;
@@ -53,8 +54,7 @@ pub struct Resources {
     pub(super) budget: Arc<Budget>,
     pub(super) flushers: Arc<Workers>,
     pub(super) mergers: Arc<Workers>,
-    /// Held during a merge of long values.
-    pub(super) long_merge: Arc<Mutex<()>>,
+    pub(super) long_merges: Arc<LongMerges>,
     pub(super) limits: Limits,
 }
 
@@ -92,6 +92,11 @@ impl Resources {
         Resources { ranges: Pool::new(limits), ..self }
     }
 
+    /// The same resources, whose large merges take turns with these writes.
+    pub fn with_long_writes(self, writes: Box<dyn LongWrites>) -> Self {
+        Resources { long_merges: Arc::new(LongMerges::beside(writes)), ..self }
+    }
+
     fn with_files(limits: Limits, files: Arc<DescriptorTable>) -> Self {
         Resources {
             blocks: Arc::new(Cache::with_capacity_bytes(limits.cache_bytes)),
@@ -102,7 +107,7 @@ impl Resources {
             budget: Budget::new(limits.memtables_bytes),
             flushers: Workers::new("engine-flush", limits.threads.get()),
             mergers: Workers::new("engine-merge", limits.threads.get()),
-            long_merge: Arc::default(),
+            long_merges: Arc::default(),
             limits,
         }
     }

@@ -42,6 +42,7 @@ pub struct MemoryPool {
     accounts: Arc<Mutex<PoolAccounts>>,
     account: usize,
     log_throttle: Arc<LogThrottle>,
+    stalled_after: Duration,
 }
 
 /// A reservation did not fit. The text names the limit.
@@ -79,12 +80,23 @@ struct GuardedBytes {
 impl MemoryPool {
     /// A pool of `pool_bytes`. Refusals mention its `name` and the whole budget.
     pub fn new(name: &'static str, pool_bytes: usize, budget_bytes: usize) -> Arc<Self> {
+        MemoryPool::evicting_after(STALLED_AFTER, name, pool_bytes, budget_bytes)
+    }
+
+    /// As [`new`](Self::new), with another time for which a client may [stall](Self::evicts_stalled).
+    pub fn evicting_after(
+        stalled_after: Duration,
+        name: &'static str,
+        pool_bytes: usize,
+        budget_bytes: usize,
+    ) -> Arc<Self> {
         let mut accounts = PoolAccounts::new(pool_bytes);
         Arc::new(MemoryPool {
             limit: MemoryRefusal { name, pool_bytes, budget_bytes },
             account: accounts.open(pool_bytes),
             accounts: Arc::new(Mutex::new(accounts)),
             log_throttle: Arc::default(),
+            stalled_after,
         })
     }
 
@@ -95,6 +107,7 @@ impl MemoryPool {
             account: self.accounts().open(self.bytes() / 4 * 3),
             accounts: self.accounts.clone(),
             log_throttle: self.log_throttle.clone(),
+            stalled_after: self.stalled_after,
         })
     }
 
@@ -119,6 +132,13 @@ impl MemoryPool {
         if std::mem::replace(&mut accounts.is_halved, is_halved) && !is_halved {
             accounts.grant(Instant::now());
         }
+    }
+
+    /// Sets whether [`Reservation::wait_for`] delays claims of more than a quarter of the pool, even if they fit.
+    pub fn pause_largest(&self, is_paused: bool) {
+        let mut accounts = self.accounts();
+        accounts.pauses_largest = is_paused;
+        accounts.grant(Instant::now());
     }
 
     /// The pool's size.
@@ -156,7 +176,7 @@ impl MemoryPool {
     pub async fn evicts_stalled(&self) -> MemoryRefusal {
         let before = self.shortages();
         loop {
-            sleep(STALLED_AFTER).await;
+            sleep(self.stalled_after).await;
             if self.shortages() != before || self.is_short() {
                 return self.log("clients that have stopped reading or sending are cut off");
             }

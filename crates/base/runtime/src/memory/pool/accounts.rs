@@ -5,6 +5,7 @@
 //! - If the oldest waiter starves, the others pause for a while, so that the pool drains.
 //! - Waiters that hold bytes could deadlock. If almost all bytes are theirs, the largest holder may overdraw the pool.
 //! - While the process is short of memory, claims that can wait get only half of the pool.
+//! - While other work needs their memory, the largest claims pause. If that lasts long, one of them is served now and then.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,6 +17,9 @@ use super::SMALL_BYTES;
 
 /// In this part of its time at the front of the queue, only the oldest waiter is served. Then it moves to the back.
 pub(super) const STARVING: Range<Duration> = Duration::from_secs(5)..Duration::from_secs(8);
+
+/// A paused claim is served after this time, unless another one of the largest was served meanwhile.
+pub(super) const PAUSED_MAX: Duration = Duration::from_secs(15);
 
 /// A reservation that has `held` bytes, and asks for `more`.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +35,7 @@ pub(super) struct PoolAccounts {
     pub(super) reserved: usize,
     pub(super) shortages: u64,
     pub(super) is_halved: bool,
+    pub(super) pauses_largest: bool,
     accounts: Vec<ApiAccount>,
     waiters: VecDeque<QueuedClaim>,
     last_ticket: u64,
@@ -48,6 +53,8 @@ struct QueuedClaim {
     ticket: u64,
     claim: ByteClaim,
     at_front_since: Option<Instant>,
+    /// From this time on, a pause of the largest claims spares this one.
+    overdue_at: Instant,
     granted: oneshot::Sender<()>,
 }
 
@@ -85,7 +92,7 @@ impl PoolAccounts {
 
     /// Whether a new claim may pass the queue.
     pub(super) fn admits(&self, claim: ByteClaim, now: Instant) -> bool {
-        self.fits_waiter(claim) && !STARVING.contains(&self.time_at_front(now))
+        self.fits_waiter(claim) && !self.is_paused(claim) && !self.is_oldest_starving(now)
     }
 
     pub(super) fn charge(&mut self, claim: ByteClaim) {
@@ -106,7 +113,13 @@ impl PoolAccounts {
     ) -> (u64, oneshot::Receiver<()>) {
         self.last_ticket += 1;
         let (ticket, (granted, receiver)) = (self.last_ticket, oneshot::channel());
-        self.waiters.push_back(QueuedClaim { ticket, claim, at_front_since: None, granted });
+        self.waiters.push_back(QueuedClaim {
+            ticket,
+            claim,
+            at_front_since: None,
+            overdue_at: now + PAUSED_MAX,
+            granted,
+        });
         self.grant(now);
         (ticket, receiver)
     }
@@ -121,19 +134,25 @@ impl PoolAccounts {
         true
     }
 
-    /// Moves a claim to the back if the others have paused for it in vain.
+    /// Applies the rules that depend on time. The oldest claim moves to the back if the others have paused for it in vain.
     pub(super) fn review(&mut self, ticket: u64, now: Instant) {
-        if self.time_at_front(now) >= STARVING.end && self.waiters[0].ticket == ticket {
+        if self.waiters.front().is_none_or(|oldest| oldest.ticket != ticket) {
+            return;
+        }
+        if self.time_at_front(now) >= STARVING.end {
             self.waiters[0].at_front_since = None;
             self.waiters.rotate_left(1);
-            self.grant(now);
         }
+        self.grant(now);
     }
 
     /// Serves all waiters whose turn it is.
     pub(super) fn grant(&mut self, now: Instant) {
         while let Some(waiter) = self.next_place(now).and_then(|place| self.waiters.remove(place)) {
             self.charge(waiter.claim);
+            if self.is_largest(waiter.claim) {
+                self.waiters.iter_mut().for_each(|other| other.overdue_at = now + PAUSED_MAX);
+            }
             self.serves_newest = !self.serves_newest;
             // A waiter that has given up learns of the charge from `dequeue`.
             let _ = waiter.granted.send(());
@@ -144,18 +163,36 @@ impl PoolAccounts {
     }
 
     fn next_place(&self, now: Instant) -> Option<usize> {
-        let claims = || self.waiters.iter().map(|waiter| waiter.claim);
-        let fits = |claim| self.fits_waiter(claim);
-        let fitting = match STARVING.contains(&self.time_at_front(now)) {
-            true => claims().take(1).position(fits),
-            false if self.serves_newest => claims().rposition(fits),
-            false => claims().position(fits),
+        let waiters = || self.waiters.iter();
+        let fits = |it: &QueuedClaim| self.may_serve(it, now) && self.fits_waiter(it.claim);
+        let fitting = match self.is_oldest_starving(now) {
+            true => waiters().take(1).position(fits),
+            false if self.serves_newest => waiters().rposition(fits),
+            false => waiters().position(fits),
         };
         fitting.or_else(|| {
-            let in_use = self.reserved - claims().map(|claim| claim.held).sum::<usize>();
-            let (largest, _) = claims().enumerate().rev().max_by_key(|(_, claim)| claim.held)?;
+            let in_use = self.reserved - waiters().map(|it| it.claim.held).sum::<usize>();
+            let unpaused = waiters().enumerate().filter(|(_, it)| self.may_serve(it, now));
+            let (largest, _) = unpaused.rev().max_by_key(|(_, it)| it.claim.held)?;
             (in_use <= self.bytes_max / 8).then_some(largest)
         })
+    }
+
+    fn is_largest(&self, claim: ByteClaim) -> bool {
+        claim.more > self.bytes_max / 4
+    }
+
+    fn is_paused(&self, claim: ByteClaim) -> bool {
+        self.pauses_largest && self.is_largest(claim)
+    }
+
+    fn may_serve(&self, waiter: &QueuedClaim, now: Instant) -> bool {
+        !self.is_paused(waiter.claim) || now >= waiter.overdue_at
+    }
+
+    /// A paused claim does not starve: it would gain nothing from an empty pool.
+    fn is_oldest_starving(&self, now: Instant) -> bool {
+        STARVING.contains(&self.time_at_front(now)) && self.may_serve(&self.waiters[0], now)
     }
 
     /// Whether a claim that can wait fits. The halving spares an API that asks for little.

@@ -1,6 +1,6 @@
 use futures_util::FutureExt;
 
-use super::accounts::STARVING;
+use super::accounts::{PAUSED_MAX, STARVING};
 use super::*;
 
 const MIB: usize = 1 << 20;
@@ -57,6 +57,22 @@ fn a_halved_pool_serves_a_large_claim_alone() {
     accounts.release(0, 2 * MIB);
     accounts.grant(now);
     assert!(large.try_recv().is_ok());
+}
+
+#[test]
+fn paused_claims_hold_up_no_smaller_ones_and_are_served_singly_when_overdue() {
+    let (mut accounts, now) = full_accounts();
+    accounts.release(0, 8 * MIB);
+    accounts.pauses_largest = true;
+    assert!(!accounts.admits(claim(0, 3), now));
+    let [(oldest, _first), _second] = [(); 2].map(|()| accounts.enqueue(claim(0, 3), now));
+    assert_eq!(accounts.reserved, 0);
+    assert!(accounts.admits(claim(0, 2), now + STARVING.start));
+    accounts.review(oldest, now + PAUSED_MAX);
+    assert_eq!(accounts.reserved, 3 * MIB);
+    accounts.pauses_largest = false;
+    accounts.grant(now + PAUSED_MAX);
+    assert_eq!(accounts.reserved, 6 * MIB);
 }
 
 #[test]
