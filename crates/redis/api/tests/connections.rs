@@ -164,7 +164,9 @@ async fn a_client_may_send_a_long_pipeline_before_it_reads() {
 
 #[tokio::test]
 async fn long_replies_keep_their_order_in_a_small_pool_and_release_it() {
-    let (mut config, pool) = (Config::default(), MemoryPool::new("replies", 1 << 20, 8 << 20));
+    // On a busy host, a client that reads may look stalled.
+    let pool = MemoryPool::evicting_after(2 * WITHIN, "replies", 1 << 20, 8 << 20);
+    let mut config = Config::default();
     config.memory.replies = pool.clone();
     let server = Server::start(Port::Any, None, config);
     server.expect("SETRANGE a 499999 x\n", ":500000\r\n").await;
