@@ -8,6 +8,8 @@
 //! | lies within the prefix | `Compacted` |
 //! | is wider | the whole history of users' keys, and the kept versions of reserved keys |
 
+pub mod catalog;
+
 use bytes::Bytes;
 
 use crate::request::{KeyRange, Level, RangeEnd, Revision};

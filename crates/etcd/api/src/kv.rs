@@ -4,8 +4,12 @@ use std::time::Duration;
 
 use quorate_frontend::boxed;
 use quorate_frontend::node_client::Ranged;
-use quorate_kv::request::{Command, Operation, Query, Response, TxnRequest, TxnResponse};
+use quorate_kv::request::{
+    Command, Operation, Query, RangeRequest, Response, TxnRequest, TxnResponse,
+};
+use quorate_kv::reserved::catalog::needed_to_read;
 
+use crate::catalog;
 use crate::convert;
 use crate::error::Error;
 use crate::face::EtcdService;
@@ -21,7 +25,7 @@ impl EtcdService {
         request: wire::RangeRequest,
         is_json: bool,
     ) -> Result<Payload, Error> {
-        match self.verdict(self.node.read(convert::range_request(request)?).await)? {
+        match self.read_range(convert::range_request(request)?).await? {
             Ranged::Answer { term, range } => {
                 let header = self.header(range.revision, term);
                 let answer = wire::RangeResponse { header, ..convert::range_response(range) };
@@ -33,7 +37,7 @@ impl EtcdService {
 
     /// As [`EtcdService::range`], but a long answer is split into several messages.
     pub(crate) async fn range_stream(&self, request: wire::RangeRequest) -> Result<Payload, Error> {
-        match self.verdict(self.node.read(convert::range_request(request)?).await)? {
+        match self.read_range(convert::range_request(request)?).await? {
             Ranged::Answer { term, range } => {
                 let header = self.header(range.revision, term);
                 let answer = wire::RangeResponse { header, ..convert::range_response(range) };
@@ -42,6 +46,13 @@ impl EtcdService {
             }
             Ranged::Long(read) => self.stream(read, Form::Parts { last: Default::default() }).await,
         }
+    }
+
+    async fn read_range(&self, request: RangeRequest) -> Result<Ranged, Error> {
+        self.verdict(match self.node.user().filter(|_| needed_to_read(&request.range).is_some()) {
+            Some(user) => boxed(|| catalog::read(&self.node, user, request)).await,
+            None => self.node.read(request).await,
+        })
     }
 
     pub(crate) async fn put(&self, request: wire::PutRequest) -> Result<wire::PutResponse, Error> {
@@ -155,6 +166,12 @@ impl EtcdService {
     }
 
     pub(crate) async fn command(&self, command: Command) -> Result<(u64, Response), Error> {
+        if let Some(user) = self.node.user()
+            && let needs = command.catalog_needs()
+            && !needs.is_empty()
+        {
+            self.verdict(boxed(|| catalog::authorize(&self.node, user, needs)).await)?;
+        }
         let proposal = self.admin.counters.proposal();
         let answer = self.node.command(command).await;
         if let Err(error) = &answer {

@@ -25,6 +25,7 @@ pub mod plugin;
 mod admin;
 mod audit;
 mod auth;
+mod catalog;
 mod cluster;
 mod compression;
 mod console;

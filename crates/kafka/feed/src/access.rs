@@ -3,13 +3,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::acl::ClientAcls;
 use quorate_kv::auth::acl::{Operation, ResourceType};
-use quorate_kv::auth::{Access, Principal, ROOT};
-use quorate_kv::request::{KeyRange, RangeEnd};
+use quorate_kv::auth::{Principal, ROOT};
 use quorate_kv::store::AuthTable;
 
 use crate::{Interruption, etcd};
@@ -49,15 +47,7 @@ pub(crate) async fn check(
 /// Whether the creator of an etcd feed may still read its keys.
 pub(crate) fn may_read_etcd(users: &AuthTable, feed: &FeedEntry) -> bool {
     let Some(creator) = creator_of(feed).filter(|_| users.is_enabled()) else { return true };
-    let KeyRange { mut start, end } = etcd::with_prefix(&feed.prefix);
-    let is_beyond = |key: &Bytes| matches!(&end, RangeEnd::Before(end) if key >= end);
-    loop {
-        match users.first_denied(Some(&creator), Access::Read, &start) {
-            Some(next) if next <= start => return false,
-            Some(next) if !is_beyond(&next) => start = next,
-            _ => return true,
-        }
-    }
+    users.may_read_values(&creator, &etcd::with_prefix(&feed.prefix))
 }
 
 /// Whether Kafka's ACLs allow an operation to a user.

@@ -61,10 +61,11 @@ impl Store {
         }
         let rights = self.auth.rights(principal, self.mutants)?;
         match query {
-            Query::Range(range) => Ok(rights.require_read(&range.range, self.mutants)?),
-            Query::Txn(txn) => {
-                demands::of_txn(txn, self.mutants, &mut |demand| self.meet(rights, demand))
-            }
+            Query::Range(range) => Ok(rights.require_values(&range.range, self.mutants)?),
+            Query::Txn(txn) => demands::of_txn(txn, self.mutants, &mut |demand| match demand {
+                Demand::Read(range) => Ok(rights.require_values(range, self.mutants)?),
+                other => self.meet(rights, other),
+            }),
             Query::LeaseStatus { id, keys: true } => {
                 self.authorize_bound(rights, Access::Read, *id)
             }

@@ -27,6 +27,7 @@
 //! and to list all leases, to read the keys of all.
 
 mod acl;
+mod catalog;
 mod checks;
 mod demands;
 mod dump;

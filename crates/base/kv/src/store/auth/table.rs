@@ -89,7 +89,12 @@ impl<'a> Rights<'a> {
         self.require(Access::Write, range, mutants)
     }
 
-    fn require(self, access: Access, range: &KeyRange, mutants: Mutants) -> Result<(), Denial> {
+    pub(super) fn require(
+        self,
+        access: Access,
+        range: &KeyRange,
+        mutants: Mutants,
+    ) -> Result<(), Denial> {
         let is_permitted = self.is_root() || cover(self.spans(access), range, mutants);
         if is_permitted { Ok(()) } else { Err(Denial::PermissionDenied) }
     }
@@ -215,7 +220,7 @@ impl AuthTable {
         if !self.is_enabled() {
             return Ok(());
         }
-        self.rights(principal, mutants)?.require_read(range, mutants)
+        self.rights(principal, mutants)?.require_values(range, mutants)
     }
 
     /// What a principal may do, while authentication is enabled.
