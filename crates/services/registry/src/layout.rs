@@ -11,6 +11,9 @@ pub const PREFIX: &str = quorate_kv::reserved::PREFIX;
 /// The longest id, service name or configuration key, in bytes.
 pub const NAME_BYTES_MAX: usize = 2048;
 
+/// The id of an instance's maintenance check begins with this, as in Consul.
+pub(crate) const MAINTENANCE: &str = "_service_maintenance:";
+
 /// One kind of key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Section {

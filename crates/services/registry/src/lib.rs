@@ -7,6 +7,7 @@
 //! | [`view`] | a node's indexed copy of them, built from a range read and the changes after it |
 //! | [`topic`] | says which queries a change concerns |
 //! | [`mod@write`] | the writes, and the [`Writer`](write::Writer) that turns one into etcd commands |
+//! | [`rights`] | decides what a user or a token may read and write |
 //! | [`duties`] | finds the writes that root's leader makes by itself |
 //! | [`retention`] | decides when the registry's history is compacted |
 //! | [`probing`] | decides which node runs an HTTP or TCP check, when, and what it writes |
@@ -21,6 +22,7 @@ mod plan;
 pub mod probing;
 pub mod records;
 pub mod retention;
+pub mod rights;
 pub mod topic;
 pub mod view;
 pub mod write;

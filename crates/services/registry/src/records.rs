@@ -103,7 +103,7 @@ pub struct Check {
     /// It turns critical if it is not updated for so long. 0 for no TTL.
     #[prost(uint64, tag = "8")]
     pub ttl_ms: u64,
-    /// How a member probes the instance.
+    /// How a member probes the instance. [`quorate_kv::reserved::catalog`] hides this field from etcd clients.
     #[prost(message, optional, boxed, tag = "9")]
     pub probe: Option<Box<Probe>>,
     /// Its instance is deregistered when it has been critical for so long. 0 for never.

@@ -4,14 +4,11 @@ use prost::Message;
 use quorate_kv::request::Revision;
 
 use super::Draft;
-use crate::layout::Section;
+use crate::layout::{MAINTENANCE, Section};
 use crate::records::{Check, Instance, Status};
 use crate::topic::fold;
 use crate::view::Stored;
 use crate::write::{CHECKS_MAX, REGISTRY_BYTES_MAX, Refusal};
-
-/// The id of an instance's maintenance check begins with this, as in Consul.
-const MAINTENANCE: &str = "_service_maintenance:";
 
 impl Draft<'_> {
     pub(super) fn register(
