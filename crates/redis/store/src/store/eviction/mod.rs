@@ -177,7 +177,7 @@ impl Store {
                 self.write(key, Some(&value), None)?;
                 continue;
             }
-            self.charge_lookup(key, &value)?;
+            self.charge_reload(key, &value)?;
             if self.version_of(self.meta.now, key, &value)? == *version {
                 self.evict(key, &value)?;
                 evicted += 1;
@@ -200,12 +200,12 @@ impl Store {
         {
             return Ok(false);
         }
-        self.charge_lookup(key, value)?;
+        self.charge_reload(key, value)?;
         Ok(!value.is_held_lock(self.meta.now))
     }
 
     /// Charges as much as loading a value again would. Replicas of earlier versions load it, and all must stop at the same point.
-    fn charge_lookup(&self, key: &[u8], value: &Value) -> Result<(), EngineError> {
+    fn charge_reload(&self, key: &[u8], value: &Value) -> Result<(), EngineError> {
         self.pending.budget.check()?;
         if value.is_live(self.meta.now) {
             self.pending.budget.charge_work(value.cost(key));
