@@ -1,5 +1,6 @@
 """Each node has its own number of data loops, and a restart moves its replicas to another number."""
 
+import json
 import os
 import shutil
 from pathlib import Path
@@ -10,6 +11,7 @@ from guarantee_table import Table
 from nodes import WITHIN_S, PatientConnection, await_leaders
 
 LOOPS = "QUORATE_EVENT_LOOPS"
+REDIS_GROUPS, ETCD_GROUPS = range(1024, 1_000_000), range(1_000_000, 2_000_000)
 KEYS = [f"key:{number}".encode() for number in range(200)]
 
 
@@ -68,6 +70,35 @@ def test_a_restart_moves_the_replicas_and_their_logs(cluster):
         check_keys(node)
         assert engines_by_loop(node) == engines
         assert len(cpu_ticks(node)) == len(list(logs.iterdir())) == 1 + loops
+
+
+def loops_with(node, groups):
+    """The folders of the loops that have an engine of these groups, once for each engine."""
+    engines = [*data_of(node).glob("engine/*"), *data_of(node).glob("loop-*/engine/*")]
+    return sorted(str(it.parents[1].relative_to(data_of(node))) for it in engines if it.name.isdigit() and int(it.name) in groups)
+
+
+def test_etcd_shards_that_begin_beside_redis_stay_in_the_loop_of_root(cluster):
+    node = start_with_keys(cluster, 2, [*FOUR_SHARDS, "--shards", "2"])
+    cluster.until("etcd has shards", lambda: loops_with(node, ETCD_GROUPS) == [".", "."])
+    assert " 1+2 " in node.command("status")
+    assert json.loads(node.command("status", "--json"))[0]["event_loops"] == 3
+
+
+def test_etcd_shards_keep_their_loops_to_themselves_when_redis_is_added(cluster):
+    (node,) = cluster.start(1, ["--shards", "2"], lambda _: {LOOPS: "3"})
+    cluster.until("etcd has shards", lambda: loops_with(node, ETCD_GROUPS) == ["loop-1", "loop-2"])
+    cluster.until("the level has risen", lambda: node.metric("quorate_feature_level ") >= 18)
+    cluster.until("a put succeeds", lambda: node.command("put", "key", "kept") is not None)
+    node.arguments = [*node.arguments, *FOUR_SHARDS]
+    restart(cluster, node, 2)
+    PatientConnection(node.redis_port).ask_all([("SET", key, key) for key in KEYS])
+    assert set(loops_with(node, REDIS_GROUPS)) == {"loop-3"}
+    restart(cluster, node, 2)
+    check_keys(node)
+    assert set(loops_with(node, REDIS_GROUPS)) == {"loop-3", "loop-4"}
+    assert loops_with(node, ETCD_GROUPS) == ["loop-1", "loop-2"]
+    cluster.until("the key is read", lambda: "kept" in (node.command("get", "key") or ""))
 
 
 def test_a_restart_spreads_the_shards_that_splits_have_made(cluster):

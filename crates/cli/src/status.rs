@@ -153,6 +153,11 @@ fn as_table(seen: &[SurveyedNode], topology: &Topology, versions: &Versions) -> 
                         status.raft_index.to_string(),
                         header.revision.to_string(),
                         bytes(status.db_size),
+                        match versions.event_loops(endpoint) {
+                            None => "-".into(),
+                            Some(1) => "1".into(),
+                            Some(loops) => format!("1+{}", loops - 1),
+                        },
                         versions.cell(endpoint, &status.version),
                     ]);
                 }
@@ -160,7 +165,7 @@ fn as_table(seen: &[SurveyedNode], topology: &Topology, versions: &Versions) -> 
                     let id =
                         member.as_ref().map_or("-".into(), |member| format!("{:x}", member.id));
                     row.extend([id, standing(error).into()]);
-                    row.extend(["-"; 4].map(String::from));
+                    row.extend(["-"; 5].map(String::from));
                     row.push(reason(endpoint, error));
                 }
             }
@@ -176,6 +181,7 @@ fn as_table(seen: &[SurveyedNode], topology: &Topology, versions: &Versions) -> 
         ("raft index", Align::Right),
         ("revision", Align::Right),
         ("db size", Align::Right),
+        ("loops", Align::Right),
         ("version", Align::Left),
     ];
     table::render(&header, &rows)
@@ -223,6 +229,7 @@ fn as_json(SurveyedNode { endpoint, member, status }: &SurveyedNode, versions: &
                 "revision": header.revision,
                 "db_size": status.db_size,
                 "db_size_in_use": status.db_size_in_use,
+                "event_loops": versions.event_loops(endpoint),
                 "errors": status.errors,
                 "version": status.version,
                 "quorate_version": versions.as_json(endpoint),

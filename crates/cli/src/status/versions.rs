@@ -24,13 +24,20 @@ impl Versions {
     /// A node's cell of the table. `etcd_version` is the version in its status.
     pub(super) fn cell(&self, endpoint: &str, etcd_version: &str) -> String {
         match self.0.get(endpoint) {
-            Some(Some(VersionResponse { number, commit, feature_level_known, has_lab })) => {
+            Some(Some(VersionResponse {
+                number, commit, feature_level_known, has_lab, ..
+            })) => {
                 let lab = if *has_lab { ", lab" } else { "" };
                 format!("{number} ({commit}, level {feature_level_known}{lab})")
             }
             Some(None) => format!("before 0.4.0, or etcd {etcd_version}"),
             None => "unknown".into(),
         }
+    }
+
+    /// How many event loops a node runs, if it has told that.
+    pub(super) fn event_loops(&self, endpoint: &str) -> Option<u32> {
+        self.0.get(endpoint)?.as_ref().map(|it| it.event_loops).filter(|loops| *loops > 0)
     }
 
     /// Null unless the node has told its version.
@@ -63,6 +70,7 @@ mod tests {
             commit: "abc".into(),
             feature_level_known: 15,
             has_lab: false,
+            event_loops: 3,
         };
         let versions =
             Versions(BTreeMap::from([("a:1".to_string(), Some(told)), ("b:2".to_string(), None)]));

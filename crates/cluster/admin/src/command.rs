@@ -303,7 +303,13 @@ impl CommandCall<'_> {
             Command::Health => self.run(|it| health::health(endpoints, node, it)),
             Command::ShardRecover => self.run(|it| recovery::recover(endpoints, node, it)),
             Command::MemberGiveUp => self.run(|it| topology::give_up_member(leader, it)),
-            Command::Version => self.run(|it| version::version(endpoints.vitals.version, it)),
+            Command::Version => self.run(|it| {
+                version::version(
+                    endpoints.vitals.version,
+                    node.event_loops().running().len() as u32 + 1,
+                    it,
+                )
+            }),
             Command::QuotaSet => self.run(|it| quotas::set(node, leader, it)),
             Command::QuotaList => self.run(|it| quotas::list(node, it)),
             _ => endpoints.keyspaces.iter().find_map(|it| it.execute(self)).unwrap_or_else(|| {

@@ -6,6 +6,7 @@ use quorate_root::error::Error;
 
 pub(crate) async fn version(
     own: BuildVersion,
+    event_loops: u32,
     _: wire::VersionRequest,
 ) -> Result<wire::VersionResponse, Error> {
     Ok(wire::VersionResponse {
@@ -13,5 +14,6 @@ pub(crate) async fn version(
         commit: own.commit.into(),
         feature_level_known: own.feature_level_known,
         has_lab: own.has_lab,
+        event_loops,
     })
 }

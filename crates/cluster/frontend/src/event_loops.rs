@@ -46,12 +46,13 @@ impl EventLoops {
         let _ = self.0.running.set((layout, running));
     }
 
-    /// The thread for a new connection; none for that of the first loop. The loops with shards take turns.
+    /// The thread for a new connection; none for that of the first loop. The data loops take turns.
     pub fn next_thread(&self) -> Option<&runtime::Handle> {
         let turn = self.0.connections.fetch_add(1, Ordering::Relaxed);
         let Some((layout, running)) = self.0.running.get() else {
             return self.0.expected.get(turn.checked_rem(self.0.expected.len())?);
         };
+        let running = running.get(layout.range_loops() as usize..)?;
         let threads = running.len() + usize::from(*layout == LoopLayout::Uniform);
         running.get(turn.checked_rem(threads)?).map(|running| &running.thread)
     }

@@ -8,7 +8,7 @@ use quorate_raft as raft;
 use crate::ReplicaMemory;
 use crate::directory::SLOTS;
 
-/// The most data loops of a node.
+/// The most event loops of a node beside root's.
 pub const EVENT_LOOPS_MAX: u32 = 16;
 
 /// One of the event loops of a node, counted from 0. Each has its own [`Host`](crate::Host).

@@ -60,6 +60,8 @@ pub struct Config {
     pub collected_at_once: usize,
     pub placement: PlacementConfig,
     pub event_loops: u32,
+    /// Whether the node serves an API whose shards need data loops.
+    pub has_data_clients: bool,
 }
 
 impl Config {

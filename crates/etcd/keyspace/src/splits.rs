@@ -5,6 +5,7 @@ use quorate_core::GroupId;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KEY_BYTES_MAX, KeyRange, Revision};
 use quorate_multiraft::directory::{Directory, RANGES_MAX};
+use quorate_multiraft::layout::RANGE_LOOPS_LEVEL;
 use quorate_multiraft::recovery;
 use quorate_root::error::Error;
 use quorate_root::levels::RESERVATIONS;
@@ -30,7 +31,10 @@ pub(crate) async fn begin(task: &Task, shards: u32, replicas: u32) -> Result<(),
     };
     change_directory(task, |view| {
         let next = view.directory.first_ranges(&bounds, replicas, &view.members)?;
-        Ok(if view.level >= RESERVATIONS {
+        // A running node cannot add range loops to its layout. Beside data clients, the cores belong to the data loops.
+        let stays_beside_root = view.level.0 >= RANGE_LOOPS_LEVEL
+            && (view.directory.has_event_loops() || task.config().has_data_clients);
+        Ok(if view.level >= RESERVATIONS && !stays_beside_root {
             next.with_ranges_in_loops(task.config().event_loops)
         } else {
             next

@@ -26,6 +26,8 @@ pub struct Config {
     /// The number of loops that the operator has asked for, or 1. If this node creates the first keyspace, the directory notes
     /// it: as the number in the uniform layout, and the least number of Redis shards. Above 1, new ranges leave root's loop.
     pub event_loops: u32,
+    /// Whether the node serves an API whose shards need data loops.
+    pub has_data_clients: bool,
     /// How each of them replicates.
     pub raft: raft::Config,
     /// What [`raft::Config::sleeps_after`] is for shards.
@@ -99,6 +101,7 @@ impl Config {
             event_loop: EventLoop::FIRST,
             layout: Some(LoopLayout::Uniform),
             event_loops: 1,
+            has_data_clients: false,
             slot_shards_sleep_after: raft.sleeps_after,
             eventual: quorate_eventual::Config::new(raft.me),
             is_offline: false,
@@ -200,6 +203,7 @@ impl Config {
             collected_at_once: self.collected_at_once,
             placement: self.placement,
             event_loops: self.event_loops,
+            has_data_clients: self.has_data_clients,
         }
     }
 

@@ -118,11 +118,15 @@ impl Threads {
 
     /// Starts the threads of the expected data loops, for the clients that connect before those loops run.
     pub(crate) fn spawn_early(&mut self) -> Result<Vec<runtime::Handle>, EventLoopError> {
-        let expected = match &self.setup.config.layout {
-            Some(stored) => layout::first_slots(stored).map_or(0, <[u16]>::len),
-            None => self.setup.data_loops as usize,
+        let (range_loops, data_loops) = match &self.setup.config.layout {
+            Some(LoopLayout::Own { range_loops, first_slots }) => (*range_loops, first_slots.len()),
+            Some(LoopLayout::Uniform) => (0, 0),
+            None => (0, self.setup.data_loops as usize),
         };
-        (0..expected).map(|_| self.spawn()).collect()
+        for _ in 0..range_loops {
+            self.spawn()?;
+        }
+        (0..data_loops).map(|_| self.spawn()).collect()
     }
 
     /// Starts the loops when a keyspace needs them. Ends only if one of them cannot go on.

@@ -78,20 +78,12 @@ enum Postponed {
 
 /// The layout that a data directory has. There is none while it has only data that all layouts keep beside root.
 pub(crate) fn stored(data_dir: &DataDir<DiskVfs>) -> Result<Option<LoopLayout>, EventLoopError> {
-    if let Some(first_slots) = data_dir.layout() {
-        return Ok(Some(LoopLayout::Own { first_slots: first_slots.into() }));
+    if let Some(numbers) = data_dir.layout() {
+        return Ok(Some(LoopLayout::from_numbers(numbers)));
     }
     let is_uniform =
         has_loop_dirs(data_dir)? || DiskInventory::read(data_dir.path())?.needs_layout();
     Ok(is_uniform.then_some(LoopLayout::Uniform))
-}
-
-/// The numbers by which a data directory stores a layout. A uniform layout has none, so that earlier versions can open it.
-pub(crate) fn first_slots(layout: &LoopLayout) -> Option<&[u16]> {
-    match layout {
-        LoopLayout::Uniform => None,
-        LoopLayout::Own { first_slots } => Some(first_slots),
-    }
 }
 
 /// The directory of a loop.
@@ -110,8 +102,8 @@ pub(crate) fn open(
     let opened = open_loop_dirs(data_dir, wal_dir, 1..loops, were_made)?;
     if !were_made && loops > 1 {
         sync(data_dir.path()).map_err(EventLoopError::Io)?;
-        match first_slots(layout) {
-            Some(first_slots) => data_dir.set_layout(&DiskVfs, first_slots)?,
+        match layout.numbers() {
+            Some(numbers) => data_dir.set_layout(&DiskVfs, &numbers)?,
             None => write_uniform_mark(data_dir.path()).map_err(EventLoopError::Io)?,
         }
     }
@@ -136,8 +128,8 @@ pub(crate) fn migrate(
     match prepare(data_dir, &old, config, node, resources) {
         Ok(None) => return Ok(()),
         Ok(Some((new, moves))) => {
-            let first_slots = first_slots(&new).expect("no node migrates to the uniform layout");
-            data_dir.commit_moves(&DiskVfs, first_slots, &moves)?;
+            let numbers = new.numbers().expect("no node migrates to the uniform layout");
+            data_dir.commit_moves(&DiskVfs, &numbers, &moves)?;
         }
         Err(why) => {
             warn!(%why, "this node keeps its event loops as they are; its next start tries to change them again")
@@ -156,8 +148,10 @@ fn prepare(
 ) -> Result<Option<(LoopLayout, Vec<PlannedMove>)>, Postponed> {
     let (path, data_loops) = (data_dir.path(), config.data_loops);
     let inventory = DiskInventory::read(path)?;
-    let keeps_count = first_slots(old).is_some_and(|it| it.len() == data_loops as usize);
-    if keeps_count && !choice::is_unbalanced(&inventory, data_loops) {
+    let keeps_count = old.numbers().is_some_and(|it| it.len() == data_loops as usize);
+    // Only the directory tells the right number of range loops.
+    let may_need_range_loops = old.range_loops() > 0 || inventory.has_ranges_apart_from_root();
+    if keeps_count && !may_need_range_loops && !choice::is_unbalanced(&inventory, data_loops) {
         return Ok(None);
     }
     let has_less =
@@ -167,12 +161,16 @@ fn prepare(
     }
     let ClusterView { directory, level, .. } =
         rebuild::replay_root(data_dir, node.clone(), resources)?;
-    if level < LAYOUT_LEVEL || !directory.has_event_loops() {
+    let is_current =
+        |new: &LoopLayout| level >= LAYOUT_LEVEL && new.range_loops() >= old.range_loops();
+    let Some(new) = LoopLayout::choose(level, &directory, data_loops).filter(is_current) else {
         return if *old == LoopLayout::Uniform { Ok(None) } else { Err(Postponed::RootIsBehind) };
-    }
-    let (new, old_loops) = (LoopLayout::balanced(&directory, data_loops), old.loops(&directory));
+    };
+    let (old_loops, new_loops) = (old.loops(&directory), new.loops(&directory));
     let homes = choice::homes(&inventory, &directory, &new, old_loops)?;
-    if keeps_count && !choice::is_better(&inventory, &homes) {
+    let keeps_loops = *old != LoopLayout::Uniform
+        && (old_loops, old.range_loops()) == (new_loops, new.range_loops());
+    if keeps_loops && !choice::is_better(&inventory, &homes) {
         return Ok(None);
     }
     choice::check_splits(path, &inventory, &directory, &new, resources)?;
@@ -180,9 +178,9 @@ fn prepare(
     info!(data_loops, "moving this node's replicas to their new event loops");
     let wal_dir = config.wal_dir.as_deref();
     let kept = open_loop_dirs(data_dir, wal_dir, 1..old_loops, has_loop_dirs(data_dir)?)?;
-    let added = open_loop_dirs(data_dir, wal_dir, old_loops..1 + data_loops, false)?;
+    let added = open_loop_dirs(data_dir, wal_dir, old_loops..new_loops, false)?;
     let all: Vec<_> = [data_dir].into_iter().chain(&kept).chain(&added).collect();
-    let (sources, targets) = (&all[..old_loops as usize], &all[..=data_loops as usize]);
+    let (sources, targets) = (&all[..old_loops as usize], &all[..new_loops as usize]);
     let moves = staging::stage(sources, targets, &inventory, &homes, resources)?;
     // There is no way back after the commit, and the plan and the renames need some room too.
     if DiskSpace::at(path).is_some_and(|it| it.free_bytes < DATA_SEGMENT_BYTES) {

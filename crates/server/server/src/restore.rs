@@ -277,8 +277,8 @@ fn fill(
         // If this fails, the directory is still marked as unfinished.
         let _ = if was_there { Ok(()) } else { fs::remove_dir_all(&config.data_dir) };
     })?;
-    if let Some(first_slots) = layout.as_ref().and_then(layout::first_slots) {
-        restoring.set_layout(first_slots);
+    if let Some(numbers) = layout.as_ref().and_then(LoopLayout::numbers) {
+        restoring.set_layout(&numbers);
     }
     restoring.finish(&vfs)?;
     Ok(Restored { config, info })

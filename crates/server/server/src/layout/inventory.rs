@@ -52,6 +52,11 @@ impl DiskInventory {
         Ok(inventory)
     }
 
+    /// Whether a range has its volume in another loop than root's.
+    pub(super) fn has_ranges_apart_from_root(&self) -> bool {
+        self.volumes.iter().any(|it| it.event_loop > 0 && RANGE_GROUPS.contains(&it.group.0))
+    }
+
     /// Whether the node has had a volume whose loop depends on the layout.
     pub(super) fn needs_layout(&self) -> bool {
         let removed = self.tombstones.iter().map(|(group, _)| *group);

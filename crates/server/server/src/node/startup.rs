@@ -93,6 +93,7 @@ pub(super) fn start(
     let (me, needs) = (node_identity.node(), keyspaces.needs());
     let metrics = Arc::new(Metrics::default());
     let mut node_config = node_config(config, &needs, node_identity);
+    node_config.has_data_clients = keyspaces.has_data_clients();
     let budget = memory::budget(config.memory_bytes);
     memory::limit_replicas(&mut node_config, &budget);
     let resources =
