@@ -124,8 +124,8 @@ pub(super) struct Elements {
     pub(super) pack: Option<Pack>,
     /// What the command has done to a list that a feed has. It is not stored.
     pub(super) splices: Option<Vec<Splice>>,
-    /// All live fields of a hash, if a read has found them among many expired ones. It is not stored.
-    pub(super) survivors: Option<Arc<survivors::Keys>>,
+    /// Where the live fields of a hash are, if a read has found them among many expired ones. It is not stored.
+    pub(super) survivors: Option<Arc<survivors::NameChecksums>>,
 }
 
 impl Elements {

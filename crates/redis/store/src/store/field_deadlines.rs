@@ -188,17 +188,14 @@ impl Store {
         elements: &'a Elements,
         bounds: Bounds,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'a> {
-        let may_have_expired = elements.has_expired_fields() && elements.survivors.is_none();
+        let may_have_expired = elements.has_expired_fields();
         let live = move |record: Result<(Bytes, Bytes), EngineError>| {
             let (key, value) = record?;
             let is_gone = may_have_expired && self.has_expired(elements, &name_in(&key)?.1)?;
             Ok((!is_gone).then_some((key, value)))
         };
         let records: Walk<'a, (Bytes, Bytes)> = match &elements.survivors {
-            Some(keys) => Box::new(keys.range(bounds).filter_map(|key| {
-                let value = map::get(&self.engine, &self.pending, key).transpose()?;
-                Some(value.map(|value| (key.clone(), value)))
-            })),
+            Some(checksums) => self.records_among(elements, checksums, bounds),
             None => Box::new(map::scan(&self.engine, &self.pending, bounds)),
         };
         records
@@ -251,6 +248,7 @@ impl Store {
         if from.length > ELEMENTS_MAX {
             return Err(Refusal::TooManyElements.into());
         }
+        let from = self.with_survivors(from, u64::MAX)?;
         let (mut fields, mut bytes) = (Vec::new(), 0);
         for record in self.live_records(&from, from.family(NAMES)) {
             let (key, value) = record?;

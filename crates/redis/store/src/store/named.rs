@@ -98,7 +98,7 @@ impl Store {
                 }
                 _ => 0,
             };
-            elements.survivors = self.find_survivors(&elements, wanted)?;
+            elements = self.with_survivors(elements, wanted)?;
         }
         match action {
             Named::Length => Ok(Reply::Integer(elements.length as i64)),

@@ -12,30 +12,31 @@
 )]
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use quorate_engine::EngineError;
 
-use super::budget::cost;
 use super::elements::{Elements, NAMES};
+use super::forms::Walk;
+use super::layout::{Bounds, ELEMENT_PREFIX_BYTES};
 use super::named::name_in;
 use super::{Store, map};
+use crate::collection::ELEMENTS_MAX;
 
-/// The most survivors of a hash. Looking them up fits into a read on the event loop.
-const SURVIVORS_MAX: u64 = 8_192;
 /// A read passes so many expired fields without a hint, and so many more for each survivor.
 const PASSED_MIN: u64 = 256;
 const PASSED_PER_SURVIVOR: u64 = 4;
 /// The bounds of all hints of the process.
 const HASHES_MAX: usize = 256;
-const BYTES_MAX: u64 = 2 << 20;
+const REMEMBERED_MAX: usize = 1 << 18;
 
 /// The hints of all stores, the oldest first. They share one list so that their memory does not grow with the number of shards.
 static HINTS: Mutex<VecDeque<Hint>> = Mutex::new(VecDeque::new());
 
-/// The keys of the records of a hash's survivors.
-pub(super) type Keys = BTreeSet<Bytes>;
+/// The checksums of the survivors' names, by which their records are ordered. Other fields may have the same checksums.
+pub(super) type NameChecksums = BTreeSet<u32>;
 
 /// Identifies a store and its forks as the owner of hints.
 #[derive(Clone, Debug, Default)]
@@ -45,8 +46,7 @@ pub(super) struct Survivors(Arc<()>);
 struct Hint {
     owner: Survivors,
     id: u64,
-    keys: Arc<Keys>,
-    bytes: u64,
+    checksums: Arc<NameChecksums>,
 }
 
 impl Survivors {
@@ -58,10 +58,7 @@ impl Survivors {
         }
         let mut hints = lock_hints();
         let Some(hint) = hints.iter_mut().find(|it| self.owns(it, hash.id)) else { return };
-        let key = hash.name_key(name);
-        let bytes = cost(&key, &[]);
-        if Arc::make_mut(&mut hint.keys).insert(key) {
-            hint.bytes += bytes;
+        if Arc::make_mut(&mut hint.checksums).insert(crc32c::crc32c(name)) {
             trim(&mut hints);
         }
     }
@@ -70,15 +67,17 @@ impl Survivors {
         lock_hints().retain(|it| !self.owns(it, id));
     }
 
-    fn get(&self, id: u64) -> Option<Arc<Keys>> {
-        lock_hints().iter().find(|it| self.owns(it, id)).map(|it| it.keys.clone())
+    fn get(&self, id: u64) -> Option<Arc<NameChecksums>> {
+        lock_hints().iter().find(|it| self.owns(it, id)).map(|it| it.checksums.clone())
     }
 
-    fn set(&self, id: u64, keys: Arc<Keys>) {
-        let bytes = keys.iter().map(|key| cost(key, &[])).sum();
+    fn set(&self, id: u64, checksums: Arc<NameChecksums>) {
+        if checksums.len() > REMEMBERED_MAX {
+            return;
+        }
         let mut hints = lock_hints();
         hints.retain(|it| !self.owns(it, id));
-        hints.push_back(Hint { owner: self.clone(), id, keys, bytes });
+        hints.push_back(Hint { owner: self.clone(), id, checksums });
         trim(&mut hints);
     }
 
@@ -88,55 +87,90 @@ impl Survivors {
 }
 
 impl Store {
-    /// The survivors of a hash that is [seen at a time](Store::seen_at), for a read of about `wanted` fields. None if a plain
-    /// scan is the better way.
-    pub(super) fn find_survivors(
+    /// Prepares elements that are [seen at a time](Store::seen_at) for a read of about `wanted` of them. They stay as they are
+    /// if a plain scan is the better way.
+    pub(super) fn with_survivors(
+        &self,
+        mut hash: Elements,
+        wanted: u64,
+    ) -> Result<Elements, EngineError> {
+        let (live, expired_min) = (hash.length, hash.expiring.saturating_sub(hash.length));
+        if (1..=ELEMENTS_MAX).contains(&live)
+            && expired_min.saturating_mul(wanted.min(live)) / live
+                >= PASSED_MIN + PASSED_PER_SURVIVOR * live
+        {
+            hash.survivors = self.find_survivors(&hash, wanted >= live / PASSED_PER_SURVIVOR)?;
+        }
+        Ok(hash)
+    }
+
+    /// The records within bounds that have these checksums, in order. Some may have expired.
+    pub(super) fn records_among<'a>(
+        &'a self,
+        hash: &'a Elements,
+        checksums: &'a NameChecksums,
+        bounds: Bounds,
+    ) -> Walk<'a, (Bytes, Bytes)> {
+        let first = match &bounds.0 {
+            Bound::Included(key) | Bound::Excluded(key) => {
+                key.get(ELEMENT_PREFIX_BYTES..).and_then(|own| own.first_chunk::<4>()).copied()
+            }
+            Bound::Unbounded => None,
+        };
+        let later = checksums.range(first.map_or(0, u32::from_be_bytes)..);
+        let records = later.flat_map(move |checksum| self.records_at(hash, *checksum));
+        Box::new(records.filter(move |record| match record {
+            Ok((key, _)) => bounds.contains(key),
+            Err(_) => true,
+        }))
+    }
+
+    fn records_at(&self, hash: &Elements, checksum: u32) -> Walk<'_, (Bytes, Bytes)> {
+        let key = |checksum: u32| hash.key(NAMES, &[&checksum.to_be_bytes()]);
+        let end = match checksum.checked_add(1) {
+            Some(next) => Bound::Excluded(key(next)),
+            None => hash.family(NAMES).1,
+        };
+        Box::new(map::scan(&self.engine, &self.pending, (Bound::Included(key(checksum)), end)))
+    }
+
+    /// Tries the hint, the order by deadline, and last a scan, until all live fields are found.
+    fn find_survivors(
         &self,
         hash: &Elements,
-        wanted: u64,
-    ) -> Result<Option<Arc<Keys>>, EngineError> {
-        let (live, expired_min) = (hash.length, hash.expiring.saturating_sub(hash.length));
-        if !(1..=SURVIVORS_MAX).contains(&live)
-            || expired_min.saturating_mul(wanted.min(live)) / live
-                < PASSED_MIN + PASSED_PER_SURVIVOR * live
+        may_scan: bool,
+    ) -> Result<Option<Arc<NameChecksums>>, EngineError> {
+        let if_live =
+            |record: Result<(Bytes, Bytes), EngineError>| -> Result<Option<u32>, EngineError> {
+                let (checksum, name) = name_in(&record?.0)?;
+                Ok((!self.has_expired(hash, &name)?).then_some(checksum))
+            };
+        let hint = self.survivors.get(hash.id).unwrap_or_default();
+        let expiring =
+            self.fields_yet_to_expire(hash).map(|name| name.map(|it| crc32c::crc32c(&it)));
+        let scan = may_scan.then(|| map::scan(&self.engine, &self.pending, hash.family(NAMES)));
+        let scanned = scan.into_iter().flatten().filter_map(|record| if_live(record).transpose());
+        let (mut checksums, mut found) = (NameChecksums::new(), 0);
+        for candidate in
+            hint.iter().copied().map(Ok::<u32, EngineError>).chain(expiring).chain(scanned)
         {
-            return Ok(None);
-        }
-        let (mut keys, mut bytes) = (Keys::new(), 0);
-        for key in self.survivors.get(hash.id).unwrap_or_default().iter() {
-            let name = name_in(key)?.1;
-            if *key == hash.name_key(&name)
-                && map::get(&self.engine, &self.pending, key)?.is_some()
-                && !self.has_expired(hash, &name)?
-            {
-                keys.insert(key.clone());
+            let candidate = candidate?;
+            if checksums.contains(&candidate) {
+                continue;
             }
-        }
-        if (keys.len() as u64) < live {
-            for name in self.fields_yet_to_expire(hash) {
-                let key = hash.name_key(&name?);
-                bytes += cost(&key, &[]);
-                if bytes > BYTES_MAX {
-                    return Ok(None);
-                }
-                keys.insert(key);
-            }
-        }
-        if (keys.len() as u64) < live && wanted >= live / PASSED_PER_SURVIVOR {
-            for record in map::scan(&self.engine, &self.pending, hash.family(NAMES)) {
-                let (key, _) = record?;
-                if !keys.contains(&key) && !self.has_expired(hash, &name_in(&key)?.1)? {
-                    bytes += cost(&key, &[]);
-                    // A key from the engine may keep its block in memory.
-                    keys.insert(Bytes::copy_from_slice(&key));
-                }
-                if keys.len() as u64 == live || bytes > BYTES_MAX {
-                    break;
+            for record in self.records_at(hash, candidate) {
+                if if_live(record)?.is_some() {
+                    checksums.insert(candidate);
+                    found += 1;
                 }
             }
+            if found == hash.length {
+                let checksums = Arc::new(checksums);
+                self.survivors.set(hash.id, checksums.clone());
+                return Ok(Some(checksums));
+            }
         }
-        let keys = (keys.len() as u64 == live).then(|| Arc::new(keys));
-        Ok(keys.inspect(|keys| self.survivors.set(hash.id, keys.clone())))
+        Ok(None)
     }
 }
 
@@ -145,7 +179,9 @@ fn lock_hints() -> MutexGuard<'static, VecDeque<Hint>> {
 }
 
 fn trim(hints: &mut VecDeque<Hint>) {
-    while hints.len() > HASHES_MAX || hints.iter().map(|it| it.bytes).sum::<u64>() > BYTES_MAX {
+    while hints.len() > HASHES_MAX
+        || hints.iter().map(|it| it.checksums.len()).sum::<usize>() > REMEMBERED_MAX
+    {
         hints.pop_front();
     }
 }
@@ -155,7 +191,9 @@ mod tests {
     use super::*;
     use crate::collection::{Collection, Named, Part};
     use crate::command::{Command, Expiry, Kind, UnixMillis};
+    use crate::dump::Dump;
     use crate::reply::Reply;
+    use crate::store::budget::cost;
 
     const KEY: Bytes = Bytes::from_static(b"hash");
 
@@ -180,6 +218,24 @@ mod tests {
         let before = store.pending.budget.traffic();
         assert!(matches!(store.read(now, &all), Ok(Reply::List(names)) if names.len() == 10));
         assert!(store.pending.budget.traffic() - before < 5_000 * cost(&[], &[]));
+    }
+
+    #[test]
+    fn a_copy_and_a_dump_pay_for_no_expired_field() {
+        let (mut store, mut plain, now) = (Store::in_memory(), Store::in_memory(), UnixMillis(20));
+        set(&mut store, 0..10_000, Expiry::At(now));
+        for each in [&mut store, &mut plain] {
+            set(each, 10_000..10_010, Expiry::At(now.after(1)));
+            each.meta.now = now;
+        }
+        let (dump, before) =
+            (Command::from(Dump::Whole { key: KEY }), store.pending.budget.traffic());
+        assert_eq!(store.read(now, &dump).unwrap(), plain.read(now, &dump).unwrap());
+        let Ok(open) = store.open_value(Kind::Hash, &KEY) else { panic!("it is a hash") };
+        assert!(
+            store.copy_fields(&open.elements, open.elements.slot).is_ok_and(|it| it.length == 10)
+        );
+        assert!(store.pending.budget.traffic() - before < 10_000 * cost(&[], &[]));
     }
 
     #[test]

@@ -86,6 +86,7 @@ impl Store {
             return Ok(describe(elements.length, None));
         }
         let (mut longest, mut are_integers) = (0, true);
+        let elements = self.with_survivors(elements, u64::MAX)?;
         for element in self.all_elements(&elements) {
             let (name, value) = element?;
             longest = longest.max(name.len()).max(value.len());

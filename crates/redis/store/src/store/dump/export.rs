@@ -119,6 +119,7 @@ impl Store {
             let elements = self.all_elements(value).map(|it| self.export_element(value, it?));
             return Ok(Page { elements: elements.collect::<Result<_, _>>()?, ..page });
         }
+        let value = &self.with_survivors(value.clone(), room.elements as u64)?;
         let start = Bound::Included(value.key(family, &[from]));
         for record in self.live_records(value, (start, value.family(family).1)) {
             let (place, record) = record?;
