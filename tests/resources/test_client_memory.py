@@ -83,6 +83,25 @@ def test_a_read_across_shards_waits_for_room_only_if_it_is_long(cluster: Cluster
     assert is_right and EVICTION in node.log.read_text()
 
 
+def test_a_script_beyond_the_budget_is_told_the_limit_and_has_no_effect(cluster: Cluster) -> None:
+    (node,) = cluster.start(1, ("--redis", "--memory", "128MiB"))
+    script = "redis.call('SET', KEYS[1], 1) local s = ('x'):rep(1024):rep(1024) return #(" + "..".join("s" * 40) + ")"
+    client = redis(cluster, node)
+    cluster.until("the script is refused", lambda: "--memory" in str(client.ask("EVAL", script, 1, "key")))
+    assert client.ask("EVAL", "return redis.call('EXISTS', KEYS[1])", 1, "key") == 0
+
+
+def test_subscriptions_are_counted_and_refused_beyond_the_budget(cluster: Cluster) -> None:
+    (node,) = cluster.start(1, ("--redis", "--memory", "128MiB"))
+    reserved = 'quorate_memory_pool_reserved_bytes{pool="subscriptions"}'
+    with closing(cluster.connect(node)) as client:
+        refusal = client.ask("SUBSCRIBE", *(os.urandom(20_000) for _ in range(100)))
+        assert isinstance(refusal, Error) and "--memory 128MiB" in refusal.text
+        cluster.until("a short name fits", lambda: not isinstance(client.ask("SUBSCRIBE", "news"), Error))
+        assert node.metric(reserved) > 0
+    cluster.until("the memory is released", lambda: node.metric(reserved) == 0)
+
+
 def test_an_unfinished_request_makes_room_and_is_told_the_limit(cluster: Cluster) -> None:
     (node,) = cluster.start(1, FLAGS)
     stalled, value = cluster.connect(node), bytes(12 * MIB)

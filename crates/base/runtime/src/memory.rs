@@ -4,12 +4,14 @@
 //! [`MemoryPool`] before it is allocated.
 
 mod pool;
+mod window;
 
 use std::sync::Arc;
 
 pub use pool::{
     MEMORY_WITHIN, MemoryPool, MemoryRefusal, Reservation, SMALL_BYTES, StallTimer, guarded,
 };
+pub use window::{ReplyWindow, WindowPermit};
 
 /// The most bytes of unread replies and events, whatever the budget.
 const REPLY_BYTES_MAX: usize = 512 << 20;
@@ -43,6 +45,10 @@ pub struct NodeMemory {
     pub replies: Arc<MemoryPool>,
     /// The part of [`MemoryShare::Replication`] for messages that wait for slow peers.
     pub peer_queues: Arc<MemoryPool>,
+    /// The heaps of script interpreters. They are large only briefly, so they use the part of the budget that is in no share.
+    pub scripts: Arc<MemoryPool>,
+    /// The tables of Pub/Sub subscriptions, which use that part too.
+    pub subscriptions: Arc<MemoryPool>,
 }
 
 impl MemoryShare {
@@ -66,6 +72,8 @@ impl NodeMemory {
             bytes,
             requests: pool("requests", MemoryShare::Requests),
             replies: pool("unread replies", MemoryShare::Replies),
+            scripts: MemoryPool::new("scripts", bytes / 4, bytes),
+            subscriptions: MemoryPool::new("subscriptions", bytes / 16, bytes),
             peer_queues: MemoryPool::new(
                 "messages to peers",
                 MemoryShare::Replication.of(bytes) / 8 * 3,

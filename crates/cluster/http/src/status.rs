@@ -4,7 +4,11 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use quorate_frontend::plain_http::text;
 use serde::Serialize;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Status};
+
+/// The trailer that names the limit which a refused call has met.
+const LIMIT: &str = "quorate-limit";
 
 /// The body of a failed call in etcd's gateway. Only etcd 3.5 and earlier have `error`, and their clients read it.
 #[derive(Serialize)]
@@ -12,6 +16,20 @@ struct JsonError<'a> {
     error: &'a str,
     code: i32,
     message: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limit: Option<&'a str>,
+}
+
+/// The same status, which names a limit. Its message stays, because clients compare that with the texts that they know.
+pub fn with_limit(mut status: Status, limit: &str) -> Status {
+    if let Ok(limit) = limit.parse::<AsciiMetadataValue>() {
+        status.metadata_mut().insert(LIMIT, limit);
+    }
+    status
+}
+
+fn limit_of(status: &Status) -> Option<&str> {
+    status.metadata().get(LIMIT)?.to_str().ok()
 }
 
 /// The trailers with the outcome of a call. Only the bytes that gRPC requires are percent-encoded, as in etcd: people and
@@ -26,6 +44,9 @@ pub fn trailers(status: &Status) -> HeaderMap {
         });
         let message = HeaderValue::try_from(encoded.collect::<String>());
         trailers.insert("grpc-message", message.expect("what a header can't hold is encoded"));
+        if let Some(Ok(limit)) = limit_of(status).map(HeaderValue::from_str) {
+            trailers.insert(LIMIT, limit);
+        }
     }
     trailers
 }
@@ -33,7 +54,8 @@ pub fn trailers(status: &Status) -> HeaderMap {
 /// The response to a failed call in JSON.
 pub fn json_error<B: From<Bytes>>(status: &Status) -> Response<B> {
     let message = status.message();
-    let error = JsonError { error: message, code: status.code() as i32, message };
+    let error =
+        JsonError { error: message, code: status.code() as i32, message, limit: limit_of(status) };
     let json = serde_json::to_vec(&error).expect("text and a number make JSON");
     text(http_status(status.code()), "application/json", json)
 }

@@ -5,6 +5,7 @@ use std::io;
 use quorate_access::password::{PASSWORD_BYTES_MAX, PasswordError};
 use quorate_admin::command::CommandError;
 use quorate_frontend::memory::MemoryRefusal;
+use quorate_http::status::with_limit;
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error as NodeError;
 use tonic::{Code, Status};
@@ -20,6 +21,10 @@ pub enum Error {
     /// The node refused, for another reason than its store.
     #[error("etcdserver: {}", node_text(.0))]
     Node(NodeError),
+    /// The request has met the named limit. Clients know from this exact text that nothing has happened, so the limit travels
+    /// beside the text.
+    #[error("etcdserver: too many requests")]
+    Limit(String),
     /// A write that is longer than the node takes.
     #[error("etcdserver: request is too large")]
     RequestTooLarge,
@@ -168,6 +173,7 @@ impl Error {
             Error::UnknownMethod { .. } | Error::UnknownService(_) | Error::UnknownEncoding => {
                 Code::Unimplemented
             }
+            Error::Limit(_) => Code::ResourceExhausted,
             Error::UnknownHealthService => Code::NotFound,
             Error::MessageTooLarge { .. } | Error::AnswerTooLarge { .. } => Code::ResourceExhausted,
             Error::PasswordTooLong => Code::InvalidArgument,
@@ -217,10 +223,9 @@ impl From<NodeError> for Error {
     }
 }
 
-/// Clients know from this exact text that nothing has happened. So only the node's log names the limit.
 impl From<MemoryRefusal> for Error {
-    fn from(_: MemoryRefusal) -> Error {
-        Error::Node(NodeError::TooManyRequests)
+    fn from(refusal: MemoryRefusal) -> Error {
+        Error::Limit(refusal.to_string())
     }
 }
 
@@ -247,6 +252,10 @@ impl From<PasswordError> for Error {
 
 impl From<Error> for Status {
     fn from(error: Error) -> Status {
-        Status::new(error.code(), error.to_string())
+        let status = Status::new(error.code(), error.to_string());
+        match error {
+            Error::Limit(limit) => with_limit(status, &limit),
+            _ => status,
+        }
     }
 }

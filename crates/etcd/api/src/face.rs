@@ -12,6 +12,7 @@ use quorate_admin::metrics::grpc::GrpcMetrics;
 use quorate_core::NodeId;
 use quorate_frontend::access::{RedisGuard, RedisPasswords};
 use quorate_frontend::backups::Backups;
+use quorate_frontend::memory::ReplyWindow;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::store_readers::{LONG_ANSWERS_MAX, READERS_MAX, StoreReaders};
 use quorate_frontend::watch_server::WatchServer;
@@ -142,6 +143,8 @@ pub struct EtcdService {
     pub(crate) accepts_local_login: bool,
     pub(crate) passwords: Arc<Passwords>,
     pub(crate) quotas: Arc<NodeQuotas>,
+    /// Limits the writes in flight that return previous values.
+    pub(crate) reply_window: Arc<ReplyWindow>,
     /// Asks the node for the user that has sent the call, if it names one.
     pub(crate) node: NodeClient,
     /// Asks the node that leads.
@@ -178,6 +181,7 @@ impl EtcdService {
         EtcdService {
             grpc_metrics: admin.grpc_metrics.clone(),
             watch_server: admin.watch_server.clone(),
+            reply_window: ReplyWindow::new(admin.port.replies.bytes(), config.request_bytes_max),
             admin,
             leader_monitor: Arc::new(leader_monitor),
             tokens: tokens(&config, RunClock::start()),

@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::face::EtcdService;
 use crate::grpc::{self, Payload};
 use crate::long_read::Form;
+use crate::previous_values;
 use crate::proto::etcdserverpb as wire;
 use crate::reserved::Reserved;
 
@@ -172,6 +173,13 @@ impl EtcdService {
         {
             self.verdict(boxed(|| catalog::authorize(&self.node, user, needs)).await)?;
         }
+        if previous_values::are_wanted(&command) {
+            return boxed(|| self.propose_with_room(command)).await;
+        }
+        self.propose(command).await
+    }
+
+    pub(crate) async fn propose(&self, command: Command) -> Result<(u64, Response), Error> {
         let proposal = self.admin.counters.proposal();
         let answer = self.node.command(command).await;
         if let Err(error) = &answer {

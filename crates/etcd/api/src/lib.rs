@@ -47,6 +47,7 @@ mod maintenance;
 mod metadata;
 mod method;
 mod outbound;
+mod previous_values;
 mod quota;
 mod refusal;
 mod reserved;

@@ -10,6 +10,8 @@ use crate::face::EtcdService;
 use crate::grpc::Payload;
 use crate::method::Method;
 
+const OVER_QUOTA: &str = "the user's quota is used up";
+
 /// Waits for the turn of a call with a request of so many bytes. Returns the meter for its answer, if the call is counted.
 pub(crate) async fn admit(
     caller: &EtcdService,
@@ -20,12 +22,12 @@ pub(crate) async fn admit(
         return Ok(None);
     }
     let meter = QuotaMeter::of_user(&caller.quotas, caller.node.user());
-    let is_admitted = tokio::select! {
+    let refusal = tokio::select! {
         biased;
-        admitted = meter.admit(bytes) => admitted.is_ok(),
-        () = caller.admin.port.stopping() => false,
+        admitted = meter.admit(bytes) => admitted.is_err().then(|| Error::Limit(OVER_QUOTA.into())),
+        () = caller.admin.port.stopping() => Some(Error::Node(NodeError::TooManyRequests)),
     };
-    if is_admitted { Ok(Some(meter)) } else { Err(NodeError::TooManyRequests.into()) }
+    refusal.map_or(Ok(Some(meter)), Err)
 }
 
 /// Counts an answer. It is not delayed, because a long answer holds one of the node's few views of the store.

@@ -18,7 +18,7 @@ use crate::table::Table;
 use crate::timers::Timers;
 use crate::transactions::duties::Duties;
 use crate::transactions::{Census, Ending, Ticket};
-use crate::{Client, Command, GroupState, Reply, Request, limits};
+use crate::{Client, Command, GroupState, Reply, Request, admission, limits};
 
 /// For how long a leader holds a request that waits for a rebalance. The sender then asks again, which renews the session.
 const HOLD_MS: u64 = 1_000;
@@ -39,6 +39,8 @@ pub struct Options {
     pub offsets_retention: Duration,
     /// How long unused transactional ids are kept.
     pub transactional_id_retention: Duration,
+    /// The memory for the groups and transactions of one shard.
+    pub state_bytes_max: usize,
 }
 
 /// The coordinators of one event loop.
@@ -72,6 +74,7 @@ impl Default for Options {
             initial_rebalance_delay: Duration::from_millis(500),
             offsets_retention: Duration::from_secs(7 * 24 * 3600),
             transactional_id_retention: Duration::from_secs(7 * 24 * 3600),
+            state_bytes_max: usize::MAX,
         }
     }
 }
@@ -201,6 +204,14 @@ impl Coordinators {
         }
         let replica = self.shards.get(shard)?;
         let store = &replica.state.store;
+        if let Some(refusal) = admission::refusal(store, request, self.options.state_bytes_max) {
+            return Some(
+                replica
+                    .has_caught_up()
+                    .then_some(Reply::Refused(refusal))
+                    .ok_or(Failure::Unavailable),
+            );
+        }
         let is_new = match &request.command {
             Command::Join(_) | Command::Commit(_) | Command::Stage(_) => {
                 !store.groups.contains_key(&request.group)

@@ -16,6 +16,7 @@
 //!
 //! Open first: `command.rs`, `rebalance.rs`, `coordinators.rs`. `docs/internals/kafka-groups.md` has the design.
 
+mod admission;
 mod command;
 mod coordinators;
 mod entry;

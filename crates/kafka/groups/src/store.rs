@@ -54,7 +54,7 @@ pub(crate) struct Store {
     pub(crate) changed: Option<BTreeSet<String>>,
     pub(crate) mutants: Mutants,
     /// What the groups count towards [`SHARD_BYTES_MAX`].
-    bytes: usize,
+    pub(crate) bytes: usize,
     /// Stands in for a group that does not exist.
     absent: Group,
 }

@@ -231,8 +231,17 @@ fn empty(keyed: &Keyed) -> Option<Outcome> {
 impl Pipeline {
     /// Has the shards execute some of the parts, and takes the replies in.
     async fn advance(&mut self, keyspace: &dyn Keyspace) {
+        let permit = match self.window() {
+            None => None,
+            Some(window) => match window.try_enter() {
+                None => Some(window.clone().enter().await),
+                permit => permit,
+            },
+        };
         let alone = self.needed_alone();
         let predicted = if alone.is_none() { self.predict() } else { 0 };
+        // A batch that waits for its memory must not hold up the others.
+        let permit = permit.filter(|_| alone.is_none() && predicted == 0);
         let has_room = predicted == 0 || Box::pin(self.reserve_next(predicted)).await;
         let topology = keyspace.topology();
         let moved = match alone {
@@ -241,6 +250,9 @@ impl Pipeline {
             Some(bytes) => Box::pin(self.send_alone(keyspace, &topology, bytes)).await,
         };
         self.count_replies();
+        if let Some(permit) = permit {
+            permit.finish(self.untaken_bytes);
+        }
         match moved {
             Some(slot) => Box::pin(self.follow(slot)).await,
             None => self.moved_at = None,

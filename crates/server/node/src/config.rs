@@ -52,6 +52,8 @@ pub struct Config {
     pub partition_proposal_bytes_max: usize,
     /// The memory for the answers that are being gathered from etcd's shards.
     pub answer_bytes_max: usize,
+    /// The memory for the consumer groups and transactions of one coordinator that this node leads.
+    pub coordinator_bytes_max: usize,
     /// How long the log may be, in bytes, until replicas that need its oldest records write those again.
     pub log_bytes_max: u64,
     /// How large a store may be, in bytes, until no more writes are taken; none for as large as its disk.
@@ -116,6 +118,7 @@ impl Config {
             shard_memory: ReplicaMemory::default(),
             partition_proposal_bytes_max: 256 << 20,
             answer_bytes_max: usize::MAX,
+            coordinator_bytes_max: usize::MAX,
             log_bytes_max: 256 << 20,
             quota_bytes: None,
             lease_ttl_seconds_min: 2,

@@ -429,8 +429,9 @@ impl Protocol for Node {
         let slots = Slots::new(config.of_shards(), config.of_redis(), volumes.clone());
         let ranges =
             Ranges::new(of_root, config.of_ranges(), volumes.clone(), config.answer_bytes_max);
-        let coordinators =
-            Coordinators::new(config.of_shards(), groups::Options::default(), volumes);
+        let options =
+            groups::Options { state_bytes_max: config.coordinator_bytes_max, ..Default::default() };
+        let coordinators = Coordinators::new(config.of_shards(), options, volumes);
         let volumes = Volumes::new(partition_factory, partitions, &mut logs);
         let partitions = Partitions::new(config.of_partitions(), volumes);
         let mut models = Models {

@@ -69,6 +69,8 @@ pub(crate) fn limit_replicas(config: &mut node::Config, memory: &NodeMemory) {
     config.range_memory = part(ROOT_QUARTERS);
     config.shard_memory = part(SHARD_QUARTERS);
     config.answer_bytes_max = memory.share(MemoryShare::Replies);
+    // The 16 coordinators take an eighth of the budget at most.
+    config.coordinator_bytes_max = memory.bytes() / 128;
     config.limit_requests(memory.share(MemoryShare::Requests));
     // Backlogs are rare and large, so they use the quarter of the budget that is in no share.
     let unshared = (memory.bytes() / 4).saturating_sub(PROGRAM_BYTES);

@@ -18,8 +18,15 @@ impl Collector for MemoryMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let help = "The memory budget of the node";
         gauge(&mut encoder, "quorate_memory_budget_bytes", help, self.0.bytes() as i64)?;
-        let labels = ["peer_queues", "replies", "requests"].map(|name| [("pool", name)]);
-        let pools = [&self.0.peer_queues, &self.0.replies, &self.0.requests];
+        let labels = ["peer_queues", "replies", "requests", "scripts", "subscriptions"]
+            .map(|name| [("pool", name)]);
+        let pools = [
+            &self.0.peer_queues,
+            &self.0.replies,
+            &self.0.requests,
+            &self.0.scripts,
+            &self.0.subscriptions,
+        ];
         for (name, help, values) in [
             (
                 "quorate_memory_pool_bytes",

@@ -127,3 +127,10 @@ fn methods_are_listed_in_the_order_of_their_numbers() {
         assert_eq!(method.index(), number, "{}", method.name());
     }
 }
+
+#[test]
+fn a_refusal_for_memory_has_the_text_of_etcd_and_names_the_limit_beside_it() {
+    let response = refusal(NodeMemory::new(256 << 20).requests.refuse().into());
+    assert_eq!(response.headers()["grpc-message"], "etcdserver: too many requests");
+    assert!(response.headers()["quorate-limit"].as_bytes().ends_with(b"(--memory 256MiB)"));
+}

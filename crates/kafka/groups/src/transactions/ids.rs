@@ -31,8 +31,8 @@ pub(crate) struct Ids {
     /// By the producer id of their newest transactions.
     by_producer: BTreeMap<i64, String>,
     pub(crate) counters: Counters,
-    bytes: usize,
-    participants_bytes: usize,
+    pub(crate) bytes: usize,
+    pub(crate) participants_bytes: usize,
     /// What has ended since the leader last looked. It is no part of the state.
     pub(crate) ended: super::Census,
 }

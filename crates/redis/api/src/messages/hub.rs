@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_frontend::memory::{MemoryPool, SMALL_BYTES};
+use quorate_frontend::memory::{MemoryPool, NodeMemory, Reservation, SMALL_BYTES};
 use quorate_redis::message::{Event, Gap, Listen, Publication, TOPICS_BYTES_MAX, Topic, TopicKind};
 use quorate_redis::publish_order::PublishOrder;
 use quorate_redis::{Slot, SlotRange};
@@ -28,6 +28,8 @@ use crate::resp::value::ErrorText;
 const PATTERNS_MAX: usize = 4096;
 /// The most memory for the subscriptions of all clients of a node. Each client has its own copy of a name.
 const SUBSCRIPTIONS_BYTES_MAX: usize = 256 << 20;
+/// About how often the tables of the hub, its links and the shards take the memory of one topic.
+const TOPIC_COPIES: usize = 4;
 /// How long a client waits for the shards to confirm a change.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 /// The channel on which clients of RESP2 get redirected invalidations. These do not come from a shard.
@@ -55,8 +57,8 @@ pub(crate) struct Hub {
     confirmed: watch::Sender<u64>,
 }
 
-#[derive(Default)]
 struct Table {
+    memory: Reservation,
     /// The clients of each topic, by their numbers.
     topics: BTreeMap<Topic, BTreeMap<u64, Arc<Client>>>,
     /// Of the topics, each counted once.
@@ -99,23 +101,33 @@ impl Link {
 }
 
 impl Hub {
-    /// At most `bytes_max` wait for one client, and all share `memory`.
+    /// At most `bytes_max` wait for one client, and all share `memory`. The `budget` bounds the tables.
     pub(crate) fn new(
         keyspace: Arc<dyn Keyspace>,
         bytes_max: usize,
         memory: Arc<MemoryPool>,
+        budget: &NodeMemory,
         spawn_link: SpawnLink,
     ) -> Self {
         Hub {
             keyspace,
             limits: Limits { bytes_max, memory },
-            readers: Mutex::default(),
+            readers: Mutex::new(Readers::new(budget.bytes())),
             changes: Changes::default(),
             name: getrandom::u64().unwrap_or_default(),
             requests: AtomicU64::new(1),
             stamps: AtomicU64::new(0),
             spawn_link,
-            table: Mutex::default(),
+            table: Mutex::new(Table {
+                memory: budget.subscriptions.reservation(),
+                topics: BTreeMap::new(),
+                bytes: 0,
+                subscriptions_bytes: 0,
+                patterns: 0,
+                version: 0,
+                links: BTreeMap::new(),
+                order: PublishOrder::default(),
+            }),
             confirmed: watch::Sender::new(0),
         }
     }
@@ -143,6 +155,9 @@ impl Hub {
             return Err(
                 "ERR the subscriptions of this node's clients would take more than 256 MiB".into(),
             );
+        }
+        if let Err(refusal) = table.memory.grow_to(all + TOPIC_COPIES * bytes) {
+            return Err(format!("ERR {refusal}").into());
         }
         (table.bytes, table.subscriptions_bytes, table.patterns) = (bytes, all, patterns);
         for topic in topics {
@@ -177,6 +192,7 @@ impl Hub {
                 table.patterns -= usize::from(topic.kind == TopicKind::Pattern);
             }
         }
+        table.memory.shrink_to(table.subscriptions_bytes + TOPIC_COPIES * table.bytes);
         let version = table.note_changes(topics);
         self.note_confirmed(table);
         version

@@ -26,6 +26,7 @@ pub(crate) struct Readers {
     /// Each key with each client that has read it.
     keys: BTreeSet<(Bytes, u64)>,
     bytes: usize,
+    bytes_max: usize,
     /// The prefixes of the clients that broadcast.
     prefixes: BTreeMap<u64, Vec<Bytes>>,
     /// How many changes there have been. A flush counts as one.
@@ -55,6 +56,11 @@ impl Reader {
 }
 
 impl Readers {
+    /// The table of a node with this memory budget.
+    pub(crate) fn new(budget_bytes: usize) -> Self {
+        Readers { bytes_max: BYTES_MAX.min(budget_bytes / 32), ..Readers::default() }
+    }
+
     /// Adds a client, or changes its options. It broadcasts if it has prefixes.
     pub(crate) fn add(&mut self, client: &Arc<Client>, author: Option<u64>, prefixes: &[Bytes]) {
         let (keys, bytes, has_cache) = (BTreeSet::new(), 0, false);
@@ -73,7 +79,7 @@ impl Readers {
 
     /// A client is about to read a key.
     pub(crate) fn note(&mut self, id: u64, key: &[u8], limits: &Limits) {
-        if self.bytes > BYTES_MAX
+        if self.bytes > self.bytes_max
             && let Some((largest, _)) = self.clients.iter().max_by_key(|(_, reader)| reader.bytes)
         {
             self.flush_client(*largest, limits);

@@ -3,12 +3,14 @@
 //! A prediction only decides for how much memory a command waits. So the table may forget a key, and it ignores databases.
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use quorate_frontend::memory::SMALL_BYTES;
+use quorate_frontend::memory::{ReplyWindow, SMALL_BYTES};
 use quorate_redis::Command;
+use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::reply::ANSWER_BYTES_MAX;
 
 const ENTRIES: usize = 4096;
@@ -19,12 +21,18 @@ const SIZE_BITS: u64 = u32::MAX as u64;
 pub(crate) struct LongKeys {
     hasher: RandomState,
     entries: Vec<AtomicU64>,
+    /// Limits the commands in flight whose keys are not known to be long.
+    pub(crate) window: Arc<ReplyWindow>,
 }
 
 impl LongKeys {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(pool_bytes: usize) -> Self {
         let entries = (0..ENTRIES).map(|_| AtomicU64::new(0)).collect();
-        LongKeys { hasher: RandomState::new(), entries }
+        LongKeys {
+            hasher: RandomState::new(),
+            entries,
+            window: ReplyWindow::new(pool_bytes, VALUE_BYTES_MAX),
+        }
     }
 
     /// The sum of the sizes of a command's keys.
@@ -66,7 +74,7 @@ mod tests {
     fn a_key_is_long_until_it_has_had_several_short_replies() {
         let [long, other] =
             ["long", "other"].map(|key| Command::GetMany { keys: vec![Bytes::from(key)] });
-        let keys = LongKeys::new();
+        let keys = LongKeys::new(0);
         keys.note(&long, 4 << 20);
         keys.note(&other, 10);
         assert_eq!((keys.predict(&long), keys.predict(&other)), (4 << 20, 0));

@@ -6,9 +6,12 @@
 //! A read across shards is measured when its reply arrives. A reply that does not fit is dropped, and the read waits too.
 //!
 //! Writes and scripts cannot be repeated. A batch with them waits for the size that [its keys predict](super::long_keys).
+//! Without a prediction it passes a [window](ReplyWindow), so that a burst cannot build many long replies together.
 //! Its replies are counted when they arrive. If that has overdrawn the pool, further ones wait for room for the longest value.
 
-use quorate_frontend::memory::{MEMORY_WITHIN, SMALL_BYTES};
+use std::sync::Arc;
+
+use quorate_frontend::memory::{MEMORY_WITHIN, ReplyWindow, SMALL_BYTES};
 use quorate_redis::command::{SHORT_BATCH_BYTES, VALUE_BYTES_MAX};
 use quorate_redis::reply::ANSWER_BYTES_MAX;
 use quorate_redis::{Command, Reply, Slot};
@@ -28,6 +31,12 @@ impl Pipeline {
         }
         let memory = Some(service.reply_memory.reservation());
         Pipeline { memory, long_keys: Some(service.long_keys.clone()), ..self }
+    }
+
+    /// The window that the next batch must pass, if a long reply could not be left out.
+    pub(super) fn window(&self) -> Option<&Arc<ReplyWindow>> {
+        let keys = self.long_keys.as_ref()?;
+        (self.parts.iter().any(may_be_long) && !can_keep_short(&self.parts)).then_some(&keys.window)
     }
 
     /// The memory that the next batch waits for. It is 0 if the replies are probably short, or can be left out.

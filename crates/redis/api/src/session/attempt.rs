@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::Shared;
+use quorate_frontend::memory;
 use quorate_frontend::spans;
+use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Refusal, Reply};
 use quorate_redis_duties::waiting::Reservation;
@@ -17,14 +19,48 @@ use crate::operation::Keyed;
 use crate::port::Port;
 use crate::resp::value::Value;
 use crate::router::Pipeline;
+use crate::service::Service;
 
-/// For how long a transaction runs before the connection is watched.
+/// For how long a transaction runs, or an attempt waits for memory, before the connection is watched.
 const UNWATCHED_MAX: Duration = Duration::from_millis(200);
 
 /// An attempt across shards. It runs in a task, and so keeps its place in the lock queues. Dropping it cancels it.
 pub(super) struct Transaction {
     reply: Shared<Asking<'static, Reply>>,
     cancellation: Cancellation,
+}
+
+/// Room for the reply of an attempt, until the output counts that reply.
+#[derive(Default)]
+struct ReplyRoom {
+    permit: Option<memory::WindowPermit>,
+    _memory: Option<memory::Reservation>,
+}
+
+impl ReplyRoom {
+    /// Waits briefly for room. An attempt with an offer skips the window: its leader takes such attempts in their own order.
+    async fn wait(service: &Service, has_offer: bool) -> Option<Self> {
+        let permit = match has_offer {
+            true => None,
+            false => {
+                Some(timeout(UNWATCHED_MAX, service.long_keys.window.clone().enter()).await.ok()?)
+            }
+        };
+        let pool = &service.reply_memory;
+        if !pool.is_overdrawn() {
+            return Some(ReplyRoom { permit, _memory: None });
+        }
+        drop(permit);
+        let mut reserved = pool.reservation();
+        reserved.wait_for(VALUE_BYTES_MAX.min(pool.bytes()), UNWATCHED_MAX).await.ok()?;
+        Some(ReplyRoom { permit: None, _memory: Some(reserved) })
+    }
+
+    fn finish(self, reply: &Reply) {
+        if let Some(permit) = self.permit {
+            permit.finish(reply.memory());
+        }
+    }
 }
 
 impl Transaction {
@@ -64,6 +100,7 @@ impl Drop for Transaction {
 
 /// Executes an attempt, or goes on with its `transaction`. None if it is put off: it goes on only if the client is still there.
 pub(super) async fn execute(
+    service: &Service,
     port: Port,
     keyspace: &Arc<impl Keyspace>,
     attempt: Keyed,
@@ -71,9 +108,16 @@ pub(super) async fn execute(
     transaction: &mut Option<Transaction>,
 ) -> Option<Value> {
     let command = &attempt.command;
+    let room = match transaction.is_none() {
+        true => ReplyRoom::wait(service, reservation.is_some()).await?,
+        false => ReplyRoom::default(),
+    };
     let value_of = |outcome| match outcome {
         Ok(Reply::Refused(Refusal::Locked)) => None,
-        Ok(reply) => Some(answer::value(reply, attempt.form)),
+        Ok(reply) => {
+            room.finish(&reply);
+            Some(answer::value(reply, attempt.form))
+        }
         Err(error) => {
             if port == Port::Any && !command.is_read() {
                 keyspace.break_pipeline();

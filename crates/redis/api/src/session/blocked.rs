@@ -93,11 +93,12 @@ impl Session {
                 Err(error) => answer::unavailable(&error),
             }),
             (None, Chance::Attempt) => {
-                execute(self.port, keyspace, attempt, None, transaction).await
+                execute(&self.service, self.port, keyspace, attempt, None, transaction).await
             }
             (None, Chance::Reserved(reservation)) => {
                 let take = Keyed { command: reservation.take.clone(), ..attempt };
-                execute(self.port, keyspace, take, Some(reservation), transaction).await
+                execute(&self.service, self.port, keyspace, take, Some(reservation), transaction)
+                    .await
             }
             (None, Chance::TimedOut) => Some(Value::NullArray),
         };

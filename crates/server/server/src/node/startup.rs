@@ -95,6 +95,7 @@ pub(super) fn start(
     let mut node_config = node_config(config, &needs, node_identity);
     node_config.has_data_clients = keyspaces.has_data_clients();
     let budget = memory::budget(config.memory_bytes);
+    quorate_api_redis::LuaEvaluator::limit_memory(&budget);
     memory::limit_replicas(&mut node_config, &budget);
     let resources =
         EngineResources::new(&metrics, &budget, keyspaces.redis.choose_cache_bytes(&budget));

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_frontend::memory::MemoryRefusal;
 use quorate_redis::script::Cancellation;
 use thiserror::Error;
 
@@ -15,8 +16,13 @@ const STEPS_PER_CHECK: usize = 1024;
 pub(super) enum Abort {
     #[error("the script ran for longer than its limit")]
     Time,
-    #[error("the script needs more memory than its limit")]
+    #[error(
+        "the script needs more memory than its limit{}",
+        crate::scripting::lua::heap::budget_note()
+    )]
     Memory,
+    #[error("the script needs more memory, and {0}")]
+    Pool(MemoryRefusal),
     #[error("the script reads or writes more than one command may")]
     Data,
     #[error("the reply of the script has more than 16 MiB, or more than 128 levels")]

@@ -3,7 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `sandbox.rs`, `prelude.lua` | make the globals that a script sees, and run it |
-//! | `meter.rs`, `errors.rs` | stop a script at its limits, and word its errors |
+//! | `meter.rs`, `heap.rs`, `errors.rs` | stop a script at its limits, and word its errors |
 //! | `commands.rs`, `values.rs` | `redis.call`, and the conversion between replies and values of Lua |
 //! | `permissions.rs` | applies the ACL rules of the calling user |
 //! | `register.rs` | `redis.register_function` |
@@ -11,6 +11,7 @@
 
 mod commands;
 mod errors;
+mod heap;
 mod libraries;
 mod meter;
 mod permissions;
@@ -22,6 +23,7 @@ use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
+use quorate_frontend::memory::NodeMemory;
 use quorate_redis::script::{Call, Data, Evaluation, Evaluator};
 use quorate_redis::{Refusal, Reply};
 use values::encoded_error;
@@ -43,6 +45,13 @@ thread_local! {
 /// without keys has tried to use.
 #[derive(Clone, Copy, Debug)]
 pub struct LuaEvaluator;
+
+impl LuaEvaluator {
+    /// Sets the budget for all interpreters of the process. Only a call before the first script counts.
+    pub fn limit_memory(budget: &NodeMemory) {
+        heap::POOL.get_or_init(|| budget.scripts.clone());
+    }
+}
 
 impl Evaluator for LuaEvaluator {
     fn evaluate(&self, call: &Call, data: &mut dyn Data, time_max: Duration) -> Evaluation {

@@ -13,6 +13,7 @@ use quorate_redis::script::{Call, Data};
 
 use super::commands::Commands;
 use super::errors::{self, LIBRARY, SCRIPT};
+use super::heap::LuaHeap;
 use super::libraries;
 use super::meter::{Abort, Meter, Width};
 use super::register::Registered;
@@ -21,10 +22,6 @@ use crate::resp::value::ErrorText;
 use crate::scripting::catalog::Declared;
 use crate::scripting::source;
 
-/// The memory of an interpreter, with its garbage.
-const MEMORY_BYTES_MAX: usize = 96 << 20;
-/// An interpreter that has more after a script is dropped, with all that it has compiled.
-const KEPT_BYTES_MAX: usize = 32 << 20;
 /// So few, because one instruction may copy a long string.
 const INSTRUCTIONS_PER_CHECK: u32 = 32;
 
@@ -34,6 +31,7 @@ type Ended = Result<Value, (String, Option<String>)>;
 pub(super) struct Sandbox {
     lua: Lua,
     meter: Rc<Meter>,
+    heap: Rc<LuaHeap>,
     /// The globals, and `redis` among them. Scripts see them only through proxies.
     globals: Table,
     redis: Table,
@@ -68,15 +66,19 @@ impl Sandbox {
             shared.replace(errors::place(lua));
             Ok(error)
         })?;
-        let shared = meter.clone();
+        let heap = Rc::new(LuaHeap::new(&lua)?);
+        let (shared, counted) = (meter.clone(), heap.clone());
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK);
-        lua.set_global_hook(triggers, move |_, _| shared.check().map(|()| VmState::Continue))?;
-        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+        lua.set_global_hook(triggers, move |lua, _| {
+            shared.check()?;
+            counted.count(lua, &shared).map(|()| VmState::Continue)
+        })?;
         let compiled = [lua.create_table()?, lua.create_table()?];
         let xpcall = lua.globals().raw_get("xpcall")?;
         Ok(Sandbox {
             lua,
             meter,
+            heap,
             globals,
             redis,
             proxies,
@@ -91,7 +93,7 @@ impl Sandbox {
 
     /// Prepares it for the next script. None if that needs a new one.
     pub(super) fn recycle(self) -> Option<Self> {
-        (self.lua.used_memory() <= KEPT_BYTES_MAX && self.clean().is_ok()).then_some(self)
+        (self.heap.keep(&self.lua) && self.clean().is_ok()).then_some(self)
     }
 
     pub(super) fn compile(&self, source: &[u8], is_library: bool) -> Result<Function, ErrorText> {
@@ -162,9 +164,11 @@ impl Sandbox {
             let commands = &commands;
             for (name, raises) in [("call", true), ("pcall", false)] {
                 let narrow = move |lua: &Lua, words: MultiValue| {
+                    self.heap.count(lua, &self.meter)?;
                     commands.borrow_mut().call(lua, words.into_iter().map(Ok), raises)
                 };
                 let wide = move |lua: &Lua, (words, count): (Table, usize)| {
+                    self.heap.count(lua, &self.meter)?;
                     commands.borrow_mut().call(lua, (1..=count).map(|at| words.raw_get(at)), raises)
                 };
                 let function = match self.meter.width() {

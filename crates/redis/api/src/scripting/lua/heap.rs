@@ -1,0 +1,59 @@
+//! Counts the heaps of all interpreters against the node's pool for scripts.
+//!
+//! Only one node evaluates a script, and a stopped script has no effect. So this limit may differ between nodes.
+
+use std::cell::RefCell;
+use std::sync::{Arc, OnceLock};
+
+use mlua::Lua;
+use quorate_frontend::memory::{MemoryPool, NodeMemory, Reservation};
+
+use super::meter::{Abort, Meter};
+
+/// The memory of an interpreter, with its garbage.
+const BYTES_MAX: usize = 96 << 20;
+/// An interpreter that has more after a script is dropped, with all that it has compiled.
+const KEPT_BYTES_MAX: usize = 32 << 20;
+/// A reservation changes in such steps. The first step is never refused, so small scripts run beside large ones.
+const STEP_BYTES: usize = 1 << 20;
+
+/// Interpreters belong to threads, so their pool belongs to the process.
+pub(super) static POOL: OnceLock<Arc<MemoryPool>> = OnceLock::new();
+
+/// The reservation of one interpreter.
+pub(super) struct LuaHeap(RefCell<Reservation>);
+
+impl LuaHeap {
+    pub(super) fn new(lua: &Lua) -> mlua::Result<Self> {
+        lua.set_memory_limit(BYTES_MAX.min(pool().bytes()))?;
+        let mut reservation = pool().reservation();
+        reservation.force(STEP_BYTES);
+        Ok(LuaHeap(RefCell::new(reservation)))
+    }
+
+    /// Stops the script if its heap has outgrown the room in the pool.
+    pub(super) fn count(&self, lua: &Lua, meter: &Meter) -> mlua::Result<()> {
+        let grown = self.0.borrow_mut().grow_to(lua.used_memory().next_multiple_of(STEP_BYTES));
+        grown.map_err(|refusal| meter.abort(Abort::Pool(refusal)))
+    }
+
+    /// Counts the heap after a script. Returns whether the interpreter may be kept for the next script.
+    pub(super) fn keep(&self, lua: &Lua) -> bool {
+        let bytes = lua.used_memory().next_multiple_of(STEP_BYTES);
+        self.0.borrow_mut().force(bytes);
+        bytes <= STEP_BYTES
+            || (bytes <= KEPT_BYTES_MAX && pool().reserved_bytes() <= pool().bytes() / 4)
+    }
+}
+
+/// The words by which an error names the budget, if that has lowered the limit of one interpreter.
+pub(super) fn budget_note() -> String {
+    match pool().bytes() {
+        BYTES_MAX.. => String::new(),
+        bytes => format!(" (--memory leaves {} MiB for scripts)", bytes >> 20),
+    }
+}
+
+fn pool() -> &'static Arc<MemoryPool> {
+    POOL.get_or_init(|| NodeMemory::default().scripts)
+}
