@@ -122,6 +122,16 @@ def unread_lmove(cluster: Cluster, node: Node) -> None:
     unread_after(cluster, node, "RPUSH", ("LMOVE", "report", "report", "LEFT", "RIGHT"))
 
 
+def unread_blmove(cluster: Cluster, node: Node) -> None:
+    unread_after(cluster, node, "RPUSH", ("BLMOVE", "report", "report", "LEFT", "RIGHT", 0))
+
+
+def unread_unknown_key(cluster: Cluster, node: Node) -> None:
+    # No request or reply has shown that this key is long.
+    write(cluster, node.redis_port, ("SETRANGE", "sparse", 15 * MIB, "end"))
+    await_shortage(cluster, node, paused(cluster, node.redis_port, encode("GETEX", "sparse", "EX", 3600), 120))
+
+
 def unread_exec(cluster: Cluster, node: Node) -> None:
     unread_after(cluster, node, "SET", ("MULTI",), ("INCR", "views"), ("GET", "report"), ("EXEC",))
 
@@ -212,6 +222,8 @@ UNREPEATABLE = [
     unread_getex,
     unread_old_values,
     unread_lmove,
+    unread_blmove,
+    unread_unknown_key,
     unread_exec,
     unread_mixed_batches,
     unread_etcd_transactions,

@@ -1,6 +1,7 @@
 //! Keeps a shard's groups and transactions within its leader's memory budget.
 //!
-//! Budgets differ between nodes, so the leader decides before it proposes. The errors are those of the fixed [limits](crate::limits).
+//! Budgets differ between nodes, so the leader decides before it proposes.
+//! The errors are those of the fixed [limits](crate::limits).
 
 use prost::Message;
 
