@@ -1,5 +1,6 @@
 //! `quorate user`: users and their roles, which have an effect when authentication is on.
 
+pub(crate) mod grants;
 mod quota;
 
 use std::io::BufRead;
@@ -7,21 +8,23 @@ use std::io::BufRead;
 use clap::{Args, Subcommand};
 use quorate_client::proto::authpb::UserAddOptions;
 use quorate_client::proto::etcdserverpb::{
-    AuthRoleGetRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest,
-    AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
+    AuthRoleGetRequest, AuthStatusRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
+    AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGetResponse, AuthUserGrantRoleRequest,
+    AuthUserListRequest, AuthUserRevokeRoleRequest, ResponseHeader,
 };
+use quorate_client::proto::shards::{ChangeUserRequest, UserAction};
+use quorate_client::{Client, ClientError};
 use serde_json::json;
 
 use crate::error::CliError;
 use crate::output::CallArgs;
 use crate::quoting::printable;
-use crate::{password, role};
+use crate::{complain, password, role};
 
 /// Add and remove users, and give them roles
 #[derive(Debug, Args)]
 #[command(after_help = "Users have an effect after `quorate auth enable`.\n\n\
-Example:\n  quorate user add ann\n  quorate role add shop\n  quorate role grant-permission shop readwrite shop/ --prefix\n  \
-quorate user grant-role ann shop")]
+Example:\n  quorate user add ann\n  quorate grant ann --etcd shop/ --redis 'shop:*'\n  quorate user get ann")]
 pub(crate) struct UserArgs {
     #[command(subcommand)]
     command: UserCommand,
@@ -49,9 +52,9 @@ enum UserCommand {
         #[command(flatten)]
         flags: CallArgs,
     },
-    /// Remove a user
+    /// Remove a user from all APIs, with its grants, ACLs, quotas and tokens
     Delete(Named),
-    /// Show the roles of a user
+    /// Show the roles of a user, and its grants on all APIs
     Get {
         /// Also print what the roles permit
         #[arg(long)]
@@ -60,6 +63,11 @@ enum UserCommand {
         #[command(flatten)]
         user: Named,
     },
+    /// Say whether a user's request would be allowed, and by which grant; the exit code is 1 if not
+    #[command(
+        after_help = "Example:\n  quorate user can shop topic write orders\n  quorate user can shop redis GET shop:1"
+    )]
+    Can(grants::CanArgs),
     /// List the users
     List(CallArgs),
     /// Change the password of a user
@@ -127,11 +135,11 @@ pub(crate) fn run(args: UserArgs) -> Result<(), CliError> {
             flags.done(answer.header, || format!("User {} created", printable(&name)))
         }
         UserCommand::Delete(Named { name, flags }) => {
-            let request = AuthUserDeleteRequest { name: name.clone() };
-            let answer = flags.endpoints.call(async |client| client.user_delete(request).await)?;
-            flags.done(answer.header, || format!("User {} deleted", printable(&name)))
+            let header = flags.endpoints.call(async |client| delete(client, &name).await)?;
+            flags.done(header, || format!("User {} deleted", printable(&name)))
         }
         UserCommand::Get { detail, user } => get(detail, &user),
+        UserCommand::Can(args) => grants::can(args),
         UserCommand::Quota(command) => quota::run(command),
         UserCommand::List(flags) => {
             let request = AuthUserListRequest {};
@@ -143,10 +151,9 @@ pub(crate) fn run(args: UserArgs) -> Result<(), CliError> {
         }
         UserCommand::Passwd { user: Named { name, flags }, typed } => {
             let password = typed.new_password(&name)?;
-            let request = AuthUserChangePasswordRequest { name, password };
-            let answer =
-                flags.endpoints.call(async |client| client.user_change_password(request).await)?;
-            flags.done(answer.header, || "Password updated".into())
+            let header =
+                flags.endpoints.call(async |client| set_password(client, name, password).await)?;
+            flags.done(header, || "Password updated".into())
         }
         UserCommand::GrantRole(WithRole { name: user, role, flags }) => {
             let words =
@@ -169,24 +176,73 @@ pub(crate) fn run(args: UserArgs) -> Result<(), CliError> {
 
 fn get(has_detail: bool, Named { name, flags }: &Named) -> Result<(), CliError> {
     let request = AuthUserGetRequest { name: name.clone() };
-    let (answer, permitted) = flags.endpoints.ask(async |nodes| {
+    let lists_grants = flags.output.write_out()?.is_none();
+    let (answer, permitted, described) = flags.endpoints.ask(async |nodes| {
         let client = nodes.client()?;
-        let user = client.user_get(request).await?;
+        let described = if lists_grants { grants::describe(&client, name).await? } else { None };
+        let user = match described.as_ref().is_none_or(|it| it.is_cluster_user) {
+            true => client.user_get(request).await?,
+            false => AuthUserGetResponse { header: header(&client).await?, roles: Vec::new() },
+        };
         let mut permitted = String::new();
         for role in user.roles.iter().filter(|_| has_detail) {
             let answer = client.role_get(AuthRoleGetRequest { role: role.clone() }).await?;
             permitted.push_str(&format!("\n{}", role::in_words(role, &answer.perm)));
         }
-        Ok((user, permitted))
+        Ok((user, permitted, described))
     })?;
-    flags.output.show(answer.header, json!({ "roles": answer.roles }), || {
-        let name = printable(name);
-        if has_detail {
-            return format!("User: {name}\n{permitted}");
-        }
+    let listed = described.map(|it| it.grants);
+    let fields = json!({ "roles": answer.roles, "grants": listed.as_deref().map(grants::as_json) });
+    flags.output.show(answer.header, fields, || {
         let roles: Vec<String> = answer.roles.iter().map(|role| printable(role)).collect();
-        format!("User: {name}\nRoles: {}\n", roles.join(" "))
+        let roles = if has_detail { permitted } else { format!("Roles: {}\n", roles.join(" ")) };
+        let table =
+            listed.filter(|it| !it.is_empty()).map(|it| format!("\n{}", grants::as_table(&it)));
+        format!("User: {}\n{roles}{}", printable(name), table.unwrap_or_default())
     })
+}
+
+/// Uses etcd's call where that is enough, so that a deletion needs no feature level.
+async fn delete(client: &Client, name: &str) -> Result<Option<ResponseHeader>, ClientError> {
+    let user = grants::describe(client, name).await?.unwrap_or_default();
+    if user.has_other_records && (user.has_level || !user.is_cluster_user) {
+        let header = header(client).await?;
+        return grants::change(client, grants::request(name, UserAction::Delete))
+            .await
+            .map(|()| header);
+    }
+    let answer = client.user_delete(AuthUserDeleteRequest { name: name.into() }).await?;
+    if user.has_other_records {
+        complain(
+            "note: the user's ACLs and Redis rules stay; delete it again when all members are upgraded",
+        );
+    }
+    Ok(answer.header)
+}
+
+/// The cluster's password changes last, because that may end the login of this command.
+async fn set_password(
+    client: &Client,
+    name: String,
+    password: String,
+) -> Result<Option<ResponseHeader>, ClientError> {
+    let user = grants::describe(client, &name).await?.unwrap_or_default();
+    if user.has_separate_password && (user.has_level || !user.is_cluster_user) {
+        let (header, request) =
+            (header(client).await?, grants::request(&name, UserAction::SetSeparatePassword));
+        grants::change(client, ChangeUserRequest { password: password.clone(), ..request }).await?;
+        if !user.is_cluster_user {
+            return Ok(header);
+        }
+    } else if user.has_separate_password {
+        complain("note: the Redis user keeps its own passwords; change them with ACL SETUSER");
+    }
+    Ok(client.user_change_password(AuthUserChangePasswordRequest { name, password }).await?.header)
+}
+
+/// The header for the JSON of a command that makes no other call of etcd's.
+async fn header(client: &Client) -> Result<Option<ResponseHeader>, ClientError> {
+    Ok(client.auth_status(AuthStatusRequest {}).await?.header)
 }
 
 impl Typed {

@@ -43,6 +43,7 @@ mod resilience;
 mod routed;
 mod shards;
 mod snapshot;
+mod users;
 mod watch;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

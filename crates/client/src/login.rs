@@ -15,7 +15,7 @@ use crate::proto::etcdserverpb::auth_client::AuthClient;
 use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 
 /// The calls that a Redis password guards. No other call carries it.
-const GUARDED: [&str; 14] = [
+const GUARDED: [&str; 17] = [
     "MemberAdd",
     "MemberRemove",
     "MemberUpdate",
@@ -30,6 +30,9 @@ const GUARDED: [&str; 14] = [
     "Recover",
     "CreateFeed",
     "SetQuota",
+    "ChangeUser",
+    "DescribeUser",
+    "CheckUser",
 ];
 
 /// The name of a Redis user, a space and its password.

@@ -59,8 +59,9 @@ fn about_refusal(error: &ClientError) -> Option<&'static str> {
                 "Add the user root first, and then switch authentication on:\n  quorate user add root\n  quorate auth enable",
             ),
             "etcdserver: permission denied" => Some(
-                "The user's roles do not permit it: `quorate user get NAME --detail` lists what they permit.",
+                "The user's grants and roles do not permit it: `quorate user get NAME` lists them.",
             ),
+            "etcdserver: user name not found" => Some("`quorate user list` names the users, and `quorate user add` creates one."),
             "etcdserver: mvcc: database space exceeded" => Some(
                 "A node has no room, and `quorate status` names it: give it a larger disk or quota, or delete keys and run \
                  `quorate compact`. If only its disk is full, the other nodes take writes.",

@@ -15,7 +15,7 @@ use crate::table::{self, Align};
 pub(super) enum QuotaCommand {
     /// Replace the quota of a user; for a rate that is left out, the default quota applies
     ///
-    /// The first quota makes all members ask for feature level 17, even if the command then fails. Once the cluster has that
+    /// The first quota makes all members ask for feature level 18, even if the command then fails. Once the cluster has that
     /// level, its members cannot go back to an earlier version.
     #[command(group = ArgGroup::new("rates").required(true).multiple(true))]
     Set {

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_access::UsersBarrier;
 use quorate_admin_proto::shards::{self as wire, configure_request::Change};
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::{OpenTo, RedisNeed};
@@ -13,7 +14,7 @@ use quorate_root::error::Error as NodeError;
 
 use crate::audit::{member, part};
 use crate::endpoints::Endpoints;
-use crate::{health, quotas, recovery, shards, topology, version};
+use crate::{health, quotas, recovery, shards, topology, users, version};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +61,12 @@ pub enum Command {
     QuotaSet,
     /// Lists the quotas of clients.
     QuotaList,
+    /// Changes one user on all APIs.
+    UserChange,
+    /// Lists a user's rights on all APIs.
+    UserDescribe,
+    /// Says whether a user's request would be allowed.
+    UserCheck,
 }
 
 /// Why a command failed.
@@ -77,6 +84,9 @@ pub enum CommandError {
     /// The cluster's state does not permit the command. Nothing has happened.
     #[error("{0}")]
     Refused(String),
+    /// The thing that the command removes does not exist. Nothing has happened.
+    #[error("{0}")]
+    Missing(String),
     /// The user lacks a permission.
     #[error("{0}")]
     Denied(String),
@@ -127,6 +137,9 @@ impl Command {
         Command::Version,
         Command::QuotaSet,
         Command::QuotaList,
+        Command::UserChange,
+        Command::UserDescribe,
+        Command::UserCheck,
     ];
 
     /// The command's name in its service.
@@ -153,6 +166,9 @@ impl Command {
             Command::Version => "Version",
             Command::QuotaSet => "SetQuota",
             Command::QuotaList => "Quotas",
+            Command::UserChange => "ChangeUser",
+            Command::UserDescribe => "DescribeUser",
+            Command::UserCheck => "CheckUser",
         }
     }
 
@@ -180,6 +196,9 @@ impl Command {
             Command::Version => "shards/version",
             Command::QuotaSet => "quotas/set",
             Command::QuotaList => "quotas/list",
+            Command::UserChange => "users/change",
+            Command::UserDescribe => "users/describe",
+            Command::UserCheck => "users/check",
         }
     }
 
@@ -189,6 +208,8 @@ impl Command {
             self,
             Command::ShardList
                 | Command::FeedList
+                | Command::UserDescribe
+                | Command::UserCheck
                 | Command::Placement
                 | Command::RangeList
                 | Command::PartitionList
@@ -273,9 +294,12 @@ impl Command {
                     set.bytes_per_second
                 )
             }
+            Command::UserChange => users::subject(&wire::ChangeUserRequest::decode(message).ok()?),
             Command::FeedDelete => part(&wire::DeleteFeedRequest::decode(message).ok()?.topic),
             Command::ShardList
             | Command::FeedList
+            | Command::UserDescribe
+            | Command::UserCheck
             | Command::Placement
             | Command::RangeList
             | Command::PartitionList
@@ -291,7 +315,11 @@ impl Command {
 
 impl CommandCall<'_> {
     /// Executes the command. `leader` passes changes of members on to root's leader.
-    pub fn execute<'a>(&'a self, leader: &'a NodeClient) -> Executing<'a> {
+    pub fn execute<'a>(
+        &'a self,
+        leader: &'a NodeClient,
+        barrier: Option<&'a UsersBarrier>,
+    ) -> Executing<'a> {
         let CommandCall { endpoints, node, .. } = *self;
         match self.command {
             Command::ReplicaMove => self.run(|it| shards::replica_move(node, it)),
@@ -310,6 +338,9 @@ impl CommandCall<'_> {
                     it,
                 )
             }),
+            Command::UserChange => self.run(|it| users::change(self, leader, barrier, it)),
+            Command::UserDescribe => self.run(|it| users::describe(self, it)),
+            Command::UserCheck => self.run(|it| users::check(self, it)),
             Command::QuotaSet => self.run(|it| quotas::set(node, leader, it)),
             Command::QuotaList => self.run(|it| quotas::list(node, it)),
             _ => endpoints.keyspaces.iter().find_map(|it| it.execute(self)).unwrap_or_else(|| {

@@ -33,6 +33,7 @@ use crate::keyspace::KeyspaceAdmin;
 use crate::metrics::grpc::GrpcMetrics;
 use crate::metrics::{self, ApiMetrics, Counters};
 use crate::probes::{self, Check, health, probe};
+use crate::users::GrantLanguage;
 
 pub(crate) const JSON: &str = "application/json";
 const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -58,6 +59,8 @@ pub struct Endpoints {
     pub port: Arc<HttpPort>,
     /// All keyspaces, in the order of their metrics.
     pub keyspaces: Vec<Arc<dyn KeyspaceAdmin>>,
+    /// The APIs' languages of permissions, in the order of a user's grants.
+    pub grant_languages: Vec<Arc<dyn GrantLanguage>>,
     /// The counters of the port's gRPC calls.
     pub grpc_metrics: Arc<GrpcMetrics>,
     /// The metrics of all client APIs, those of gRPC included.

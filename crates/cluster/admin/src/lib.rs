@@ -6,6 +6,7 @@
 //! | [`endpoints`] | answers plain HTTP: the console's files, probes and `/metrics` | its [`Mounts`](endpoints::Mounts) |
 //! | [`console`] | answers the calls of the console, and keeps its history and events | a [`DataView`](console::DataView) |
 //! | [`command`] | executes the commands of operators, such as a split of a shard | the encoded request, and its user |
+//! | [`users`] | shows, changes and tests one user on all APIs | a [`GrantLanguage`](users::GrantLanguage) |
 //! | [`metrics`] | counts, and encodes for Prometheus | an [`ApiMetrics`](metrics::ApiMetrics) |
 //! | [`audit`] | writes the audit log | the method, user, subject and outcome of a change |
 //! | [`spans`] | follows sampled requests through the event loops, and exports all spans | the span of each sampled request |
@@ -33,6 +34,7 @@ pub mod service_manager;
 mod shards;
 pub mod spans;
 pub mod topology;
+pub mod users;
 mod version;
 
 pub use quorate_admin_proto::shards as wire;

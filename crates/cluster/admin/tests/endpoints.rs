@@ -50,6 +50,7 @@ impl FakeNode {
             runtime: Arc::default(),
             counters: Arc::default(),
             port: HttpPort::new(HttpConfig::default()),
+            grant_languages: Vec::new(),
             keyspaces: Vec::new(),
             grpc_metrics: Arc::new(GrpcMetrics::new(std::iter::empty())),
             api_metrics: Vec::new(),

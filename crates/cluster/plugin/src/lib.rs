@@ -22,6 +22,7 @@ use quorate_access::password::Passwords;
 use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
 use quorate_admin::endpoints::Mounts;
 use quorate_admin::keyspace::KeyspaceAdmin;
+use quorate_admin::users::GrantLanguage;
 use quorate_duties::BoxFuture;
 use quorate_duties::peers::PeerServices;
 use quorate_frontend::access::{RedisGuard, RedisPasswords};
@@ -121,6 +122,8 @@ pub struct NodeParts {
     pub pending: Vec<Box<dyn Fn() -> bool + Send>>,
     /// The keyspaces' commands, probes and shard metrics.
     pub admins: Vec<Arc<dyn KeyspaceAdmin>>,
+    /// The APIs' languages of permissions, in the order of a user's grants.
+    pub grant_languages: Vec<Arc<dyn GrantLanguage>>,
     /// The APIs' HTTP routes, request metrics and console views.
     pub mounts: Mounts,
     /// The tasks that accept clients. If one ends before [`PluginHost::stopped`] closes, the node stops.

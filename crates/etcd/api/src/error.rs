@@ -235,7 +235,9 @@ impl From<CommandError> for Error {
             CommandError::Malformed(error) => error.into(),
             CommandError::Node(error) => error.into(),
             CommandError::Invalid(why) => Error::Command(Code::InvalidArgument, why),
-            CommandError::Refused(why) => Error::Command(Code::FailedPrecondition, why),
+            CommandError::Refused(why) | CommandError::Missing(why) => {
+                Error::Command(Code::FailedPrecondition, why)
+            }
             CommandError::Denied(why) => Error::Command(Code::PermissionDenied, why),
         }
     }

@@ -24,6 +24,7 @@ use quorate_root::error::Error as NodeError;
 use quorate_runtime::{Handle, Metrics};
 
 use crate::error::Error;
+use crate::grants::EtcdGrants;
 use crate::leader::LeaderMonitor;
 use crate::local_login::LocalTokens;
 use crate::method::Method;
@@ -115,6 +116,7 @@ impl EtcdConfig {
             runtime,
             counters: Arc::default(),
             keyspaces: Vec::new(),
+            grant_languages: vec![Arc::new(EtcdGrants)],
             api_metrics: vec![grpc_metrics.clone()],
             grpc_metrics,
             health_timeout: Duration::from_millis(self.health_timeout_ms),

@@ -344,7 +344,7 @@ async fn carry_out_rare(
         Method::Admin(command) => {
             let (endpoints, redis_user) = (&face.admin, face.redis_user.as_deref());
             let call = CommandCall { command, message, endpoints, node: &face.node, redis_user };
-            frame_encoded(&call.execute(&face.leading_node).await?)
+            frame_encoded(&call.execute(&face.leading_node, face.auth_barrier.as_ref()).await?)
         }
     };
     Ok(Payload::unary(framed?))

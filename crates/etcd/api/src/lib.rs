@@ -33,6 +33,7 @@ mod election;
 mod error;
 mod face;
 mod gateway;
+mod grants;
 mod grpc;
 mod health;
 mod inbound;

@@ -258,6 +258,8 @@ impl Method {
             | Method::MemberRemove
             | Method::MemberUpdate
             | Method::MemberPromote => true,
+            // These two show the rules of Redis users.
+            Method::Admin(Command::UserDescribe | Command::UserCheck) => true,
             Method::Admin(command) => command.is_change() && command != Command::RangeSplit,
             _ => false,
         }

@@ -59,6 +59,7 @@ impl EtcdPlugin {
             config.endpoints(node.client.clone(), port.clone(), node.metrics.clone());
         endpoints.vitals = node.member.vitals.clone();
         endpoints.keyspaces = std::mem::take(&mut parts.admins);
+        endpoints.grant_languages.append(&mut parts.grant_languages);
         endpoints.api_metrics.extend(metrics);
         endpoints.api_metrics.push(node.client.state::<NodeQuotas>());
         let endpoints = Arc::new(endpoints);

@@ -17,6 +17,7 @@ use quorate_kv::store::AuthTable;
 use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds};
 use quorate_root::levels;
 
+use crate::access::grants::KafkaGrants;
 use crate::admin::{KafkaAdmin, KafkaView, TransactionMetrics};
 use crate::audit::Audited;
 use crate::{Config, Service, Syncing, UserTable};
@@ -120,6 +121,7 @@ impl KeyspacePlugin for KafkaPlugin {
         });
         let feeds = quorate_feed::start(&node.client, may_read);
         parts.admins.push(Arc::new(KafkaAdmin { feeds }));
+        parts.grant_languages.push(Arc::new(KafkaGrants));
         self.serve(node, parts);
     }
 }

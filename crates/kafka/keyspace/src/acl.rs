@@ -40,12 +40,8 @@ impl ClientAcls {
 
     /// The operations that the client may do with a resource.
     pub fn operations(&self, resource_type: ResourceType, name: &str) -> Operations {
-        let literal = self.by_name(resource_type, Pattern::Literal);
-        let literal = literal.flat_map(|it| [it.get(name), it.get(WILDCARD)]).flatten();
-        let prefixed = self.by_name(resource_type, Pattern::Prefixed);
-        let matching = literal.chain(prefixed.flat_map(|it| with_prefixes_of(it, name))).flatten();
         let (mut allowed, mut denied) = (0, 0);
-        for acl in matching.filter(|acl| acl.is_for(self.address)) {
+        for acl in self.matching(resource_type, name) {
             match acl.effect() {
                 Effect::Allow => allowed |= operations_of(acl),
                 Effect::Deny => denied |= operations_of(acl),
@@ -62,6 +58,31 @@ impl ClientAcls {
         permit("\0")
             || names(Pattern::Literal).any(|name| name != WILDCARD && permit(name))
             || names(Pattern::Prefixed).any(|name| permit(&format!("{name}\0")))
+    }
+
+    /// The ACLs that allow or deny the client an operation with a resource.
+    pub fn about<'a>(
+        &'a self,
+        resource_type: ResourceType,
+        name: &'a str,
+        operation: Operation,
+    ) -> Vec<&'a Acl> {
+        self.matching(resource_type, name)
+            .filter(|acl| Operations(operations_of(acl)).has(operation))
+            .collect()
+    }
+
+    fn matching<'a>(
+        &'a self,
+        resource_type: ResourceType,
+        name: &'a str,
+    ) -> impl Iterator<Item = &'a Acl> {
+        let literal = self.by_name(resource_type, Pattern::Literal);
+        let literal = literal.flat_map(move |it| [it.get(name), it.get(WILDCARD)]).flatten();
+        let prefixed = self.by_name(resource_type, Pattern::Prefixed);
+        let matching =
+            literal.chain(prefixed.flat_map(move |it| with_prefixes_of(it, name))).flatten();
+        matching.filter(move |acl| acl.is_for(self.address))
     }
 
     fn by_name(&self, of: ResourceType, pattern: Pattern) -> impl Iterator<Item = &AclsByName> {

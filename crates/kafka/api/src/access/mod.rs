@@ -5,6 +5,7 @@
 
 pub(crate) mod acls;
 pub(crate) mod credentials;
+pub(crate) mod grants;
 pub(crate) mod quotas;
 pub(crate) mod sasl;
 mod scram;

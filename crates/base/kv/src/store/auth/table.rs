@@ -210,6 +210,13 @@ impl AuthTable {
         }
     }
 
+    /// Whether a user's roles and direct grants permit either to read or to write all keys of a range.
+    pub fn permits(&self, principal: &Principal, access: Access, range: &KeyRange) -> bool {
+        self.rights(Some(principal), Mutants::NONE)
+            .and_then(|it| it.require(access, range, Mutants::NONE))
+            .is_ok()
+    }
+
     /// Refuses a user that may not read a range now.
     pub(crate) fn require_read(
         &self,

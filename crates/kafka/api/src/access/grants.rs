@@ -1,0 +1,226 @@
+//! A user's ACLs as grants. A grant becomes the ACLs that stock clients need for its resource, from all hosts.
+
+use std::net::IpAddr;
+
+use quorate_admin::command::CommandError;
+use quorate_admin::users::{
+    DIRECT, GrantEdit, GrantLanguage, ReadWrite, UserPlan, UserView, listed, verdict,
+};
+use quorate_admin::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse, Grant};
+use quorate_kafka_keyspace::acl::ClientAcls;
+use quorate_kv::auth::acl::{
+    Acl, CLUSTER_NAME, Effect, Operation, Pattern, ResourceType, USER_PREFIX, WILDCARD,
+};
+
+const TOPIC: &str = "topic";
+const GROUP: &str = "group";
+const TRANSACTIONAL_ID: &str = "transactional-id";
+const CLUSTER: &str = "cluster";
+const OPERATIONS: [(Operation, &str); 10] = [
+    (Operation::Read, "read"),
+    (Operation::Write, "write"),
+    (Operation::Create, "create"),
+    (Operation::Delete, "delete"),
+    (Operation::Alter, "alter"),
+    (Operation::Describe, "describe"),
+    (Operation::ClusterAction, "cluster-action"),
+    (Operation::DescribeConfigs, "describe-configs"),
+    (Operation::AlterConfigs, "alter-configs"),
+    (Operation::IdempotentWrite, "idempotent-write"),
+];
+
+#[derive(Debug)]
+pub(crate) struct KafkaGrants;
+
+impl GrantLanguage for KafkaGrants {
+    fn kinds(&self) -> &'static [&'static str] {
+        &[TOPIC, GROUP, TRANSACTIONAL_ID, CLUSTER]
+    }
+
+    fn describe(&self, user: UserView<'_>, found: &mut DescribeUserResponse) {
+        let mut acls = acls_of(user, false);
+        found.has_other_records |= !acls.is_empty();
+        if found.is_cluster_user {
+            acls.extend(acls_of(user, true));
+        }
+        found.grants.extend(as_grants(&acls));
+    }
+
+    fn edit(&self, plan: &mut UserPlan<'_>, edit: GrantEdit<'_>) -> Result<bool, CommandError> {
+        let resource_type = resource_type(edit.kind);
+        if resource_type == ResourceType::Cluster || plan.user.name == WILDCARD {
+            return Err(edit.invalid(
+                "only `quorate acl` changes the ACLs on the cluster, and those for all users",
+            ));
+        }
+        let (pattern, name) = match edit.name_or_prefix()? {
+            ("", _) => (Pattern::Literal, WILDCARD),
+            (prefix, true) => (Pattern::Prefixed, prefix),
+            (name, false) => (Pattern::Literal, name),
+        };
+        let mut held = acls_of(plan.user, false);
+        held.retain(|it| it.resource_type() == resource_type);
+        if edit.revokes {
+            held.retain(|it| {
+                it.effect() == Effect::Allow && it.pattern() == pattern && it.name == name
+            });
+            let revoked = revoked(held, edit)?;
+            plan.change.deleted_acls.extend(revoked.iter().copied().cloned());
+            return Ok(!revoked.is_empty());
+        }
+        // Only the cluster's users can log in to this API.
+        plan.grants()?;
+        if held.iter().any(|it| it.effect() == Effect::Deny) {
+            plan.note("the user also has ACLs that deny, and a denial wins over a grant; see `quorate user get`");
+        }
+        let mut is_new = false;
+        for operation in operations(resource_type, edit.rights) {
+            let acl = Acl {
+                resource_type: resource_type.into(),
+                pattern: pattern.into(),
+                name: name.into(),
+                principal: format!("{USER_PREFIX}{}", plan.user.name),
+                host: WILDCARD.into(),
+                operation: (*operation).into(),
+                effect: Effect::Allow.into(),
+            };
+            is_new |= !held.contains(&&acl);
+            plan.change.created_acls.push(acl);
+        }
+        Ok(is_new)
+    }
+
+    fn revoke_all(&self, plan: &mut UserPlan<'_>) {
+        // Without its denials, a user could gain rights from the ACLs for all users.
+        let deletes_user = plan.change.deletes_user;
+        let revoked = acls_of(plan.user, false)
+            .into_iter()
+            .filter(|it| deletes_user || it.effect() == Effect::Allow);
+        plan.change.deleted_acls.extend(revoked.cloned());
+        if !deletes_user && acls_of(plan.user, true).iter().any(|it| it.effect() == Effect::Allow) {
+            plan.note("the ACLs for all users still apply; see `quorate user get`");
+        }
+    }
+
+    fn check(
+        &self,
+        user: UserView<'_>,
+        request: &CheckUserRequest,
+    ) -> Result<CheckUserResponse, CommandError> {
+        let usage = || {
+            let known = OPERATIONS.map(|(_, name)| name).join(", ");
+            CommandError::Invalid(format!(
+                "write an operation, and a name unless it is on the cluster; the operations are {known}"
+            ))
+        };
+        let resource_type = resource_type(&request.kind);
+        let (word, name) = match (&request.words[..], resource_type == ResourceType::Cluster) {
+            ([word], true) => (word, CLUSTER_NAME),
+            ([word, name], false) => (word, name.as_str()),
+            _ => return Err(usage()),
+        };
+        let (operation, _) = OPERATIONS
+            .into_iter()
+            .find(|(_, known)| word.eq_ignore_ascii_case(known))
+            .ok_or_else(usage)?;
+        let address =
+            (!request.host.is_empty()).then(|| request.host.parse::<IpAddr>()).transpose();
+        let address = address
+            .map_err(|_| CommandError::Invalid("the client's host must be an IP address".into()))?;
+        let acls = ClientAcls::new(user.table.acls(), user.name, address);
+        let is_by_cluster = resource_type == ResourceType::Topic
+            && matches!(operation, Operation::Create | Operation::Delete)
+            && acls.operations(ResourceType::Cluster, CLUSTER_NAME).has(operation);
+        let (resource_type, name) = if is_by_cluster {
+            (ResourceType::Cluster, CLUSTER_NAME)
+        } else {
+            (resource_type, name)
+        };
+        let is_allowed = acls.operations(resource_type, name).has(operation);
+        let mut deciding = acls.about(resource_type, name, operation);
+        deciding.retain(|it| (it.effect() == Effect::Allow) == is_allowed);
+        Ok(user.general_verdict().unwrap_or_else(|| verdict(is_allowed, as_grants(&deciding))))
+    }
+}
+
+/// The operations of a grant. `Read` and `Write` imply `Describe`. Every use of a group by a consumer is a `Read`.
+fn operations(resource_type: ResourceType, rights: ReadWrite) -> &'static [Operation] {
+    use Operation::{Create, Describe, DescribeConfigs, Read, Write};
+    match (resource_type, rights.reads, rights.writes) {
+        (ResourceType::Topic, true, true) => &[Read, Write, Create, DescribeConfigs],
+        (ResourceType::Topic, true, false) => &[Read, DescribeConfigs],
+        (ResourceType::Topic, false, _) => &[Write, Create, DescribeConfigs],
+        (ResourceType::Group, ..) => &[Read],
+        (_, _, true) => &[Write],
+        (_, _, false) => &[Describe],
+    }
+}
+
+/// The ACLs that a revocation removes, of those that allow the user something on its resource.
+fn revoked<'a>(mut held: Vec<&'a Acl>, edit: GrantEdit<'_>) -> Result<Vec<&'a Acl>, CommandError> {
+    if edit.rights == ReadWrite::BOTH {
+        return Ok(held);
+    }
+    if held.iter().any(|it| it.operation() == Operation::All) {
+        return Err(edit.invalid(
+            "one ACL allows all operations; revoke the whole grant, and give a narrower one",
+        ));
+    }
+    let named = operations(resource_type(edit.kind), edit.rights);
+    // Readers and writers both describe a topic's settings, so that right goes last.
+    if !held.iter().all(|it| named.contains(&it.operation())) {
+        held.retain(|it| {
+            named.contains(&it.operation()) && it.operation() != Operation::DescribeConfigs
+        });
+    }
+    Ok(held)
+}
+
+/// The ACLs that name the user, or else the ACLs for all users.
+fn acls_of(user: UserView<'_>, for_all: bool) -> Vec<&Acl> {
+    let by_name = user.table.acls().of_user(user.name).flat_map(|rules| rules.values());
+    by_name.flat_map(|it| it.values()).flatten().filter(|acl| is_for_all(acl) == for_all).collect()
+}
+
+fn is_for_all(acl: &Acl) -> bool {
+    acl.principal.strip_prefix(USER_PREFIX) == Some(WILDCARD)
+}
+
+/// One line for each run of ACLs that differ only in their operations.
+fn as_grants(acls: &[&Acl]) -> Vec<Grant> {
+    let as_grant = |same: &[&Acl]| {
+        let acl = same[0];
+        let kind = match acl.resource_type() {
+            ResourceType::Topic => TOPIC,
+            ResourceType::Group => GROUP,
+            ResourceType::TransactionalId => TRANSACTIONAL_ID,
+            ResourceType::Cluster => CLUSTER,
+        };
+        let word = |acl: &&Acl| {
+            OPERATIONS.into_iter().find(|it| it.0 == acl.operation()).map_or("all", |it| it.1)
+        };
+        let words = same.iter().map(word).collect::<Vec<_>>().join(", ");
+        let effect = if acl.effect() == Effect::Deny { "deny " } else { "" };
+        let host = if acl.host == WILDCARD { String::new() } else { format!(" from {}", acl.host) };
+        let name =
+            format!("{}{}", acl.name, if acl.pattern() == Pattern::Prefixed { "*" } else { "" });
+        listed(
+            kind,
+            &name,
+            &format!("{effect}{words}{host}"),
+            if is_for_all(acl) { "all users" } else { DIRECT },
+        )
+    };
+    acls.chunk_by(|one, next| Acl { operation: next.operation, ..Acl::clone(one) } == **next)
+        .map(as_grant)
+        .collect()
+}
+
+fn resource_type(kind: &str) -> ResourceType {
+    match kind {
+        TOPIC => ResourceType::Topic,
+        GROUP => ResourceType::Group,
+        TRANSACTIONAL_ID => ResourceType::TransactionalId,
+        _ => ResourceType::Cluster,
+    }
+}
