@@ -171,8 +171,8 @@ impl Client {
         Client(self.0.clone(), Some(Arc::new(resilience)), self.2.clone())
     }
 
-    /// A client on the same connections that shows a Redis user when it changes members or shards. It must, if a Redis password
-    /// guards the data.
+    /// A client on the same connections that shows a Redis user when it changes members, shards, alarms, feeds or users. It
+    /// must, if a Redis password guards the data.
     pub fn with_redis_login(&self, Credentials { name, password }: &Credentials) -> Self {
         let login = MetadataValue::from_bytes(format!("{name} {password}").as_bytes());
         Client(self.0.clone(), self.1.clone(), Some(Arc::new(login)))

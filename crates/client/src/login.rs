@@ -15,7 +15,13 @@ use crate::proto::etcdserverpb::auth_client::AuthClient;
 use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 
 /// The calls that a Redis password guards. No other call carries it.
-const GUARDED: [&str; 14] = [
+const GUARDED: &[&str] = &[
+    "Alarm",
+    "AuthEnable",
+    "UserAdd",
+    "UserChangePassword",
+    "UserGrantRole",
+    "DeleteFeed",
     "MemberAdd",
     "MemberRemove",
     "MemberUpdate",

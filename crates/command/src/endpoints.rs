@@ -37,7 +37,7 @@ pub struct EndpointArgs {
     #[arg(hide_env_values = true, help_heading = HEADING)]
     password: Option<String>,
 
-    /// The Redis password, if one is set; for backups, and for changes of members and shards
+    /// The Redis password, if one is set; for backups, and for changes of the cluster
     #[arg(long, value_name = "PASSWORD", env = "REDISCLI_AUTH", hide_short_help = true)]
     #[arg(hide_env_values = true, help_heading = HEADING)]
     redis_password: Option<String>,

@@ -215,7 +215,6 @@ impl Command {
                 (feed.keyspace == SLOT_KEYSPACE)
                     .then(|| RedisNeed::Prefix(feed.prefix, node.user().cloned()))
             }
-            Command::FeedDelete => None,
             _ => Some(RedisNeed::Administration),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use quorate_core::GroupId;
@@ -39,6 +40,11 @@ pub trait KeyspaceAdmin: fmt::Debug + Send + Sync {
         _: &mut DescriptorEncoder,
     ) -> fmt::Result {
         Ok(())
+    }
+
+    /// The prefix of the Redis keys that a feed has copied to a topic, if the topic is this keyspace's and has such keys.
+    fn fed_redis_prefix(&self, _: &Directory, _topic: &str) -> Option<Bytes> {
+        None
     }
 
     /// A check below `/readyz/` that `/readyz` itself does not run.

@@ -19,8 +19,12 @@ pub type RedisPasswords = Handle<AuthCommand, Result<(), String>>;
 /// What a client of the [`RedisGuard`] wants to do.
 #[derive(Debug)]
 pub enum RedisNeed {
-    /// To change members or shards.
+    /// To change members, shards or alarms.
     Administration,
+    /// To enable authentication, or to choose who logs in after that. Once it is enabled, the cluster's own permissions decide.
+    Users,
+    /// To use or delete the copy that a feed makes of the keys with a prefix. It is not checked while authentication is enabled.
+    Feed(Bytes),
     /// To read all keys with a prefix. It may also have logged in as one of the cluster's users.
     Prefix(Bytes, Option<Principal>),
 }

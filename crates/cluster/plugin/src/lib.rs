@@ -24,7 +24,7 @@ use quorate_admin::endpoints::Mounts;
 use quorate_admin::keyspace::KeyspaceAdmin;
 use quorate_duties::BoxFuture;
 use quorate_duties::peers::PeerServices;
-use quorate_frontend::access::{RedisGuard, RedisPasswords};
+use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed, RedisPasswords};
 use quorate_frontend::backups::Order;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::ports::{ClientTls, NodeSockets, PortError};
@@ -140,6 +140,9 @@ pub trait RedisAccess: Send + Sync {
 
     /// Checks the client of a backup, before the data is chosen and again after. The error says what to do.
     fn admit_backup<'a>(&'a self, order: &'a Order) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Whether the Redis password, if there is one, lets a client go on. Without a `need`, any right password will do.
+    fn admits(&self, table: &AuthTable, login: &RedisLogin, need: Option<&RedisNeed>) -> bool;
 
     /// Whether `redis_user`, or else the cluster's `user`, may still read the keys with a prefix. True if neither is named.
     fn keeps_reader(

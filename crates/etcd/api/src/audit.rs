@@ -60,7 +60,7 @@ struct TxnOutcome {
 }
 
 /// A message that doesn't parse has no subject: it is refused anyway.
-fn described(method: Method, message: Bytes) -> Option<String> {
+pub(crate) fn described(method: Method, message: Bytes) -> Option<String> {
     Some(match method {
         Method::Put => keys(&wire::PutRequest::decode(message).ok()?.key, &[]),
         Method::DeleteRange => {
@@ -149,7 +149,7 @@ fn block(operations: &[wire::RequestOp]) -> String {
 }
 
 /// A key, or a range of them.
-fn keys(key: &[u8], range_end: &[u8]) -> String {
+pub(crate) fn keys(key: &[u8], range_end: &[u8]) -> String {
     match range_end {
         [] => part(key),
         [0] => format!("{}..", part(key)),

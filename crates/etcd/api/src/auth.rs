@@ -12,7 +12,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_access::password::PASSWORD_BYTES_MAX;
 use quorate_frontend::access::OpenTo;
-use quorate_frontend::access::RedisNeed;
 use quorate_kv::auth::{
     Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, Permission, Principal, TokenKey, acl,
 };
@@ -102,18 +101,6 @@ impl EtcdService {
     /// Refuses a user that may not call this method.
     pub(crate) async fn admit(&self, to: OpenTo) -> Result<(), Error> {
         self.verdict(to.check(&self.node).await)
-    }
-
-    /// Refuses a call that lacks the Redis password, if one guards the data. Returns the Redis user that may read a prefix.
-    pub(crate) async fn admit_to_redis_data(
-        &self,
-        metadata: &Metadata,
-        need: RedisNeed,
-    ) -> Result<Option<String>, Error> {
-        let Some(guard) = &self.redis_guard else { return Ok(None) };
-        let verdict =
-            guard.ask((metadata.redis_login(), need)).await.map_err(|_| NodeError::Stopped)?;
-        verdict.map_err(Error::RedisGuard)
     }
 
     /// What tokens are signed with; none while authentication is not enabled.

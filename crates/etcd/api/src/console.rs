@@ -22,7 +22,7 @@ use crate::face::EtcdService;
 use crate::grpc::Payload;
 use crate::metadata::Metadata;
 use crate::method::Method;
-use crate::{convert, gateway};
+use crate::{audit, convert, denials, gateway};
 
 /// The fields are in base64, and mean what they mean in `/v3/kv/range`.
 #[derive(Deserialize)]
@@ -92,7 +92,8 @@ async fn keys(face: &EtcdService, request: KeysRequest) -> Result<Value, Status>
         let bytes = BASE64.decode(text).map(Bytes::from);
         bytes.map_err(|_| Status::invalid_argument("a key is not in base64"))
     };
-    let range = convert::key_range(decode(&request.key)?, decode(&request.range_end)?);
+    let (start, end) = (decode(&request.key)?, decode(&request.range_end)?);
+    let range = convert::key_range(start.clone(), end.clone());
     let (limit, keys_only, skips_count) = (PAGE_ITEMS, true, true);
     let request = RangeRequest { limit, keys_only, skips_count, ..RangeRequest::of(range) };
     let read = |serializable| {
@@ -103,7 +104,9 @@ async fn keys(face: &EtcdService, request: KeysRequest) -> Result<Value, Status>
         () = face.admin.leaderless() => (true, read(true).await),
         answer = read(false) => (false, answer),
     };
-    let page = match answer? {
+    let log =
+        |error: &_| denials::log_request(face, Method::Range, &audit::keys(&start, &end), error);
+    let page = match answer.inspect_err(log)? {
         (_, Answer::Range(page)) => page,
         (_, other) => unreachable!("the node answered a read with {other:?}"),
     };

@@ -27,6 +27,7 @@ use tonic::{Code, Status};
 
 use crate::audit;
 use crate::compression::{self, Encoding};
+use crate::denials;
 use crate::error::Error;
 use crate::face::{EtcdService, MESSAGE_OVERHEAD_BYTES};
 use crate::inbound::Inbound;
@@ -36,7 +37,6 @@ use crate::outbound::Outbound;
 use crate::proto::{etcdserverpb as wire, health, v3electionpb};
 use crate::quota;
 use quorate_frontend::access::OpenTo;
-use quorate_frontend::access::RedisNeed;
 use quorate_frontend::backups::{BackupScope, Order};
 use quorate_frontend::boxed;
 use quorate_frontend::spans::{self, OpenSpan};
@@ -166,7 +166,10 @@ where
     let is_unseen = face.needs_no_look(method, metadata);
     let mut caller = match is_unseen {
         true => face.clone(),
-        false => face.on_behalf_of(method, metadata).await?,
+        false => face
+            .on_behalf_of(method, metadata)
+            .await
+            .inspect_err(|error| denials::log_call(face, method, metadata, None, error))?,
     };
     if method == Method::LeaseKeepAlive {
         return Ok(Payload::stream(caller.lease_keep_alive(inbound(body))));
@@ -183,17 +186,18 @@ where
         false => None,
     };
     let subject = face.config.audit.then(|| audit::subject(method, &message));
-    let again = is_unseen.then(|| message.clone());
+    let request = message.clone();
     let mut answer = if method.endangers_redis_data() {
         boxed(|| carry_out_guarded(&caller, method, metadata, message)).await
     } else {
         carry_out(&caller, method, metadata, message).await
     };
-    if let Some(message) = again
-        && answer.as_ref().is_err_and(Error::asks_for_user)
-    {
+    if is_unseen && answer.as_ref().is_err_and(Error::asks_for_user) {
         caller = face.on_behalf_of(method, metadata).await?;
-        answer = carry_out(&caller, method, metadata, message).await;
+        answer = carry_out(&caller, method, metadata, request.clone()).await;
+    }
+    if let Err(error) = &answer {
+        denials::log_call(&caller, method, metadata, Some(request), error);
     }
     if let (Some(meter), Ok(answer)) = (meter, &mut answer) {
         quota::charge(meter, answer);
@@ -240,15 +244,7 @@ async fn carry_out_guarded(
     metadata: &Metadata,
     message: Bytes,
 ) -> Result<Payload, Error> {
-    let need = match method {
-        Method::Admin(command) => command.redis_need(&face.node, &message),
-        _ => Some(RedisNeed::Administration),
-    };
-    let redis_user = match need {
-        Some(need) => face.admit_to_redis_data(metadata, need).await?,
-        None => None,
-    };
-    let face = redis_user.map_or_else(|| face.clone(), |name| face.as_redis_user(name));
+    let face = face.admit_to_redis_data(method, metadata, &message).await?;
     carry_out(&face, method, metadata, message).await
 }
 

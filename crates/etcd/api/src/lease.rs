@@ -16,10 +16,12 @@ use quorate_kv::request::{Command, LeaseGrantRequest, LeaseId, Query, Response};
 use quorate_root::error::Error as NodeError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
+use crate::denials;
 use crate::error::Error;
 use crate::face::EtcdService;
 use crate::grpc;
 use crate::inbound::Inbound;
+use crate::method::Method;
 use crate::proto::etcdserverpb as wire;
 
 /// How many answers may wait for the connection.
@@ -154,6 +156,7 @@ where
         while let Some(message) = next {
             let id = wire::LeaseKeepAliveRequest::decode(message)?.id;
             if let Err(error) = face.admit_renewal(LeaseId(id)).await {
+                denials::log_request(face, Method::LeaseKeepAlive, &id.to_string(), &error);
                 // The renewals before this one are under way. Answer them first.
                 refusal = Some(error);
                 break;
@@ -186,7 +189,10 @@ async fn renewed(
         Ok(other) => unreachable!("the node answered a renewal with {other:?}"),
         // etcd says so in the answer rather than by an error, and clients look for it there.
         Err(Error::Store(StoreError::LeaseNotFound)) => (face.node.status().await?.revision, 0),
-        Err(error) => return Err(error),
+        Err(error) => {
+            denials::log_request(face, Method::LeaseKeepAlive, &id.to_string(), &error);
+            return Err(error);
+        }
     };
     Ok(wire::LeaseKeepAliveResponse { header: face.header(revision, term), id, ttl })
 }

@@ -251,13 +251,18 @@ impl Method {
         }
     }
 
-    /// Whether the call could give Redis data away or destroy it. A backup has a check of its own.
+    /// Whether the call could give Redis data away, destroy it or shut its operator out. A backup has a check of its own.
     pub(crate) fn endangers_redis_data(self) -> bool {
         match self {
             Method::MemberAdd
             | Method::MemberRemove
             | Method::MemberUpdate
-            | Method::MemberPromote => true,
+            | Method::MemberPromote
+            | Method::Alarm
+            | Method::AuthEnable
+            | Method::UserAdd
+            | Method::UserChangePassword
+            | Method::UserGrantRole => true,
             Method::Admin(command) => command.is_change() && command != Command::RangeSplit,
             _ => false,
         }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use hyper::body::Body;
 use prost::Message;
 use quorate_access::quotas::QuotaMeter;
+use quorate_frontend::denials::log_denial;
 use quorate_frontend::memory::{MEMORY_WITHIN, Reservation, SMALL_BYTES, guarded};
 use quorate_frontend::watch_server::{Order, UNCOUNTED_NOTICE_BYTES};
 use quorate_kv::auth::{Denial, Principal};
@@ -21,6 +22,7 @@ use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver, channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::convert;
+use crate::denials;
 use crate::error::Error;
 use crate::face::{EtcdService, MESSAGE_OVERHEAD_BYTES};
 use crate::grpc;
@@ -156,10 +158,17 @@ impl Call {
                                 QuotaMeter::of_user(&self.face.quotas, principal.as_ref())
                             });
                             let (id, watch) = (create.watch_id, watch(create, principal));
+                            denials::log_watch(&watch, &history.auth);
                             Order::Create { stream, id, watch, history }
                         }
                         // Refuse only the watch: then clients log in again. If the whole call ended, they would give up.
                         Err(Error::Store(StoreError::InvalidAuthToken)) => {
+                            log_denial(
+                                "etcd",
+                                "",
+                                "Watch",
+                                &crate::audit::keys(&create.key, &create.range_end),
+                            );
                             let why = Refusal::Denied(Denial::InvalidToken);
                             Order::Refuse { stream, why, history }
                         }

@@ -7,6 +7,7 @@ mod transactions;
 
 use std::fmt;
 
+use bytes::Bytes;
 use prometheus_client::encoding::DescriptorEncoder;
 use quorate_admin::command::{Command, CommandCall, Executing};
 use quorate_admin::endpoints::Endpoints;
@@ -14,6 +15,7 @@ use quorate_admin::keyspace::{KeyspaceAdmin, MetricsSection, PrivateNames};
 use quorate_admin::{private_names, wire};
 use quorate_feed::FeedSurvey;
 use quorate_frontend::node_client::NodeClient;
+use quorate_kafka_catalog::FeedDirectory;
 use quorate_kafka_catalog::TOPIC_PREFIX;
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_multiraft::directory::Kind;
@@ -38,6 +40,10 @@ impl KeyspaceAdmin for KafkaAdmin {
             Kind::COORDINATORS => Some("coordinators"),
             _ => None,
         }
+    }
+
+    fn fed_redis_prefix(&self, directory: &Directory, topic: &str) -> Option<Bytes> {
+        directory.fed_redis_prefix(topic)
     }
 
     fn execute<'a>(&self, call: &'a CommandCall<'_>) -> Option<Executing<'a>> {

@@ -2,7 +2,7 @@
 //!
 //! A setting closes a topic. It is there from the topic's creation, so no node knows the topic as open before it is closed.
 
-use quorate_kafka_catalog::FEED_SETTING as FEED_CONFIG;
+use quorate_kafka_catalog::{FEED_SETTING as FEED_CONFIG, FORMER_REDIS_FEED_SETTING};
 use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::FOLLOWS_CONFIG;
@@ -32,9 +32,11 @@ pub(crate) fn is_closed(catalog: &TopicCatalog, name: &str) -> bool {
     catalog.topic(name).is_some_and(|topic| check(&topic.settings).is_err())
 }
 
-/// Gives the settings that replace all of a topic's the ones that close it.
+/// Gives the settings that replace all of a topic's the ones that close or guard it.
 pub(crate) fn keep(old: &Settings, new: &mut Settings) {
-    let closing = old.iter().filter(|(name, _)| CONFIGS.contains(&name.as_str()));
+    let closing = old.iter().filter(|(name, _)| {
+        CONFIGS.contains(&name.as_str()) || name.as_str() == FORMER_REDIS_FEED_SETTING
+    });
     new.extend(closing.map(|(name, value)| (name.clone(), value.clone())));
 }
 

@@ -123,8 +123,11 @@ async fn begin<'a>(
     let api = apis::find(&header)?;
     let needs_access =
         !matches!(api.key, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
-    if needs_access {
-        session.confirm().await?;
+    if needs_access && let Err(close) = session.confirm().await {
+        if !matches!(close, Close::NoLease) {
+            session.log_denial(api.key.name(), "cluster");
+        }
+        return Err(close);
     }
     let mut cx = Context::new(session.clone(), header);
     memory.unless_stalled(cx.await_quota(api.key, body.len())).await??;

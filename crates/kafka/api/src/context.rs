@@ -3,12 +3,14 @@
 use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_access::quotas::QuotaMeter;
 use quorate_access::users::{AccessDenial, AccessGrant, VerifiedLogin};
+use quorate_frontend::access::RedisLogin;
+use quorate_frontend::denials::log_denial;
 use quorate_frontend::memory::{MemoryRefusal, Reservation};
 use quorate_frontend::request_stats::OpenConnection;
 use quorate_kafka_keyspace::KafkaClient;
@@ -45,6 +47,8 @@ pub(crate) struct Session {
     pub(crate) is_java: AtomicBool,
     address: SocketAddr,
     login_state: Mutex<LoginState>,
+    /// The Redis user that the client has shown while authentication was off.
+    pub(crate) redis_login: OnceLock<RedisLogin>,
     /// What it may do, with the version of the users that says so.
     rights: Mutex<Option<(u64, Arc<Rights>)>>,
     /// Whether it has had access at some time.
@@ -79,6 +83,7 @@ impl Session {
             is_java: AtomicBool::new(false),
             address,
             login_state: Mutex::default(),
+            redis_login: OnceLock::new(),
             rights: Mutex::default(),
             was_admitted: AtomicBool::new(false),
             stats: service.stats.open_connection(),
@@ -141,6 +146,13 @@ impl Session {
         if self.was_admitted.load(Ordering::Relaxed) {
             pending().await
         }
+    }
+
+    /// Logs a denial with the connection's user.
+    pub(crate) fn log_denial(&self, action: &str, resource: &str) {
+        let user = self.admission.login().as_ref().map(|it| it.user.clone());
+        let user = user.or_else(|| self.redis_login.get().map(|it| it.user.clone()));
+        log_denial("kafka", &user.unwrap_or_default(), action, resource);
     }
 
     /// The last error code that was counted since the previous call.

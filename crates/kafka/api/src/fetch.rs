@@ -72,7 +72,13 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
         let mut found = find(cx, &wanted, is_committed).await;
         // Access may have ended during a wait, and the records may be from after that.
         cx.session.confirm().await?;
-        if cx.session.service.users.version() != checked_at {
+        // A topic may have got a Redis feed since the check, and this node may not know that yet.
+        let may_be_fed = found.iter().flatten().any(|it| it.records.bytes() > 0)
+            && cx.session.is_guarded_by_redis();
+        if may_be_fed {
+            cx.confirmed_catalog().await;
+        }
+        if cx.session.service.users.version() != checked_at || may_be_fed {
             withhold(cx, &catalog, &wanted, &mut found);
         }
         let available = found.iter().flatten().map(|it| it.records.bytes() as usize);

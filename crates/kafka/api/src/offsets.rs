@@ -127,9 +127,12 @@ pub(crate) async fn epoch_ends(
     for topic in &request.topics {
         for wanted in &topic.partitions {
             let (epoch, leader_epoch) = (wanted.leader_epoch, wanted.current_leader_epoch);
-            let found = (cx.check(Operation::ClusterAction, Resource::Cluster))
-                .or_else(|_| cx.check(Operation::Describe, Resource::Topic(&topic.topic)))
-                .and_then(|()| partition(&catalog, &topic.topic, wanted.partition));
+            let permission = match cx.may(Operation::ClusterAction, Resource::Cluster) {
+                true => Ok(()),
+                false => cx.check(Operation::Describe, Resource::Topic(&topic.topic)),
+            };
+            let found =
+                permission.and_then(|()| partition(&catalog, &topic.topic, wanted.partition));
             asked.push(found.map(|(_, shard)| {
                 cx.node().command_partition(shard, Command::EpochEnd { epoch, leader_epoch })
             }));

@@ -14,7 +14,7 @@ use quorate_frontend::ports::{BoundPort, NodeSockets, PortError, listen};
 use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
 use quorate_kafka_keyspace::{KafkaClient, verdicts};
 use quorate_kv::store::AuthTable;
-use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds};
+use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds, RedisAccess};
 use quorate_root::levels;
 
 use crate::admin::{KafkaAdmin, KafkaView, TransactionMetrics};
@@ -34,6 +34,7 @@ pub struct KafkaPlugin {
 struct NodeUserTable {
     cache: Arc<AuthCache>,
     barrier: UsersBarrier,
+    redis: Arc<dyn RedisAccess>,
 }
 
 impl KafkaPlugin {
@@ -55,8 +56,11 @@ impl KafkaPlugin {
             keep_alive: node.keep_alive_interval.map(|interval| KeepAlive { interval, timeout }),
             audit: node.audit.then_some(log),
         };
-        let table =
-            Arc::new(NodeUserTable { cache: node.users.clone(), barrier: node.barrier.clone() });
+        let table = Arc::new(NodeUserTable {
+            cache: node.users.clone(),
+            barrier: node.barrier.clone(),
+            redis: parts.redis_access(),
+        });
         let service = Arc::new(Service::new(node.client.clone(), node.logins(), table, config));
         for listener in self.ports.drain(..).map(|port| node.tls.listener(port)) {
             let (client, users) = (KafkaClient::new(&node.client), node.users.clone());
@@ -127,6 +131,10 @@ impl KeyspacePlugin for KafkaPlugin {
 impl UserTable for NodeUserTable {
     fn current(&self) -> Arc<AuthTable> {
         self.cache.table().expect("clients are served only once the users are read")
+    }
+
+    fn redis(&self) -> &dyn RedisAccess {
+        &*self.redis
     }
 
     fn refresh(&self) -> Syncing<'_> {

@@ -43,13 +43,13 @@ pub(crate) async fn create(cx: &Context, request: CreateTopicsRequest) -> Create
         let mut result = CreatableTopicResult { name: topic.name.clone(), ..Default::default() };
         match outcome.await {
             Ok(topic) => {
-                match cx.check(Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
-                    Ok(()) => {
+                match cx.may(Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
+                    true => {
                         result.num_partitions = topic.partitions.len() as i32;
                         result.replication_factor = replicas(&topic) as i16;
                         result.configs = Some(configs::of_new_topic(&topic.settings));
                     }
-                    Err(code) => result.topic_config_error_code = code,
+                    false => result.topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED,
                 }
                 if !request.validate_only {
                     result.topic_id = Uuid(topic.id);
@@ -154,7 +154,7 @@ pub(crate) async fn delete(cx: &Context, request: DeleteTopicsRequest) -> Delete
         let found = check_once(repeated.contains(&(name, *topic_id))).and_then(|()| {
             match (name, *topic_id == Uuid::ZERO) {
                 (Some(name), true) if is_visible(name) => named(&catalog, name),
-                (Some(_), true) => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into()),
+                (Some(name), true) => Err(cx.deny(Operation::Delete, Resource::Topic(name)).into()),
                 (None, false) => {
                     let topic = catalog.clone()?.topic_with_id(topic_id.0).cloned();
                     topic.ok_or(ErrorCode::UNKNOWN_TOPIC_ID.into())

@@ -14,6 +14,8 @@ use crate::{TopicDirectory, TopicKeyspace};
 
 /// The setting that closes a feed's topic to producers.
 pub const FEED_SETTING: &str = "quorate.feed";
+/// Marks a topic whose Redis feed was deleted: its records still have Redis keys. Clients do not see this setting.
+pub const FORMER_REDIS_FEED_SETTING: &str = "quorate.feed.former";
 /// Every Redis shard writes the state of its feeds with each batch, so they are few, and their prefixes are short.
 const FEEDS_MAX: usize = 64;
 const PREFIX_BYTES_MAX: usize = 1024;
@@ -26,6 +28,9 @@ pub enum FeedRefusal {
     /// The topic does not exist.
     #[error("there is no such topic")]
     NoTopic,
+    /// The topic exists, and the feed may only have a new one.
+    #[error("the topic exists")]
+    TopicExists,
     /// The topic has a feed.
     #[error("the topic has a feed already; delete that first, or choose another topic")]
     Exists,
@@ -56,6 +61,9 @@ pub trait FeedDirectory {
     /// All feeds, each with the name of its topic.
     fn feeds(&self) -> impl Iterator<Item = (&str, &FeedEntry)>;
 
+    /// A prefix of all Redis keys that feeds have written to a topic; none if it never had a Redis feed.
+    fn fed_redis_prefix(&self, topic: &str) -> Option<Bytes>;
+
     /// Rises when a feed is added, stopped or removed, also across a restore. It is 0 until there was one.
     fn feeds_version(&self) -> u64;
 
@@ -84,6 +92,14 @@ pub trait FeedDirectory {
 impl FeedDirectory for Directory {
     fn feeds(&self) -> impl Iterator<Item = (&str, &FeedEntry)> {
         self.keyspaces_with_source().filter_map(|it| Some((it.topic_name()?, it.feed.as_deref()?)))
+    }
+
+    fn fed_redis_prefix(&self, topic: &str) -> Option<Bytes> {
+        let topic = self.topic(topic)?;
+        if topic.settings.contains_key(FORMER_REDIS_FEED_SETTING) {
+            return Some(Bytes::new());
+        }
+        topic.feed.as_ref().filter(|feed| feed.is_redis).map(|feed| feed.prefix.clone())
     }
 
     fn feeds_version(&self) -> u64 {
@@ -123,7 +139,9 @@ impl FeedDirectory for Directory {
 
     fn delete_feed(&self, id: u64) -> Option<Directory> {
         let (mut topic, mut next) = (topic_of_feed(self, id)?.clone(), self.successor());
-        topic.record_mut().feed = None;
+        if topic.record_mut().feed.take().is_some_and(|feed| feed.is_redis) {
+            topic.record_mut().settings.insert(FORMER_REDIS_FEED_SETTING.into(), "redis".into());
+        }
         topic.record_mut().settings.remove(FEED_SETTING);
         next.put_keyspace(topic);
         next.catalog_mut().raise_feeds_version();
@@ -233,6 +251,16 @@ mod tests {
         ] {
             assert_eq!(ended.map(|it| (it.history_hold(), it.feeds_version())), Some((None, 3)));
         }
+    }
+
+    #[test]
+    fn a_topic_has_redis_keys_also_after_its_feed_is_deleted() {
+        let prefixes = |it: Directory| ["r", "e"].map(|topic| it.fed_redis_prefix(topic));
+        assert_eq!(prefixes(directory()), [Some(Bytes::from("user:")), None]);
+        assert_eq!(
+            prefixes(directory().delete_feed(1).unwrap().delete_feed(2).unwrap()),
+            [Some(Bytes::new()), None]
+        );
     }
 
     #[test]

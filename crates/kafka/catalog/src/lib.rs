@@ -22,7 +22,7 @@ pub use quorate_catalog::topics::{
 
 pub use brokers::BrokerDirectory;
 pub use capacity::{CapacityRefusal, TopicCapacity};
-pub use feeds::{FEED_SETTING, FeedDirectory, FeedRefusal};
+pub use feeds::{FEED_SETTING, FORMER_REDIS_FEED_SETTING, FeedDirectory, FeedRefusal};
 pub use topics::{
     COORDINATORS, NewTopic, PRODUCER_ID_BLOCK, SETTINGS_BYTES_MAX, TOPIC_PARTITIONS_MAX,
     TopicDirectory, TopicKeyspace, TopicRefusal, is_topic_name,

@@ -57,6 +57,21 @@ pub(crate) struct KafkaArgs {
     #[arg(long, global = true, env = "QUORATE_PASSWORD", hide_env_values = true)]
     password: Option<String>,
 
+    /// The Redis password, for the topics of Redis feeds while authentication is off
+    #[arg(long, global = true, value_name = "PASSWORD", hide_short_help = true)]
+    #[arg(env = "REDISCLI_AUTH", hide_env_values = true)]
+    redis_password: Option<String>,
+
+    /// The Redis user of --redis-password
+    #[arg(
+        long,
+        global = true,
+        value_name = "NAME",
+        default_value = "default",
+        hide_short_help = true
+    )]
+    redis_user: String,
+
     /// How --user logs in. `plain` sends the password as it is
     #[arg(long, global = true, value_name = "NAME")]
     #[arg(default_value = "scram-sha-256", ignore_case = true)]
@@ -115,7 +130,8 @@ pub(crate) struct RetryPacer(Instant);
 impl KafkaArgs {
     /// Connects to the first broker that answers.
     pub(crate) async fn connect(self) -> Result<Brokers, CliError> {
-        let KafkaArgs { brokers: seeds, user, password, mechanism, tls, cacert, cert, key } = self;
+        let KafkaArgs { brokers: seeds, user, password, mechanism, tls, cacert, cert, key, .. } =
+            self;
         if let Some(bad) = seeds.iter().find(|seed| host_of(seed).is_none()) {
             return Err(CliError::Misuse(format!("--brokers {}: write HOST:PORT", printable(bad))));
         }
@@ -124,7 +140,9 @@ impl KafkaArgs {
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         let dialer = files.dialer(tls, &[])?;
-        let login = user.map(|user| mechanism.login(user));
+        let name = self.redis_user;
+        let of_redis = self.redis_password.map(|password| SaslLogin { name, password, hash: None });
+        let login = user.map(|user| mechanism.login(user)).or(of_redis);
         Brokers::discover(seeds, BrokerOptions { dialer, login, is_source: false }).await
     }
 }
@@ -420,7 +438,9 @@ pub(crate) fn check_message(
             | ErrorCode::GROUP_AUTHORIZATION_FAILED
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
             _,
-        ) => format!("{what}: the user may not do that ({code}); `quorate acl add` allows it"),
+        ) => format!(
+            "{what}: the user may not do that ({code}); `quorate acl add` allows it, or --redis-password without users"
+        ),
         (_, Some(message)) => format!("{what}: {message} ({code})"),
         (_, None) => format!("{what}: {code}"),
     };

@@ -25,6 +25,7 @@ const BYTES_MIN: u64 = 1 << 20;
 const REVISIONS_DEFAULT: u64 = 10_000_000;
 /// How long a command waits for shards. Its client waits not much longer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const CLOSES_TOPIC: &str = "a feed closes its topic to producers, so a topic that exists needs an ACL that allows ALTER_CONFIGS";
 
 /// A feed that is to be created.
 #[derive(Clone, Debug)]
@@ -179,6 +180,8 @@ pub async fn create(node: &LocalNode, new: NewFeed) -> Result<u64, FeedError> {
     }
     let may_create = may(&users, node.user(), Operation::Create, (ResourceType::Topic, &topic))
         || may(&users, node.user(), Operation::Create, (ResourceType::Cluster, CLUSTER_NAME));
+    let may_close =
+        may(&users, node.user(), Operation::AlterConfigs, (ResourceType::Topic, &topic));
     let partitions = partitions.unwrap_or(1);
     let replicas = catalog.directory().own_replicas();
     let new = NewTopic { name: topic.clone(), partitions, replicas, settings: [].into() };
@@ -192,16 +195,19 @@ pub async fn create(node: &LocalNode, new: NewFeed) -> Result<u64, FeedError> {
         redis_user,
         ..FeedEntry::default()
     };
-    let id =
-        match KafkaClient::new(node).add_feed(&topic, &feed, may_create.then_some(&new)).await? {
-            Ok(id) => id,
-            Err(FeedRefusal::NoTopic) => {
-                return Err(FeedError::Denied(
-                    "the topic does not exist, and no ACL allows CREATE on it",
-                ));
-            }
-            Err(refusal) => return Err(FeedError::Refused(refusal.to_string())),
-        };
+    let id = match KafkaClient::new(node)
+        .add_feed(&topic, &feed, may_create.then_some(&new), may_close)
+        .await?
+    {
+        Ok(id) => id,
+        Err(FeedRefusal::NoTopic) => {
+            return Err(FeedError::Denied(
+                "the topic does not exist, and no ACL allows CREATE on it",
+            ));
+        }
+        Err(FeedRefusal::TopicExists) => return Err(FeedError::Denied(CLOSES_TOPIC)),
+        Err(refusal) => return Err(FeedError::Refused(refusal.to_string())),
+    };
     node.timeout(ANSWER_WITHIN, duties::start_feed(&KafkaClient::new(node), id)).await;
     Ok(id)
 }
@@ -218,10 +224,17 @@ pub async fn delete(node: &LocalNode, topic: &str) -> Result<(), FeedError> {
             "to delete a feed needs an ACL that allows WRITE on its topic",
         ));
     }
-    let id = catalog.directory().feeds().find(|(name, _)| *name == topic).map(|(_, feed)| feed.id);
-    let id = id.ok_or_else(|| {
+    let feed = catalog.directory().feeds().find(|(name, _)| *name == topic);
+    let (_, feed) = feed.ok_or_else(|| {
         FeedError::Refused("no feed writes to this topic; see `quorate feed list`".into())
     })?;
+    let is_own = node.user().is_some_and(|it| feed.creator.as_ref() == Some(&it.user));
+    if !is_own && !may(&users, node.user(), Operation::AlterConfigs, (ResourceType::Topic, topic)) {
+        return Err(FeedError::Denied(
+            "to delete another user's feed needs an ACL that allows ALTER_CONFIGS on its topic",
+        ));
+    }
+    let id = feed.id;
     KafkaClient::new(node).change_feeds(|directory| directory.delete_feed(id)).await?;
     Ok(())
 }

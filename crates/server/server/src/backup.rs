@@ -1,10 +1,14 @@
 //! Admits the clients that ask for a backup, and passes them what [`quorate_backup`] takes.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use quorate_backup::{BackupService, Manifest};
+use quorate_backup::{BackupScope, BackupService, Manifest};
+use quorate_duties::LocalNode;
 use quorate_duties::peers::PeerServices;
 use quorate_frontend::backups::{Backups, Cut, Order};
+use quorate_frontend::denials::log_denial;
 use quorate_members::LocalMember;
 use quorate_node::exports::BACKUP_PARTS;
 use quorate_plugin::RedisAccess;
@@ -12,12 +16,63 @@ use quorate_runtime::handle::Question;
 use quorate_runtime::tasks;
 use tokio::sync::mpsc::channel;
 
+/// With this file in its data directory, a node gives a backup to a password that no majority has confirmed.
+const CONSENT_FILE: &str = "allow-backup";
+/// How long that file counts after it was touched, so that a forgotten file opens nothing.
+const CONSENT_FOR: Duration = Duration::from_secs(3600);
+const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
+const RETRY_EVERY: Duration = Duration::from_millis(100);
+
+/// Decides whether a client gets a backup.
+struct BackupAdmission {
+    node: LocalNode,
+    redis: Arc<dyn RedisAccess>,
+    consent_file: PathBuf,
+}
+
+impl BackupAdmission {
+    /// A node that is cut off cannot tell a lost majority from one that has revoked the password. So its operator has to say.
+    async fn admit(&self, order: &Order) -> Result<(), String> {
+        let users = self.node.history(None).await.map_err(|error| error.to_string())?.auth;
+        let needs_login =
+            users.is_enabled() || (users.redis().is_guarded && order.scope != BackupScope::Etcd);
+        let may_trust_users = !needs_login || self.has_consent() || self.catches_up().await;
+        self.redis.admit_backup(order).await?;
+        if may_trust_users {
+            return Ok(());
+        }
+        log_denial("admin", &order.redis_login.user, "Save", "a backup without a majority");
+        Err(format!(
+            "this node reaches no majority, so the password may have been revoked; ask another node, or run \
+             `touch {CONSENT_FILE}` in this node's data directory and try again within an hour"
+        ))
+    }
+
+    fn has_consent(&self) -> bool {
+        let touched = std::fs::metadata(&self.consent_file).and_then(|file| file.modified());
+        touched.is_ok_and(|at| at.elapsed().unwrap_or_else(|ahead| ahead.duration()) < CONSENT_FOR)
+    }
+
+    /// Whether the node gets every change of the users that was committed before this call.
+    async fn catches_up(&self) -> bool {
+        let read = async {
+            while self.node.members(true).await.is_err() {
+                self.node.sleep(RETRY_EVERY).await;
+            }
+        };
+        self.node.timeout(CONFIRM_WITHIN, read).await.is_some()
+    }
+}
+
 /// Begins to take backups. It ends when all handles are dropped.
 pub(crate) fn start(
     member: &LocalMember,
     services: &mut PeerServices,
-    guard: Arc<dyn RedisAccess>,
+    redis: Arc<dyn RedisAccess>,
+    (node, data_dir): (LocalNode, &Path),
 ) -> Backups {
+    let guard =
+        Arc::new(BackupAdmission { node, redis, consent_file: data_dir.join(CONSENT_FILE) });
     let service = BackupService::start(member, BACKUP_PARTS, services);
     let (backups, mut asked) = Backups::channel();
     tasks::spawn("backups", async move {
@@ -30,13 +85,13 @@ pub(crate) fn start(
 
 async fn serve(
     service: BackupService,
-    guard: Arc<dyn RedisAccess>,
+    guard: Arc<BackupAdmission>,
     Question { request, mut answer, .. }: Question<Order, Result<Cut, String>>,
 ) {
     let admitted = async {
-        guard.admit_backup(&request).await?;
+        guard.admit(&request).await?;
         let taken = service.take(request.scope).await?;
-        guard.admit_backup(&request).await.map(|()| taken)
+        guard.admit(&request).await.map(|()| taken)
     };
     let taken = tokio::select! {
         taken = admitted => taken,

@@ -18,6 +18,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::OpenTo;
+use quorate_frontend::denials::log_denial;
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_http::status::json_error;
 use quorate_http::{HttpRoute, ResponseBody, RouteRequest, RouteResponse, pages};
@@ -130,7 +131,11 @@ impl ConsoleCall<'_> {
         let as_user = self.user(false).await?.map(|user| endpoints.node.on_behalf_of(user));
         let node = as_user.as_ref().unwrap_or(&endpoints.node);
         let failed = |error| login.status_of(node.user(), error);
-        OpenTo::Users.check(node).await.map_err(failed)?;
+        let admitted = OpenTo::Users.check(node).await;
+        if matches!(admitted, Err(Error::Store(_))) {
+            log_denial("admin", node.user().map_or("", |it| &it.user), "console", name);
+        }
+        admitted.map_err(failed)?;
         match name {
             "report" => {
                 let ReportRequest { events_after } = parse(&self.body).map_err(status)?;

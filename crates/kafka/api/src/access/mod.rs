@@ -6,6 +6,7 @@
 pub(crate) mod acls;
 pub(crate) mod credentials;
 pub(crate) mod quotas;
+mod redis_guard;
 pub(crate) mod sasl;
 mod scram;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use quorate_kv::auth::{AuthCommand, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Response};
 use quorate_kv::store::AuthTable;
+use quorate_plugin::RedisAccess;
 use quorate_root::error::Error;
 
 use crate::context::Context;
@@ -41,6 +43,9 @@ pub type Syncing<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + '
 pub trait UserTable: Send + Sync + 'static {
     /// The copy as it is now.
     fn current(&self) -> Arc<AuthTable>;
+
+    /// Checks Redis users against a copy.
+    fn redis(&self) -> &dyn RedisAccess;
 
     /// Brings the copy up to date with every committed change.
     fn refresh(&self) -> Syncing<'_>;
@@ -63,6 +68,8 @@ pub(crate) enum Resource<'a> {
 pub(crate) enum Rights {
     /// Authentication is off, or the user has the role root.
     All,
+    /// Authentication is off, but some operations need a Redis password. See `redis_guard.rs`.
+    GuardedByRedis,
     ByAcls(ClientAcls),
     None,
 }
@@ -70,6 +77,7 @@ pub(crate) enum Rights {
 impl Rights {
     pub(crate) fn of(table: &AuthTable, login: Option<&VerifiedLogin>, address: IpAddr) -> Self {
         match login.map(principal).filter(|it| table.is_valid(it)) {
+            _ if !table.is_enabled() && table.redis().is_guarded => Rights::GuardedByRedis,
             _ if !table.is_enabled() => Rights::All,
             Some(it) if table.has_role(&it, ROOT) => Rights::All,
             Some(it) => Rights::ByAcls(ClientAcls::new(table.acls(), &it.user, Some(address))),
@@ -79,15 +87,10 @@ impl Rights {
 
     fn operations(&self, resource: Resource<'_>) -> Operations {
         match (self, resource) {
-            (Rights::All, _) => Operations::ALL,
+            (Rights::All | Rights::GuardedByRedis, _) => Operations::ALL,
             (Rights::None, _) => Operations::default(),
             (Rights::ByAcls(acls), resource) => {
-                let (resource_type, name) = match resource {
-                    Resource::Cluster => (ResourceType::Cluster, CLUSTER_NAME),
-                    Resource::Topic(name) => (ResourceType::Topic, name),
-                    Resource::Group(name) => (ResourceType::Group, name),
-                    Resource::TransactionalId(name) => (ResourceType::TransactionalId, name),
-                };
+                let (resource_type, name) = resource.type_and_name();
                 acls.operations(resource_type, name)
             }
         }
@@ -97,12 +100,23 @@ impl Rights {
 impl Context {
     /// Whether the connection may do an operation now.
     pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.session.rights().operations(resource).has(operation)
+        match &*self.session.rights() {
+            Rights::GuardedByRedis => self.passes_redis_guard(operation, resource),
+            rights => rights.operations(resource).has(operation),
+        }
     }
 
     /// The same, with Kafka's error for a refusal.
     pub(crate) fn check(&self, operation: Operation, on: Resource<'_>) -> Result<(), ErrorCode> {
-        if self.may(operation, on) { Ok(()) } else { Err(on.refusal()) }
+        if self.may(operation, on) { Ok(()) } else { Err(self.deny(operation, on)) }
+    }
+
+    /// Logs a denial, and returns its error.
+    #[cold]
+    pub(crate) fn deny(&self, operation: Operation, on: Resource<'_>) -> ErrorCode {
+        let (resource_type, name) = on.type_and_name();
+        self.session.log_denial(&format!("{operation:?}"), &format!("{resource_type:?}:{name}"));
+        on.refusal()
     }
 
     /// The same, for an operation that a client may do with all topics if it may do it with the cluster.
@@ -111,8 +125,10 @@ impl Context {
         operation: Operation,
         topic: &str,
     ) -> Result<(), ErrorCode> {
-        self.check(operation, Resource::Cluster)
-            .or_else(|_| self.check(operation, Resource::Topic(topic)))
+        if self.may(operation, Resource::Cluster) {
+            return Ok(());
+        }
+        self.check(operation, Resource::Topic(topic))
     }
 
     /// Fails unless the connection may have a producer id.
@@ -151,7 +167,11 @@ impl Context {
     async fn change_users(&self, node: &LocalNode, change: AccessChange) -> Result<u64, Refused> {
         let command = AccessCommand { host: self.address.ip().to_string(), change: Some(change) };
         let command = Command::Auth(AuthCommand::Access(Box::new(command)));
-        match node.command(command).await.map_err(refusal)? {
+        let answer = node.command(command).await;
+        if matches!(answer, Err(Error::Store(StoreError::PermissionDenied))) {
+            self.deny(Operation::Alter, Resource::Cluster);
+        }
+        match answer.map_err(refusal)? {
             (_, Response::Auth(response)) => Ok(response.auth_revision),
             (_, other) => unreachable!("the node answered a change of users with {other:?}"),
         }
@@ -163,7 +183,16 @@ impl Context {
     }
 }
 
-impl Resource<'_> {
+impl<'a> Resource<'a> {
+    fn type_and_name(self) -> (ResourceType, &'a str) {
+        match self {
+            Resource::Cluster => (ResourceType::Cluster, CLUSTER_NAME),
+            Resource::Topic(name) => (ResourceType::Topic, name),
+            Resource::Group(name) => (ResourceType::Group, name),
+            Resource::TransactionalId(name) => (ResourceType::TransactionalId, name),
+        }
+    }
+
     fn refusal(self) -> ErrorCode {
         match self {
             Resource::Cluster => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,

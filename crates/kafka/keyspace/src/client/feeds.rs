@@ -14,6 +14,7 @@ use crate::KafkaClient;
 
 impl KafkaClient {
     /// Adds a feed, and returns its id. With `new` the same change creates the topic, unless it exists.
+    /// A topic that exists is refused unless the caller `may_close` it to producers.
     ///
     /// # Errors
     /// See [`TopicError`].
@@ -22,12 +23,16 @@ impl KafkaClient {
         topic: &str,
         feed: &FeedEntry,
         new: Option<&NewTopic>,
+        may_close: bool,
     ) -> Result<Result<u64, FeedRefusal>, TopicError> {
         let id = draw_topic_id(self);
         self.change(|cluster: &ClusterView| {
             let directory = with_coordinators(cluster)?;
             if cluster.level < KAFKA_TRANSACTIONS.0 {
                 return Err(Error::Unsupported("a feed before all members run this version").into());
+            }
+            if !may_close && directory.topic(topic).is_some_and(|it| it.feed.is_none()) {
+                return Ok((None, Err(FeedRefusal::TopicExists)));
             }
             let next = match new.filter(|_| directory.topic(topic).is_none()) {
                 Some(new) => directory.create_topic(new, id, &cluster.members)?,

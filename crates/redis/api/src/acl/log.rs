@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 
 use quorate_frontend::clock::now;
+use quorate_frontend::denials::log_denial;
 
 use crate::mutex::lock;
 use crate::resp::value::Value;
@@ -56,8 +57,18 @@ pub(crate) enum Reason {
     Database,
 }
 
+impl Reason {
+    fn name(self) -> &'static str {
+        ["auth", "command", "key", "channel", "database"][self as usize]
+    }
+}
+
 /// Counts and logs a refusal. `client` is the connection's line of `CLIENT LIST`.
 pub(crate) fn record(event: Event, client: &str) {
+    // A failed login has a line of its own, with the client's address.
+    if event.reason != Reason::Auth {
+        log_denial("redis", &event.user, event.reason.name(), &event.object);
+    }
     let (client, now_ms) = (super::rights::shown(client.trim_end().as_bytes()), now().0);
     let log = &mut *lock(&LOG);
     log.counts[event.reason as usize] += 1;
@@ -85,11 +96,10 @@ pub(crate) fn record(event: Event, client: &str) {
 pub(crate) fn newest(count: usize) -> Value {
     let now_ms = now().0;
     let describe = |entry: &Entry| {
-        let reason = ["auth", "command", "key", "channel", "database"][entry.event.reason as usize];
         let age = now_ms.saturating_sub(entry.updated_ms) as f64 / 1000.0;
         let fields = [
             ("count", Value::Integer(entry.count as i64)),
-            ("reason", Value::bulk(reason)),
+            ("reason", Value::bulk(entry.event.reason.name())),
             ("context", Value::bulk(entry.event.context)),
             ("object", Value::bulk(&entry.event.object)),
             ("username", Value::bulk(&entry.event.user)),

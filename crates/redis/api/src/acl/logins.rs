@@ -17,7 +17,13 @@ const NOT_READY: &str = "the users of this node's configuration are not stored y
 
 /// What a client of the etcd API shows a Redis password for.
 #[derive(Clone, Copy, Debug)]
-pub enum Purpose {
+pub enum Purpose<'a> {
+    /// Only the password is checked.
+    Login,
+    /// A feed's topic has the keys with this prefix.
+    Feed(&'a [u8]),
+    /// The cluster's users decide who gets a backup once authentication is enabled.
+    Users,
     /// A backup has all keys, and the hashes of all passwords.
     Backup,
     /// A change of members or shards can do anything to the data. So can a user that may change the users.
@@ -66,14 +72,26 @@ impl Acl {
     }
 
     /// Whether a client that the etcd API has admitted may go on. It needs no name or password unless one guards the data.
-    pub fn admits(&self, table: &AuthTable, name: &str, password: &[u8], purpose: Purpose) -> bool {
-        if !table.redis().is_guarded || roles_apply(table) {
+    pub fn admits(
+        &self,
+        table: &AuthTable,
+        name: &str,
+        password: &[u8],
+        purpose: Purpose<'_>,
+    ) -> bool {
+        let is_left_to_roles =
+            table.is_enabled() && matches!(purpose, Purpose::Users | Purpose::Feed(_));
+        if !table.redis().is_guarded || roles_apply(table) || is_left_to_roles {
             return true;
         }
         let login = redis_login(table, if name.is_empty() { DEFAULT } else { name }, password);
         let suffice = |it: Arc<Rights>| match purpose {
             Purpose::Backup => it.permits(&[b"sync"]) && it.permits(&[b"acl", b"list"]),
-            Purpose::Administration => it.permits(&[b"acl", b"setuser", b"default"]),
+            Purpose::Login => true,
+            Purpose::Feed(prefix) => it.may_read_prefix(prefix),
+            Purpose::Administration | Purpose::Users => {
+                it.permits(&[b"acl", b"setuser", b"default"])
+            }
         };
         self.holds(table, &login) && self.rights_in(table, Some(&login)).is_none_or(suffice)
     }

@@ -1,5 +1,5 @@
 //! A Redis password guards the Redis data on the client port too, also while etcd's authentication is off: in backups, and in
-//! the changes of members and shards that could give it away or destroy it.
+//! the changes of members, shards, alarms, feeds and users that could give it away or destroy it.
 //!
 //! A node without a majority goes by the users that it last knew.
 
@@ -9,12 +9,12 @@ use std::time::Duration;
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed, RedisPasswords};
 use quorate_frontend::backups::{BackupScope, Order};
+use quorate_frontend::denials::log_denial;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
 use quorate_plugin::{RedisAccess, answer_each};
 use quorate_root::levels::REDIS_USERS;
-use quorate_tls::LogThrottle;
 use tokio::time::timeout;
 
 use crate::acl::{Acl, Purpose, Reader, cluster_store};
@@ -28,12 +28,11 @@ const NOT_STORED: &str =
 pub(crate) struct AclGuard {
     acl: Arc<Acl>,
     node: NodeClient,
-    log_throttle: LogThrottle,
 }
 
 impl AclGuard {
     pub(crate) fn new(acl: Arc<Acl>, node: NodeClient) -> Arc<Self> {
-        Arc::new(AclGuard { acl, node, log_throttle: LogThrottle::default() })
+        Arc::new(AclGuard { acl, node })
     }
 
     async fn admit_reader(
@@ -58,7 +57,7 @@ impl AclGuard {
         }
     }
 
-    async fn admit(&self, login: &RedisLogin, purpose: Purpose) -> Result<(), String> {
+    async fn admit(&self, login: &RedisLogin, purpose: Purpose<'_>) -> Result<(), String> {
         // The flag is read first: the store has the configured users before it is set.
         let is_ready = self.acl.is_ready();
         let (table, is_newest) = self.users().await?;
@@ -69,13 +68,15 @@ impl AclGuard {
         if self.acl.admits(&table, &login.user, login.password.as_bytes(), purpose) {
             return Ok(());
         }
-        let user: String = login.user.chars().take(128).collect();
-        if self.log_throttle.is_news(&user) {
-            tracing::warn!(?user, ?purpose, "a call without the Redis password was refused");
+        // A backup is refused within its stream, where the etcd API does not see the reason.
+        if matches!(purpose, Purpose::Backup) {
+            log_denial("admin", &login.user, "Save", "the Redis data");
         }
         let rights = match purpose {
             Purpose::Backup => "SYNC and ACL LIST, and read all keys",
-            Purpose::Administration => "ACL SETUSER",
+            Purpose::Login => "AUTH",
+            Purpose::Feed(_) => "DUMP on all keys with the feed's prefix",
+            Purpose::Administration | Purpose::Users => "ACL SETUSER",
         };
         Err(format!(
             "a Redis password guards the data; give `quorate` --redis-password, and with --redis-user a user that may run {rights}"
@@ -100,12 +101,10 @@ impl RedisAccess for AclGuard {
             let guard = self.clone();
             async move {
                 Some(match need {
-                    RedisNeed::Administration => {
-                        guard.admit(&login, Purpose::Administration).await.map(|()| None)
-                    }
                     RedisNeed::Prefix(prefix, user) => {
                         guard.admit_reader(&login, user.as_ref(), &prefix).await
                     }
+                    other => guard.admit(&login, purpose_of(&other)).await.map(|()| None),
                 })
             }
         });
@@ -121,6 +120,15 @@ impl RedisAccess for AclGuard {
         }
     }
 
+    fn admits(&self, table: &AuthTable, login: &RedisLogin, need: Option<&RedisNeed>) -> bool {
+        self.acl.admits(
+            table,
+            &login.user,
+            login.password.as_bytes(),
+            need.map_or(Purpose::Login, purpose_of),
+        )
+    }
+
     fn keeps_reader(
         &self,
         table: &AuthTable,
@@ -130,5 +138,13 @@ impl RedisAccess for AclGuard {
     ) -> bool {
         let reader = redis_user.map(Reader::Redis).or(user.map(Reader::Cluster));
         reader.is_none_or(|reader| self.acl.keeps_reader(table, reader, prefix))
+    }
+}
+
+fn purpose_of(need: &RedisNeed) -> Purpose<'_> {
+    match need {
+        RedisNeed::Administration => Purpose::Administration,
+        RedisNeed::Users => Purpose::Users,
+        RedisNeed::Feed(prefix) | RedisNeed::Prefix(prefix, _) => Purpose::Feed(prefix),
     }
 }

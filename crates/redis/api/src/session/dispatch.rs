@@ -4,6 +4,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use quorate_frontend::denials::log_denial;
 use quorate_frontend::spans;
 use tokio::task::JoinHandle;
 
@@ -214,6 +215,7 @@ impl Session {
             return Err(wrong_arity(spec.name));
         }
         if !self.may_ask() && !spec.is(Flag::NoAuth) {
+            log_denial("redis", "", "command", spec.name);
             return Err(NO_AUTH.into());
         }
         self.check_rights(spec, request)?;

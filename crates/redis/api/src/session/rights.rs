@@ -6,6 +6,7 @@
 use std::io;
 
 use bytes::Bytes;
+use quorate_frontend::denials::log_denial;
 use quorate_redis::message::{Topic, TopicKind};
 
 use super::state::Session;
@@ -80,6 +81,8 @@ impl Session {
         }
         if let Some((reason, object)) = refusal.reason() {
             self.log_refusal(reason, object, rights.user.clone());
+        } else {
+            log_denial("redis", &rights.user, "command", spec.name);
         }
         let error = refusal.error();
         if spec.name != "exec" {

@@ -72,7 +72,12 @@ pub(super) fn start(
         keyspace.start(&node, &mut parts);
     }
     let redis_access = parts.redis_access();
-    let backups = backup::start(member, &mut parts.peer_services, redis_access);
+    let backups = backup::start(
+        member,
+        &mut parts.peer_services,
+        redis_access,
+        (client.local(), &config.data_dir),
+    );
     let port = http_port(config, &node);
     let router = keyspaces.etcd.router(&node, &mut parts, port, backups);
 

@@ -442,7 +442,7 @@ async fn create(node: KafkaClient, name: &'static str, feed: FeedEntry) {
         replicas: TOPIC_REPLICAS,
         settings,
     };
-    if let Ok(Ok(id)) = node.add_feed(name, &feed, Some(&topic)).await {
+    if let Ok(Ok(id)) = node.add_feed(name, &feed, Some(&topic), true).await {
         quorate_feed::start_feed(&node, id).await.ok();
     }
 }

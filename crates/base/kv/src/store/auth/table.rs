@@ -210,6 +210,11 @@ impl AuthTable {
         }
     }
 
+    /// Whether a user may read a range now.
+    pub fn may_read(&self, principal: Option<&Principal>, range: &KeyRange) -> bool {
+        self.require_read(principal, range, Mutants::NONE).is_ok()
+    }
+
     /// Refuses a user that may not read a range now.
     pub(crate) fn require_read(
         &self,

@@ -1,0 +1,51 @@
+//! While authentication is off, a Redis password guards what could give Redis data away: the topics of Redis feeds, and the
+//! ACLs and verifiers that would open those topics later. A client shows a Redis user by SASL PLAIN. All else needs no login.
+
+use quorate_frontend::access::{RedisLogin, RedisNeed};
+use quorate_kafka_catalog::FeedDirectory;
+
+use super::{Operation, Resource, Rights};
+use crate::context::{Context, Session};
+
+impl Session {
+    /// Whether a Redis password is set, and authentication is off.
+    pub(crate) fn is_guarded_by_redis(&self) -> bool {
+        matches!(*self.rights(), Rights::GuardedByRedis)
+    }
+
+    /// Takes a Redis user's password, and returns whether the connection may go on. The password is checked again at each use.
+    pub(super) fn show_redis_password(&self, user: &str, password: &str) -> bool {
+        let (table, login) = (
+            self.service.table.current(),
+            RedisLogin { user: user.into(), password: password.into() },
+        );
+        if self.service.table.redis().admits(&table, &login, None) {
+            return self.redis_login.set(login).is_ok();
+        }
+        // The commands name one of the cluster's users whether authentication is on or not. That is no login, and no fault.
+        table.has_user(user)
+    }
+}
+
+impl Context {
+    /// Whether the connection has shown the Redis password that an operation needs, if it needs one.
+    pub(super) fn passes_redis_guard(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        use Operation::{Alter, AlterConfigs, Delete, Read};
+        let need = match (operation, resource) {
+            (Read | Delete | Alter | AlterConfigs, Resource::Topic(name)) => {
+                self.node().cached_catalog().directory().fed_redis_prefix(name).map(RedisNeed::Feed)
+            }
+            // `Delete` on the cluster stands for all topics.
+            (Alter | Delete, Resource::Cluster) => Some(RedisNeed::Users),
+            _ => None,
+        };
+        need.is_none_or(|need| {
+            let (table, nobody) = (&self.session.service.table, RedisLogin::default());
+            table.redis().admits(
+                &table.current(),
+                self.session.redis_login.get().unwrap_or(&nobody),
+                Some(&need),
+            )
+        })
+    }
+}
