@@ -302,7 +302,7 @@ def test_a_restore_stops_the_feeds_and_new_ones_begin_with_the_contents(cluster)
 
 
 @pytest.mark.full
-def test_a_feed_needs_permission_to_read_the_prefix_and_to_write_the_topic(cluster):
+def test_a_feed_needs_permission_to_read_the_prefix_and_to_write_the_topic(cluster, monkeypatch):
     [node] = cluster.start_kafka(1, (*REDIS, "--bcrypt-cost", "4"))
     connection = redis(cluster, node)
     connection.ask("ACL", "SETUSER", "reader", "on", f">{SECRET}", "+@read", "%R~app:*")
@@ -311,6 +311,7 @@ def test_a_feed_needs_permission_to_read_the_prefix_and_to_write_the_topic(clust
     assert "permission denied" in create(cluster, node, "redis", "app:", "r", code=1).stderr
     assert "permission denied" in create(cluster, node, "redis", "app", "r", *reader, code=1).stderr
     create(cluster, node, "redis", "app:1", "r", *reader)
+    monkeypatch.setenv("REDISCLI_AUTH", "another")
     connection.ask_all([("ACL", "SETUSER", "reader", "resetpass", ">new"), ("SET", "app:1", "seen")])
     assert len(records(cluster, node, "r")) == 1
     connection.ask_all([("ACL", "SETUSER", "reader", "resetkeys"), ("SET", "app:1", "hidden")])
@@ -320,6 +321,7 @@ def test_a_feed_needs_permission_to_read_the_prefix_and_to_write_the_topic(clust
     commands = [f"user add root:{SECRET}", f"user add bob:{SECRET}", "user grant-role root root", "role add app"]
     for words in *commands, "role grant-permission app read app/ --prefix", "user grant-role bob app", "auth enable":
         run(cluster, *words.split(), *at(node))
+    monkeypatch.delenv("REDISCLI_AUTH")
     bob, root = ("--user", f"bob:{SECRET}"), ("--user", f"root:{SECRET}")
 
     def acl(*words):

@@ -12,9 +12,11 @@ use crate::error::Error;
 use crate::face::EtcdService;
 use crate::grpc;
 use crate::lock_queue::HeldLock;
+use crate::method::Method;
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::proto::mvccpb::KeyValue;
 use crate::proto::v3electionpb as wire;
+use crate::{audit, denials};
 use quorate_frontend::subscription::Subscription;
 
 /// How many answers may wait for the connection.
@@ -74,6 +76,7 @@ impl EtcdService {
                 () = messages.closed() => {}
                 ended = observing.run() => {
                     if let Err(error) = ended {
+                        denials::log_request(&face, Method::Observe, &audit::keys(&observing.prefix, &[]), &error);
                         // If the client has gone, the answer is dropped.
                         let _ = messages.send(Err(error)).await;
                     }

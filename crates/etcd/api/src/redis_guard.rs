@@ -27,6 +27,8 @@ impl EtcdService {
         else {
             return Ok(self.clone());
         };
+        // A node that cannot read its users says so with its own error, after which clients try another node.
+        self.node.history(None).await?;
         let verdict =
             guard.ask((metadata.redis_login(), need)).await.map_err(|_| NodeError::Stopped)?;
         Ok(verdict

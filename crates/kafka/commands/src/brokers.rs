@@ -439,7 +439,7 @@ pub(crate) fn check_message(
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
             _,
         ) => format!(
-            "{what}: the user may not do that ({code}); `quorate acl add` allows it, or --redis-password without users"
+            "{what}: the user may not do that ({code}); `quorate acl add` allows it, or for a feed --redis-password"
         ),
         (_, Some(message)) => format!("{what}: {message} ({code})"),
         (_, None) => format!("{what}: {code}"),

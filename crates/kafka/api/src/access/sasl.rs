@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use quorate_access::scram::{Mechanism, decoy, random};
 use quorate_access::users::{Credential, VerifiedLogin};
+use quorate_frontend::denials::log_denial;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -60,8 +61,10 @@ pub(crate) async fn handshake(
     if let Err(close @ Close::NoLease) = session.confirm().await {
         return Err(close);
     }
+    let is_needless = session.admission.is_permitted()
+        && !(request.mechanism == PLAIN && session.is_guarded_by_redis());
     let mut state = session.login_state();
-    if !matches!(state.step, Step::Handshake) || session.admission.is_permitted() {
+    if !matches!(state.step, Step::Handshake) || is_needless {
         let error_code = ErrorCode::ILLEGAL_SASL_STATE;
         cx.count(error_code);
         return Ok(SaslHandshakeResponse { error_code, mechanisms: Vec::new() });
@@ -131,9 +134,17 @@ async fn take_token(session: &Session, token: &[u8]) -> Result<Result<String, Re
 async fn check_password(session: &Session, token: &[u8]) -> Result<Option<String>, Close> {
     let Some((user, password)) = credentials(token) else { return Ok(None) };
     let entry = session.audit("SaslAuthenticate", &[user]);
+    if session.is_guarded_by_redis() {
+        if !session.show_redis_password(user, password) {
+            return conclude(session, user, entry, None).await;
+        }
+        entry.finish(ErrorCode::NONE);
+        session.login_state().step = Step::Done;
+        return Ok(Some(String::new()));
+    }
     let checked = session.service.users.log_in(user.into(), password.into()).await;
     let login = checked.map_err(|_| Close::NoLease)?;
-    conclude(session, entry, login.map(|login| (login, String::new()))).await
+    conclude(session, user, entry, login.map(|login| (login, String::new()))).await
 }
 
 async fn challenge(
@@ -177,16 +188,18 @@ async fn check_proof(
             "a user cannot log in by SCRAM until `quorate user passwd` sets its password again"
         );
     }
-    conclude(session, entry, answer.map(|answer| (login, answer))).await
+    conclude(session, &login.user, entry, answer.map(|answer| (login.clone(), answer))).await
 }
 
 /// Ends a login. If it has succeeded, returns the server's last token.
 async fn conclude(
     session: &Session,
+    user: &str,
     entry: Entry,
     success: Option<(VerifiedLogin, String)>,
 ) -> Result<Option<String>, Close> {
     let Some((login, answer)) = success else {
+        log_denial("kafka", user, "SaslAuthenticate", "cluster");
         entry.finish(ErrorCode::SASL_AUTHENTICATION_FAILED);
         return Ok(None);
     };
