@@ -48,6 +48,7 @@ mod maintenance;
 mod metadata;
 mod method;
 mod outbound;
+mod previous_values;
 mod quota;
 mod redis_guard;
 mod refusal;

@@ -26,6 +26,8 @@ pub struct Config {
     /// The number of loops that the operator has asked for, or 1. If this node creates the first keyspace, the directory notes
     /// it: as the number in the uniform layout, and the least number of Redis shards. Above 1, new ranges leave root's loop.
     pub event_loops: u32,
+    /// Whether the node serves an API whose shards need data loops.
+    pub has_data_clients: bool,
     /// How each of them replicates.
     pub raft: raft::Config,
     /// What [`raft::Config::sleeps_after`] is for shards.
@@ -50,6 +52,8 @@ pub struct Config {
     pub partition_proposal_bytes_max: usize,
     /// The memory for the answers that are being gathered from etcd's shards.
     pub answer_bytes_max: usize,
+    /// The memory for the consumer groups and transactions of one coordinator that this node leads.
+    pub coordinator_bytes_max: usize,
     /// How long the log may be, in bytes, until replicas that need its oldest records write those again.
     pub log_bytes_max: u64,
     /// How large a store may be, in bytes, until no more writes are taken; none for as large as its disk.
@@ -99,6 +103,7 @@ impl Config {
             event_loop: EventLoop::FIRST,
             layout: Some(LoopLayout::Uniform),
             event_loops: 1,
+            has_data_clients: false,
             slot_shards_sleep_after: raft.sleeps_after,
             eventual: quorate_eventual::Config::new(raft.me),
             is_offline: false,
@@ -113,6 +118,7 @@ impl Config {
             shard_memory: ReplicaMemory::default(),
             partition_proposal_bytes_max: 256 << 20,
             answer_bytes_max: usize::MAX,
+            coordinator_bytes_max: usize::MAX,
             log_bytes_max: 256 << 20,
             quota_bytes: None,
             lease_ttl_seconds_min: 2,
@@ -200,6 +206,7 @@ impl Config {
             collected_at_once: self.collected_at_once,
             placement: self.placement,
             event_loops: self.event_loops,
+            has_data_clients: self.has_data_clients,
         }
     }
 
