@@ -55,7 +55,7 @@ def test_a_lone_survivor_gives_its_state_and_a_backup_and_nothing_else(cluster):
     backup = cluster.directory / "backup"
     for user, refusal in ((NEW, "authentication failed"), ("--user=reader:secret", "permission denied")):
         assert refusal in run(cluster, "snapshot", "save", backup, "--salvage", user, *at(survivor), code=1).stderr
-    (survivor.data / "allow-backup").touch()
+    (cluster.directory / survivor.name / "allow-backup").touch()
     assert "redis: 1 keys" in run(cluster, "snapshot", "save", backup, "--salvage", OLD, *at(survivor)).stdout
 
     _, login = call(survivor, "auth/authenticate", {"quorate-local-login": "true"}, name="root", password="old")
@@ -87,7 +87,7 @@ def test_an_old_password_gets_no_backup_from_members_that_know_the_new_one(clust
     save = ["snapshot", "save", cluster.directory / "backup", "--salvage"]
     assert "allow-backup" in run(cluster, *save, OLD, *at(stale), code=1).stderr
     for node in stale, other:
-        (node.data / "allow-backup").touch()
+        (cluster.directory / node.name / "allow-backup").touch()
     assert f"member {other.name} has newer users" in run(cluster, *save, OLD, *at(stale), code=1).stderr
     run(cluster, *save, NEW, *at(other))
     [node] = restore(cluster, cluster.directory / "backup", 1)

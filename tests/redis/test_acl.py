@@ -258,7 +258,7 @@ def test_a_lone_survivor_checks_the_redis_password_against_the_users_that_it_las
     cluster.until("status answers", lambda: "no leader" in (survivor.command("status") or ""))
     save = ["snapshot", "save", cluster.directory / "backup", "--salvage", *at(survivor)]
     assert "allow-backup" in run(cluster, *save, "--redis-password=secret", code=1).stderr
-    (survivor.data / "allow-backup").touch()
+    (cluster.directory / survivor.name / "allow-backup").touch()
     assert "a Redis password guards the data" in run(cluster, *save, code=1).stderr
     run(cluster, *save, "--redis-password=secret")
 
