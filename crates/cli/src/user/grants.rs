@@ -7,7 +7,6 @@ use quorate_client::proto::shards::{
 };
 use quorate_client::{Client, ClientError};
 use serde_json::{Value, json};
-use tonic::Code;
 
 use super::Named;
 use crate::error::CliError;
@@ -184,8 +183,8 @@ pub(super) async fn describe(
         return Ok(None);
     }
     match client.describe_user(DescribeUserRequest { user: name.into() }).await {
-        Err(ClientError::Refused { code, message, .. })
-            if code == Code::Unimplemented || message.starts_with("etcdserver:") =>
+        Err(ClientError::Refused { message, .. })
+            if message.starts_with("unknown ") || message.starts_with("etcdserver:") =>
         {
             Ok(None)
         }

@@ -53,7 +53,7 @@ impl GrantLanguage for EtcdGrants {
         let prefix = name.strip_suffix('*').filter(|_| request.kind == PREFIX);
         let (access, range) =
             (access_of(rights), prefix.map_or_else(|| only(name), |it| with_prefix(it.as_bytes())));
-        let is_allowed = user.table.permits(&user.principal(), access, &range);
+        let is_allowed = user.table.permits_all(&user.principal(), access, &range);
         let decides = |it: &Permission| {
             is_allowed && it.access.includes(access) && it.range.within(&range).is_some()
         };

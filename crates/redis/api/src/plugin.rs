@@ -27,7 +27,7 @@ use quorate_tls::Acceptor;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::acl::{Acl, cluster_store};
+use crate::acl::{Acl, RedisGrants, cluster_store};
 use crate::admin::{RedisAdmin, RedisView};
 use crate::{Config, Port, Service};
 pub use flags::{RedisConfig, RedisFlagError, RedisFlags, RedisKeyspaceConfig, RedisListener};
@@ -186,6 +186,7 @@ impl KeyspacePlugin for RedisPlugin {
             (node.users.clone(), node.barrier.clone()),
         );
         parts.redis_access = Some(AclGuard::new(acl.clone(), node.client.clone()));
+        parts.grant_languages.push(Arc::new(RedisGrants(acl.clone())));
         parts.admins.push(Arc::new(RedisAdmin));
         self.serve(node, parts, acl, eventual);
     }

@@ -22,6 +22,7 @@ mod browse;
 pub mod call;
 pub mod decode;
 mod failure;
+mod grants;
 mod json;
 mod members;
 mod metrics;

@@ -7,6 +7,7 @@ mod auth;
 mod compaction;
 mod crashes;
 mod dumps;
+mod grants;
 mod judged;
 mod ledger;
 mod model;

@@ -1,6 +1,7 @@
 //! The trait by which an API translates between its records of rights and a user's list of grants.
 
 use std::fmt;
+use std::sync::Arc;
 
 use quorate_kv::auth::grants::{Grants, UserChange};
 use quorate_kv::auth::{Principal, ROOT};
@@ -44,7 +45,7 @@ pub trait GrantLanguage: fmt::Debug + Send + Sync + 'static {
 #[derive(Clone, Copy, Debug)]
 pub struct UserView<'a> {
     /// All users.
-    pub table: &'a AuthTable,
+    pub table: &'a Arc<AuthTable>,
     /// The user's name.
     pub name: &'a str,
 }

@@ -210,11 +210,9 @@ impl AuthTable {
         }
     }
 
-    /// Whether a user's roles and direct grants permit either to read or to write all keys of a range.
-    pub fn permits(&self, principal: &Principal, access: Access, range: &KeyRange) -> bool {
-        self.rights(Some(principal), Mutants::NONE)
-            .and_then(|it| it.require(access, range, Mutants::NONE))
-            .is_ok()
+    /// Whether a user may read a range now.
+    pub fn may_read(&self, principal: Option<&Principal>, range: &KeyRange) -> bool {
+        self.require_read(principal, range, Mutants::NONE).is_ok()
     }
 
     /// Refuses a user that may not read a range now.
