@@ -11,6 +11,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::{self, ServerConfig};
 
 use crate::error::TlsError;
+use crate::expiry::Expiry;
 use crate::key_files::{read_authorities, read_pair};
 use crate::options::{Authorities, Port};
 use crate::provider::provider_with;
@@ -33,7 +34,7 @@ pub fn looks_like_tls(beginning: &[u8]) -> bool {
 /// Performs the server's side of handshakes. Cheap to clone.
 #[derive(Clone)]
 pub struct Acceptor {
-    config: Arc<Watched<ServerConfig>>,
+    config: Arc<Watched<(Arc<ServerConfig>, Expiry)>>,
     revoked: Option<Arc<RevocationFile>>,
 }
 
@@ -79,14 +80,28 @@ pub enum Refusal {
 impl Acceptor {
     /// Reads the files.
     pub fn new(port: &Port) -> Result<Self, TlsError> {
+        Acceptor::with_optional_certificate(port, false)
+    }
+
+    /// Reads the files. If `is_optional`, a port that demands certificates also accepts a client that shows none.
+    pub fn with_optional_certificate(port: &Port, is_optional: bool) -> Result<Self, TlsError> {
         let mut files = vec![port.pair.cert.clone(), port.pair.key.clone()];
         if let Authorities::File(path) = &port.authorities {
             files.push(path.clone());
         }
         let revoked = RevocationFile::open(port.allowed.revoked_in.as_deref())?;
         let port = port.clone();
-        let config = Watched::new(files, Box::new(move || server_config(&port)))?;
+        let load = move || {
+            let expiry = Expiry::read(Some(&port.pair), &port.authorities);
+            server_config(&port, is_optional).map(|config| (Arc::new(config), expiry))
+        };
+        let config = Watched::new(files, Box::new(load))?;
         Ok(Acceptor { config, revoked })
+    }
+
+    /// When the certificates expire that the next handshake would use.
+    pub async fn expiry(&self) -> Expiry {
+        self.config.current().await.1
     }
 
     /// Shakes hands.
@@ -101,7 +116,7 @@ impl Acceptor {
             Ok(1) => return Err(Refusal::NotTls(tcp)),
             Ok(_) | Err(_) => return Err(Refusal::Gone),
         }
-        let acceptor = TlsAcceptor::from(self.config.current().await);
+        let acceptor = TlsAcceptor::from(self.config.current().await.0.clone());
         match acceptor.accept(tcp).await {
             Ok(stream) => {
                 let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -121,15 +136,17 @@ impl Acceptor {
     }
 }
 
-fn server_config(port: &Port) -> Result<ServerConfig, TlsError> {
+fn server_config(port: &Port, is_optional: bool) -> Result<ServerConfig, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider_with(&port.cipher_suites))
         .with_protocol_versions(&port.versions.supported())
         .map_err(|error| TlsError::Setup(error.to_string()))?;
     let roots = if port.demands_certificate { read_authorities(&port.authorities)? } else { None };
     let builder = match roots {
-        Some(roots) => {
-            builder.with_client_cert_verifier(verify::of_clients(roots, port.allowed.clone())?)
-        }
+        Some(roots) => builder.with_client_cert_verifier(verify::of_clients(
+            roots,
+            port.allowed.clone(),
+            is_optional,
+        )?),
         None => builder.with_no_client_auth(),
     };
     let mut config = builder.with_cert_resolver(read_pair(&port.pair)?);

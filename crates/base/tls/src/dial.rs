@@ -10,6 +10,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use crate::accept::in_words;
 use crate::error::TlsError;
+use crate::expiry::Expiry;
 use crate::key_files::{read_authorities, read_pair};
 use crate::options::{Authorities, Caller};
 use crate::provider::provider;
@@ -21,7 +22,7 @@ use crate::watched::Watched;
 /// Performs the client's side of handshakes. Cheap to clone.
 #[derive(Clone)]
 pub struct Dialer {
-    config: Arc<Watched<ClientConfig>>,
+    config: Arc<Watched<(Arc<ClientConfig>, Expiry)>>,
     revoked: Option<Arc<RevocationFile>>,
 }
 
@@ -43,8 +44,17 @@ impl Dialer {
         }
         let revoked = RevocationFile::open(caller.allowed.revoked_in.as_deref())?;
         let caller = caller.clone();
-        let config = Watched::new(files, Box::new(move || client_config(&caller)))?;
+        let load = move || {
+            let expiry = Expiry::read(caller.pair.as_ref(), &caller.authorities);
+            client_config(&caller).map(|config| (Arc::new(config), expiry))
+        };
+        let config = Watched::new(files, Box::new(load))?;
         Ok(Dialer { config, revoked })
+    }
+
+    /// When the certificates expire that the next handshake would use.
+    pub async fn expiry(&self) -> Expiry {
+        self.config.current().await.1
     }
 
     /// Shakes hands with `host`, a name or an address, which its certificate must be good for.
@@ -53,7 +63,7 @@ impl Dialer {
         let name = ServerName::try_from(bare.to_owned()).map_err(|_| {
             io::Error::other(format!("{host} is no name that a certificate can have"))
         })?;
-        let connector = TlsConnector::from(self.config.current().await);
+        let connector = TlsConnector::from(self.config.current().await.0.clone());
         let stream = connector.connect(name, tcp).await;
         let stream = stream.map_err(|error| io::Error::new(error.kind(), in_words(&error)))?;
         if let Some(revoked) = &self.revoked {

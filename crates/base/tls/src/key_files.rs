@@ -79,12 +79,27 @@ pub(crate) fn read_authorities(
     Ok(Some(Arc::new(store)))
 }
 
+/// Reads a file in PEM or DER.
 pub(crate) fn read(path: &Path, what: &'static str) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|source| TlsError::Read { what, path: path.into(), source })
+    let bytes =
+        std::fs::read(path).map_err(|source| TlsError::Read { what, path: path.into(), source })?;
+    Ok(plain_pem(&bytes).map_or(bytes, String::into_bytes))
+}
+
+/// Removes what editors and `cat` put before a `BEGIN` line, because the parser would silently skip that section. Returns `None`
+/// if the bytes are no PEM.
+fn plain_pem(bytes: &[u8]) -> Option<String> {
+    // PEM is ASCII. UTF-16 only adds zero bytes to it, and a byte order mark that is invalid in UTF-8.
+    let text =
+        String::from_utf8_lossy(bytes).replace(['\0', '\u{feff}', char::REPLACEMENT_CHARACTER], "");
+    text.contains("-----BEGIN ").then(|| text.replace("----------BEGIN ", "-----\n-----BEGIN "))
 }
 
 /// All certificates of a file: at least one.
-fn certificates(path: &Path, what: &'static str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(crate) fn certificates(
+    path: &Path,
+    what: &'static str,
+) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let bytes = read(path, what)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     let found = found.map_err(|error| damaged(path, what, &error))?;
@@ -94,7 +109,7 @@ fn certificates(path: &Path, what: &'static str) -> Result<Vec<CertificateDer<'s
     Ok(found)
 }
 
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     const WHAT: &str = "key";
     let path: PathBuf = path.into();
     keys::read(&read(&path, WHAT)?).map_err(|fault| match fault {
@@ -106,4 +121,21 @@ fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
 
 fn damaged(path: &Path, what: &'static str, error: &pem::Error) -> TlsError {
     TlsError::Damaged { what, path: path.into(), fault: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_certificate_is_lost_when_files_from_any_editor_are_joined() {
+        let pem = include_str!("../tests/openssl/ca.pem");
+        let windows = format!("\u{feff}{}", pem.replace('\n', "\r\n"));
+        let utf16 = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for form in [windows.as_bytes(), pem.trim_end().as_bytes(), utf16.as_slice()] {
+            std::fs::write(&file, [form, pem.as_bytes(), form].concat()).unwrap();
+            assert_eq!(certificates(file.path(), "certificate").unwrap().len(), 3);
+        }
+    }
 }

@@ -19,8 +19,10 @@
 //! Open first: [`options`], [`accept`], [`dial`].
 
 pub mod accept;
+pub mod authority;
 pub mod dial;
 mod error;
+mod expiry;
 mod key_files;
 mod keys;
 mod legacy;
@@ -40,6 +42,7 @@ mod x509;
 pub use accept::{Accepted, Acceptor, Certificate, Refusal, looks_like_tls};
 pub use dial::Dialer;
 pub use error::TlsError;
+pub use expiry::Expiry;
 pub use link::Link;
 pub use log_throttle::LogThrottle;
 pub use options::{Allowed, Authorities, Caller, CipherSuites, PairFiles, Port, Version, Versions};

@@ -22,7 +22,7 @@ const CERT_NAME: &str = "cert.pem";
 const KEY_NAME: &str = "key.pem";
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How far clocks may be apart before a new certificate is not good yet.
-const SKEW: Duration = Duration::from_secs(3600);
+pub(crate) const SKEW: Duration = Duration::from_secs(3600);
 
 /// The files of the certificate that is in `dir`.
 pub fn files(dir: &Path) -> PairFiles {

@@ -23,15 +23,16 @@ use crate::options::Allowed;
 use crate::provider::provider;
 use crate::x509;
 
-/// A client must show a certificate that one of `roots` has signed and that is allowed.
+/// A client must show a certificate that one of `roots` has signed and that is allowed. If `is_optional`, it may show none.
 pub(crate) fn of_clients(
     roots: Arc<RootCertStore>,
     allowed: Allowed,
+    is_optional: bool,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let signed = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
         .build()
         .map_err(|error| TlsError::Setup(error.to_string()))?;
-    Ok(Arc::new(Clients { signed, roots, allowed, algorithms: algorithms() }))
+    Ok(Arc::new(Clients { signed, roots, allowed, is_optional, algorithms: algorithms() }))
 }
 
 /// A server must show a certificate that one of `roots` has signed and that is allowed. Without roots anyone is.
@@ -90,12 +91,17 @@ struct Stranger(String);
 #[derive(Debug)]
 struct Clients {
     signed: Arc<dyn ClientCertVerifier>,
+    is_optional: bool,
     roots: Arc<RootCertStore>,
     allowed: Allowed,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientCertVerifier for Clients {
+    fn client_auth_mandatory(&self) -> bool {
+        !self.is_optional
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.signed.root_hint_subjects()
     }

@@ -27,6 +27,8 @@ struct TlsSettings {
     dialing_key_file: Option<PathBuf>,
     /// `--client-cert-auth`
     client_cert_auth: bool,
+    /// `--client-cert-optional`
+    is_certificate_optional: bool,
     /// `--trusted-ca-file`
     trusted_ca_file: Option<PathBuf>,
     /// `--auto-tls`
@@ -48,6 +50,8 @@ pub struct TlsConfig {
     pub port: Port,
     /// How its certificate is made, if the node makes it itself.
     pub self_signed: Option<SelfSigned>,
+    /// Whether a client may show no certificate, although `port` demands one.
+    pub is_certificate_optional: bool,
     /// Whether a peer that calls may show a certificate that is good for any host.
     pub skips_callers_hosts: bool,
     /// Whether the common name of a client's certificate logs that user in. As in etcd, this needs `--client-cert-auth`. With
@@ -243,6 +247,7 @@ impl TlsSide {
         Ok(Some(TlsConfig {
             port,
             self_signed,
+            is_certificate_optional: said.is_certificate_optional,
             skips_callers_hosts: said.skips_callers_hosts,
             names_users: said.client_cert_auth,
         }))

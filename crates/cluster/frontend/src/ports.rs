@@ -40,7 +40,8 @@ pub struct NodeSockets {
 /// The TLS that the client ports of all APIs share.
 #[derive(Clone)]
 pub struct ClientTls {
-    acceptor: Option<Acceptor>,
+    /// The certificates, if the node has any.
+    pub acceptor: Option<Acceptor>,
     names_users: bool,
     /// Whether a client needs a certificate.
     pub demands_certificate: bool,
@@ -95,7 +96,9 @@ impl ClientTls {
         Ok(ClientTls {
             acceptor: acceptor(config, "clients")?,
             names_users: config.as_ref().is_some_and(|tls| tls.names_users),
-            demands_certificate: config.as_ref().is_some_and(|tls| tls.port.demands_certificate),
+            demands_certificate: config
+                .as_ref()
+                .is_some_and(|tls| tls.port.demands_certificate && !tls.is_certificate_optional),
         })
     }
 
@@ -111,12 +114,14 @@ pub fn acceptor(
     config: &Option<TlsConfig>,
     whom: &'static str,
 ) -> Result<Option<Acceptor>, PortError> {
-    let Some(TlsConfig { port, self_signed, .. }) = config else { return Ok(None) };
+    let Some(TlsConfig { port, self_signed, is_certificate_optional, .. }) = config else {
+        return Ok(None);
+    };
     let failed = |source| PortError::Tls { whom, source };
     if let Some(SelfSigned { dir, hosts, years }) = self_signed {
         self_signed::ensure(dir, hosts, *years).map_err(failed)?;
     }
-    Acceptor::new(port).map(Some).map_err(failed)
+    Acceptor::with_optional_certificate(port, *is_certificate_optional).map(Some).map_err(failed)
 }
 
 /// Binds a TCP port. `whom` and `flag` are for the error.

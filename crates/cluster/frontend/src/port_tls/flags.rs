@@ -23,6 +23,12 @@ pub struct TlsFlags {
     #[arg(default_value_t = false, value_name = "BOOL")]
     pub client_cert_auth: bool,
 
+    /// With --client-cert-auth, also accept clients without a certificate, which log in by password
+    #[arg(long, env = "QUORATE_CLIENT_CERT_OPTIONAL", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(default_value_t = false, value_name = "BOOL")]
+    pub client_cert_optional: bool,
+
     /// The authorities that sign for clients; with it, certificates are demanded
     #[arg(long, value_name = "FILE", env = "QUORATE_TRUSTED_CA_FILE", alias = "ca-file")]
     pub trusted_ca_file: Option<PathBuf>,
@@ -122,6 +128,7 @@ impl TlsFlags {
             dialing_cert_file: None,
             dialing_key_file: None,
             client_cert_auth: self.client_cert_auth,
+            is_certificate_optional: self.client_cert_optional,
             trusted_ca_file: self.trusted_ca_file.clone(),
             auto_tls: self.auto_tls,
             allowed_common_names: Vec::new(),
@@ -139,6 +146,7 @@ impl TlsFlags {
             dialing_cert_file: self.peer_client_cert_file.clone(),
             dialing_key_file: self.peer_client_key_file.clone(),
             client_cert_auth: self.peer_client_cert_auth,
+            is_certificate_optional: false,
             trusted_ca_file: self.peer_trusted_ca_file.clone(),
             auto_tls: self.peer_auto_tls,
             allowed_common_names: self.peer_cert_allowed_cn.clone(),
