@@ -57,7 +57,7 @@ pub(crate) fn run(args: AuthArgs) -> Result<(), CliError> {
 }
 
 /// Enables authentication. The server demands that the user root has the role root, so root gets it if necessary.
-async fn enable(client: &Client) -> Result<AuthEnableResponse, ClientError> {
+pub(crate) async fn enable(client: &Client) -> Result<AuthEnableResponse, ClientError> {
     const ROOT: &str = "root";
     match client.auth_enable(AuthEnableRequest {}).await {
         Err(error) if says(&error, "etcdserver: root user does not have root role") => {}
@@ -72,6 +72,6 @@ async fn enable(client: &Client) -> Result<AuthEnableResponse, ClientError> {
     client.auth_enable(AuthEnableRequest {}).await
 }
 
-fn says(error: &ClientError, words: &str) -> bool {
+pub(crate) fn says(error: &ClientError, words: &str) -> bool {
     matches!(error, ClientError::Refused { message, .. } if message == words)
 }

@@ -15,6 +15,7 @@ mod auth;
 mod bad_value;
 mod barrier;
 mod bench;
+mod cert;
 mod check;
 mod completion;
 mod config_file;
@@ -136,6 +137,7 @@ enum Command {
     Auth(Box<auth::AuthArgs>),
     User(Box<user::UserArgs>),
     Role(Box<role::RoleArgs>),
+    Cert(Box<cert::CertArgs>),
     Bench(Box<bench::BenchArgs>),
     Simulate(SimulateArgs),
     Explore(ExploreArgs),
@@ -205,6 +207,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Auth(args) => auth::run(*args),
         Command::User(args) => user::run(*args),
         Command::Role(args) => role::run(*args),
+        Command::Cert(args) => cert::run(*args),
         Command::Bench(args) => bench::run(*args),
         Command::Simulate(args) => Ok(simulate(args)?),
         Command::Explore(args) => Ok(explore(args)?),

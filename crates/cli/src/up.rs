@@ -14,6 +14,7 @@ pub(crate) mod layout;
 mod node;
 mod redis;
 mod roles;
+mod secure;
 mod services;
 
 use std::ffi::OsString;
@@ -22,8 +23,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorate_client::{Client, Endpoint, Options};
 use quorate_frontend::memory_size::{self, BUDGET_BYTES_MIN};
 use quorate_terminal::Stop;
+use quorate_tls::Dialer;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -71,6 +74,10 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "SIZE", env = "QUORATE_MEMORY")]
     memory: Option<String>,
 
+    /// Use TLS, authenticate the peers, and require a login; the cluster in DIR stays secure from then on
+    #[arg(long)]
+    secure: bool,
+
     #[command(flatten)]
     apis: ApiFlags,
 
@@ -84,22 +91,27 @@ pub(crate) fn run(args: UpArgs) -> Result<(), CliError> {
     wait_for(async {
         let mut stop = Stop::listen()?;
         let restart_requests = signal(SignalKind::user_defined1()).map_err(CliError::Runtime)?;
-        let UpArgs { nodes, dir, base_port, shards, memory, apis, restart } = args;
+        let UpArgs { nodes, dir, base_port, shards, memory, secure, apis, restart } = args;
         let mut layout = Layout::open(&dir, nodes, base_port)?;
+        if secure {
+            layout.make_secure(&dir)?;
+        }
         let mut flags = vec![memory_flag(memory.as_deref(), layout.members.len())?];
         flags.extend(shards.map(|shards| format!("--shards={shards}")));
         layout.check_ports()?;
         print(&apis.apply(&mut layout)?)?;
         layout.write(&dir)?;
+        if layout.is_secure() {
+            secure::write_files(&dir, &layout)?;
+        }
         let binary = std::env::current_exe().map_err(|error| CliError::File {
             action: "find",
             path: "this binary".into(),
             error,
         })?;
-        let start = |member| Node::start(&binary, &layout, member, &dir, &flags);
-        let nodes = layout.members.iter().map(start).collect::<Result<_, _>>()?;
+        let nodes = Vec::new();
         let mut cluster = Cluster { binary, dir, layout, nodes, restart, restart_requests, flags };
-        cluster.note_pids()?;
+        cluster.start_all()?;
         // Whatever happens, the nodes are stopped in order before anyone reads the reason.
         let outcome = cluster.run(&mut stop).await;
         let stopped = cluster.stop_all().await;
@@ -151,10 +163,10 @@ impl Cluster {
     async fn run(&mut self, stop: &mut Stop) -> Result<(), CliError> {
         let started = Instant::now();
         tokio::select! {
-            ready = self.wait_until_ready() => ready?,
+            ready = self.set_up() => ready?,
             _ = stop.asked() => return Ok(()),
         }
-        let (mut roles, mut seen) = Roles::watch(&self.layout)?;
+        let (mut roles, mut seen) = Roles::watch(&self.layout, &self.endpoints()?)?;
         // The first look fills the table; what follows are changes.
         let first = tokio::select! {
             first = seen.recv() => first,
@@ -165,6 +177,43 @@ impl Cluster {
         }
         print(&self.introduction(&roles, started.elapsed()))?;
         self.attend(stop, &mut roles, &mut seen, started).await
+    }
+
+    fn start_all(&mut self) -> Result<(), CliError> {
+        let start =
+            |member| Node::start(&self.binary, &self.layout, member, &self.dir, &self.flags);
+        self.nodes = self.layout.members.iter().map(start).collect::<Result<_, _>>()?;
+        self.note_pids()
+    }
+
+    /// Waits until the nodes are ready, and makes a secure cluster require a login.
+    async fn set_up(&mut self) -> Result<(), CliError> {
+        self.wait_until_ready().await?;
+        if !self.layout.is_secure() {
+            return Ok(());
+        }
+        let was_set_up = secure::is_set_up(&self.dir);
+        secure::enable_authentication(
+            &self.dir,
+            &Client::new(&self.endpoints()?, Options::default())?,
+        )
+        .await?;
+        if was_set_up {
+            return Ok(());
+        }
+        // So far the nodes have accepted only clients with a certificate.
+        self.stop_all().await?;
+        self.start_all()?;
+        self.wait_until_ready().await
+    }
+
+    /// The client ports. In a secure cluster, their connections are logged in as root.
+    fn endpoints(&self) -> Result<Vec<Endpoint>, CliError> {
+        let endpoints = crate::endpoints::parse(&self.layout.endpoints())?;
+        Ok(match secure::dialer(&self.dir, &self.layout, &["h2"])? {
+            Some(dialer) => endpoints.into_iter().map(|it| it.with_tls(&dialer)).collect(),
+            None => endpoints,
+        })
     }
 
     /// Reports what happens, until it is told to stop or no node is left.
@@ -233,6 +282,7 @@ impl Cluster {
 
     async fn wait_until_ready(&mut self) -> Result<(), CliError> {
         let deadline = Instant::now() + READY_WITHIN;
+        let dialer = secure::dialer(&self.dir, &self.layout, &[])?;
         let has_terminal = std::io::stderr().is_terminal();
         let began = Instant::now();
         let mut waiting: Vec<(usize, String)> =
@@ -244,7 +294,7 @@ impl Cluster {
             let mut still = Vec::new();
             for (at, _) in waiting {
                 let member = &self.layout.members[at];
-                if let Err(why) = node::ask_ready(member.client_port).await {
+                if let Err(why) = node::ask_ready(member.client_port, dialer.as_ref()).await {
                     still.push((at, why));
                 }
             }
@@ -264,18 +314,18 @@ impl Cluster {
                 tokio::time::sleep(ASK_READY_EVERY).await;
             }
         }
-        self.wait_for_apis().await;
+        self.wait_for_apis(dialer).await;
         Ok(())
     }
 
     /// An API that stays unavailable is no error, because the cluster still serves the etcd API.
-    async fn wait_for_apis(&self) {
+    async fn wait_for_apis(&self, dialer: Option<Dialer>) {
         for api in APIS {
             let Some(probe) = &api.probe else { continue };
             let all_ready = async {
                 for port in self.layout.members.iter().filter_map(|it| (api.port)(&self.layout, it))
                 {
-                    while !(probe.is_ready)(port).await {
+                    while !(probe.is_ready)(port, dialer.clone()).await {
                         tokio::time::sleep(ASK_READY_EVERY).await;
                     }
                 }
@@ -351,16 +401,22 @@ impl Cluster {
                 restart_command()
             ),
         };
-        let examples =
-            String::from_iter(self.ports(first).map(|(api, port)| (api.examples)(first, port)));
+        let (examples, login) = if self.layout.is_secure() {
+            (secure::examples(&self.dir, &self.layout, &quorate), secure::console_login(&self.dir))
+        } else {
+            let mut examples = format!(
+                "  {quorate} put greeting hello{named}\n  {quorate} get greeting{named}\n  \
+                 etcdctl --endpoints {etcd} put greeting hello\n  \
+                 etcdctl --endpoints {etcd} get greeting\n"
+            );
+            examples.extend(self.ports(first).map(|(api, port)| (api.examples)(first, port)));
+            (examples, String::new())
+        };
         let console = first.client_url();
         format!(
             "{ready} ready after {:.1} s; data and logs are in {} (nK/data, nK/log).\n\n{}\n\
-             Try in another terminal:\n  \
-             {quorate} put greeting hello{named}\n  {quorate} get greeting{named}\n  \
-             etcdctl --endpoints {etcd} put greeting hello\n  \
-             etcdctl --endpoints {etcd} get greeting\n{examples}{kill}\n\
-             Open {console}/ in a browser to see the cluster.\n\
+             Try in another terminal:\n{examples}{kill}\n\
+             Open {console}/ in a browser to see the cluster.\n{login}\
              Ctrl-C stops all nodes. Changes from here on:\n",
             took.as_secs_f64(),
             quoting::path(&self.dir),

@@ -3,6 +3,7 @@
 use clap::{ArgAction, Args};
 use futures_util::future::LocalBoxFuture;
 use quorate_server::Settings;
+use quorate_tls::Dialer;
 use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
@@ -48,9 +49,17 @@ const KAFKA: OptionalApi = OptionalApi {
         [format!("--kafka={}", apis.kafka)].into_iter().chain(offset).collect()
     },
     examples: |_, port| format!("  echo hello | kcat -b 127.0.0.1:{port} -P -t orders\n"),
+    secure_examples: |_, port| {
+        format!(
+            "  echo hello | kcat -b 127.0.0.1:{port} -P -t orders -X security.protocol=SASL_SSL \
+             -X ssl.ca.location=\"$QUORATE_CACERT\" -X sasl.mechanism=PLAIN -X sasl.username=root \
+             -F <(echo \"sasl.password=$QUORATE_PASSWORD\")\n"
+        )
+    },
+    variables: |_, port| format!("export QUORATE_BROKERS=127.0.0.1:{port}\n"),
     // A topic that is created before all nodes are brokers could get a leader that no client reaches yet.
     probe: Some(PortProbe {
-        is_ready: |port| Box::pin(quorate_kafka_commands::is_ready(port)),
+        is_ready: |port, dialer| Box::pin(quorate_kafka_commands::is_ready(port, dialer)),
         advice: "the logs of the nodes say why",
     }),
 };
@@ -79,12 +88,16 @@ pub(super) struct OptionalApi {
     pub(super) arguments: fn(&Layout, &Member) -> Vec<String>,
     /// Commands to try with a node and its port, as lines of the introduction.
     pub(super) examples: fn(&Member, u16) -> String,
+    /// The commands for a secure cluster, in a shell that has read its variables.
+    pub(super) secure_examples: fn(&Member, u16) -> String,
+    /// The API's lines in the file with those variables.
+    pub(super) variables: fn(&Member, u16) -> String,
     pub(super) probe: Option<PortProbe>,
 }
 
 /// How to wait for an API that becomes ready later than its node.
 pub(super) struct PortProbe {
-    pub(super) is_ready: fn(u16) -> LocalBoxFuture<'static, bool>,
+    pub(super) is_ready: fn(u16, Option<Dialer>) -> LocalBoxFuture<'static, bool>,
     /// What to do if the API stays unavailable.
     pub(super) advice: &'static str,
 }

@@ -22,6 +22,8 @@ const DEFAULT_NODES: u16 = 5;
 const PORTS_PER_NODE: u16 = 10;
 const FILE: &str = "cluster.json";
 const VERSION: u32 = 1;
+/// The version of a secure cluster. An earlier release refuses it, instead of starting the nodes without TLS.
+const SECURE_VERSION: u32 = 2;
 /// Part of what the members' ids are made of; the directory decides which cluster it is.
 const TOKEN: &str = "quorate-up";
 
@@ -49,6 +51,9 @@ pub(crate) struct Member {
     pub(crate) peer_port: u16,
     /// Its process, while the cluster runs.
     pub(crate) pid: Option<u32>,
+    /// Whether its ports use TLS. The version of the file says so.
+    #[serde(skip)]
+    is_secure: bool,
 }
 
 impl Member {
@@ -58,11 +63,15 @@ impl Member {
     }
 
     pub(crate) fn client_url(&self) -> String {
-        format!("http://{}", self.authority())
+        format!("{}://{}", self.scheme(), self.authority())
     }
 
     pub(crate) fn peer_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.peer_port)
+        format!("{}://127.0.0.1:{}", self.scheme(), self.peer_port)
+    }
+
+    fn scheme(&self) -> &'static str {
+        if self.is_secure { "https" } else { "http" }
     }
 
     /// Everything of this node.
@@ -119,11 +128,14 @@ impl Layout {
             let path = quoting::path(&path);
             CliError::NotDone(format!("{path}: {fault}; give another --dir, or restore the file"))
         };
-        let layout: Layout =
-            serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
-        if layout.version != VERSION {
+        let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
+        let mut layout: Layout =
+            serde_json::from_slice(text).map_err(|error| damaged(error.to_string()))?;
+        if layout.is_secure() {
+            layout.use_tls();
+        } else if layout.version != VERSION {
             return Err(damaged(format!(
-                "version {} is not {VERSION}, which this is",
+                "version {} is not {VERSION} or {SECURE_VERSION}",
                 layout.version
             )));
         }
@@ -131,6 +143,28 @@ impl Layout {
             return Err(damaged("it has no members".into()));
         }
         Ok(Some(layout))
+    }
+
+    /// Whether the cluster was made with `--secure`.
+    pub(super) fn is_secure(&self) -> bool {
+        self.version == SECURE_VERSION
+    }
+
+    /// Makes a new cluster secure. An existing cluster cannot change, because its members know each other by their URLs.
+    pub(super) fn make_secure(&mut self, dir: &Path) -> Result<(), CliError> {
+        if !self.is_secure() && dir.join(FILE).exists() {
+            return Err(CliError::Misuse(format!(
+                "--secure: the cluster in {} was made without it; give another --dir for a new cluster",
+                quoting::path(dir)
+            )));
+        }
+        self.use_tls();
+        Ok(())
+    }
+
+    fn use_tls(&mut self) {
+        self.version = SECURE_VERSION;
+        self.members.iter_mut().for_each(|member| member.is_secure = true);
     }
 
     /// Writes the file, whole or not at all, and makes the directory if it is not there.
@@ -162,7 +196,13 @@ impl Layout {
         };
         let members = (0..nodes).map(|k| {
             let (client_port, peer_port) = (port(k, 0)?, port(k, 1)?);
-            Ok(Member { name: format!("n{}", k + 1), client_port, peer_port, pid: None })
+            Ok(Member {
+                name: format!("n{}", k + 1),
+                client_port,
+                peer_port,
+                pid: None,
+                is_secure: false,
+            })
         });
         let members = members.collect::<Result<_, CliError>>()?;
         Ok(Layout {

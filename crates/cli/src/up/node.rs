@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use quorate_tls::{Dialer, Stream};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -15,7 +16,7 @@ use crate::error::CliError;
 use crate::quoting;
 use crate::up::apis::APIS;
 use crate::up::layout::{Layout, Member};
-use crate::up::redis;
+use crate::up::{redis, secure};
 
 /// How many of its last lines a dead node is quoted with.
 const LAST_LINES: usize = 5;
@@ -184,20 +185,42 @@ fn arguments(layout: &Layout, member: &Member, cluster: &Path) -> Vec<std::ffi::
     let mut arguments = vec!["serve".into(), "--data-dir".into(), data_dir.into()];
     arguments.extend(texts.into_iter().flat_map(|(flag, value)| [flag.into(), value.into()]));
     arguments.extend(APIS.iter().flat_map(|api| (api.arguments)(layout, member)).map(Into::into));
+    if layout.is_secure() {
+        arguments
+            .extend(secure::certs(cluster).node_flags(&member.name).into_iter().map(Into::into));
+        if !secure::is_set_up(cluster) {
+            // Until authentication is enabled, any client that can connect could make itself an administrator.
+            arguments.push("--client-cert-optional=false".into());
+        }
+    }
     arguments.push("--exit-with-stdin".into());
     arguments
 }
 
+/// Connects to a port on this machine, with TLS if there is a dialer.
+pub(super) async fn connect(port: u16, dialer: Option<&Dialer>) -> std::io::Result<Stream> {
+    let tcp = TcpStream::connect(("127.0.0.1", port)).await?;
+    match dialer {
+        Some(dialer) => dialer.connect("127.0.0.1", tcp).await,
+        None => Ok(Stream::Plain(tcp)),
+    }
+}
+
 /// Whether the node on this port says that it is ready; why not, otherwise.
-pub(crate) async fn ask_ready(port: u16) -> Result<(), String> {
+pub(crate) async fn ask_ready(port: u16, dialer: Option<&Dialer>) -> Result<(), String> {
     let ask = async {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
+        let mut stream = connect(port, dialer).await?;
         let request =
             format!("GET /readyz HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
+        stream.flush().await?;
         let mut answer = Vec::new();
-        stream.take(TAIL_BYTES).read_to_end(&mut answer).await?;
-        Ok::<_, std::io::Error>(answer)
+        let read = stream.take(TAIL_BYTES).read_to_end(&mut answer).await;
+        // An answer counts even if TLS was not closed in order after it.
+        match read {
+            Err(error) if answer.is_empty() => Err(error),
+            _ => Ok::<_, std::io::Error>(answer),
+        }
     };
     let answer = match tokio::time::timeout(READY_ANSWER_WITHIN, ask).await {
         Ok(answer) => answer.map_err(|error| error.to_string())?,

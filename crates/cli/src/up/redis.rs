@@ -6,11 +6,12 @@
 use std::net::{Ipv4Addr, TcpListener};
 
 use quorate_server::Settings;
+use quorate_tls::Dialer;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 
 use crate::up::apis::{OptionalApi, PortProbe, is_inherited};
 use crate::up::layout::Layout;
+use crate::up::node::connect;
 
 const REPLY_BYTES_MAX: u64 = 1024;
 /// More than `serve` begins with, so that a local cluster shows how shards and their leaders spread.
@@ -35,9 +36,16 @@ pub(super) const API: OptionalApi = OptionalApi {
         [format!("--redis={}", apis.redis)].into_iter().chain(offset).collect()
     },
     examples: |_, port| format!("  redis-cli -p {port} set greeting hello\n"),
+    secure_examples: |_, port| {
+        format!(
+            "  REDISCLI_AUTH=\"$QUORATE_PASSWORD\" redis-cli -p {port} --tls --cacert \"$QUORATE_CACERT\" --user root \
+             set greeting hello\n"
+        )
+    },
+    variables: |_, port| format!("export QUORATE_REDIS_ENDPOINTS=127.0.0.1:{port}\n"),
     // The Redis keyspace is created after the first election.
     probe: Some(PortProbe {
-        is_ready: |port| Box::pin(is_ready(port)),
+        is_ready: |port, dialer| Box::pin(is_ready(port, dialer)),
         advice: "`quorate shards list` shows its shards",
     }),
 };
@@ -66,11 +74,12 @@ fn check_offset(layout: &Layout, offset: u16) -> Result<(), String> {
 }
 
 /// Whether all shards answer through this port. A node that demands a login counts as ready.
-async fn is_ready(port: u16) -> bool {
+async fn is_ready(port: u16, dialer: Option<Dialer>) -> bool {
     let mut reply = String::new();
     let ask = async {
-        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
+        let mut stream = connect(port, dialer.as_ref()).await?;
         stream.write_all(b"DBSIZE\r\n").await?;
+        stream.flush().await?;
         BufReader::new(stream.take(REPLY_BYTES_MAX)).read_line(&mut reply).await
     };
     ask.await.is_ok() && (reply.starts_with(':') || reply.starts_with("-NOAUTH"))

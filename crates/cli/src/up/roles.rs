@@ -55,10 +55,12 @@ pub(crate) struct Roles {
 
 impl Roles {
     /// Begins to ask the nodes, for as long as the receiver of the answers exists.
-    pub(crate) fn watch(layout: &Layout) -> Result<(Self, mpsc::Receiver<Seen>), CliError> {
-        let endpoints = crate::endpoints::parse(&layout.endpoints())?;
+    pub(crate) fn watch(
+        layout: &Layout,
+        endpoints: &[Endpoint],
+    ) -> Result<(Self, mpsc::Receiver<Seen>), CliError> {
         let options = Options { connect_timeout: ANSWER_WITHIN, timeout: ANSWER_WITHIN };
-        let client = Client::new(&endpoints, options)?;
+        let client = Client::new(endpoints, options)?;
         let (answers, seen) = mpsc::channel(1);
         tokio::spawn(async move {
             while answers.send(client.statuses().await).await.is_ok() {

@@ -32,6 +32,8 @@ pub(super) const API: OptionalApi = OptionalApi {
     port: dns_port,
     arguments,
     examples,
+    secure_examples,
+    variables,
     probe: None,
 };
 
@@ -60,6 +62,21 @@ fn examples(member: &Member, port: u16) -> String {
     format!(
         "  curl -X PUT -d '{{\"Name\": \"web\", \"Port\": 8080}}' {}/v1/agent/service/register\n  \
          dig @127.0.0.1 -p {port} +short web.service.consul SRV\n",
+        member.client_url()
+    )
+}
+
+fn secure_examples(member: &Member, port: u16) -> String {
+    let login =
+        "  echo \"X-Consul-Token: $CONSUL_HTTP_TOKEN\" | curl -H @- --cacert \"$CONSUL_CACERT\"";
+    let commands = examples(member, port).replacen("  curl", login, 1);
+    format!("{}    # DNS has no TLS and no login\n", commands.trim_end())
+}
+
+fn variables(member: &Member, _: u16) -> String {
+    format!(
+        "export CONSUL_HTTP_ADDR={}\nexport CONSUL_CACERT=\"$QUORATE_CACERT\"\n\
+         export CONSUL_HTTP_TOKEN=\"root:$QUORATE_PASSWORD\"\n",
         member.client_url()
     )
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
-use quorate_client::Credentials;
+use quorate_client::{Credentials, Dialer};
 use quorate_command::endpoints::{TlsChoice, credentials};
 use quorate_command::error::CliError;
 use quorate_kafka_client::{
@@ -453,9 +453,9 @@ pub(crate) fn no_leader(topic: &str, partition: i32) -> CliError {
 }
 
 /// Whether a node on this machine serves Kafka clients. It does once it is a broker. The request needs no login.
-pub async fn is_ready(port: u16) -> bool {
-    let opened =
-        BrokerConnection::open(&format!("127.0.0.1:{port}"), &BrokerOptions::default()).await;
+pub async fn is_ready(port: u16, dialer: Option<Dialer>) -> bool {
+    let options = BrokerOptions { dialer, ..BrokerOptions::default() };
+    let opened = BrokerConnection::open(&format!("127.0.0.1:{port}"), &options).await;
     let Ok(mut connection) = opened else { return false };
     connection.call(0, &ApiVersionsRequest::default()).await.is_ok()
 }
