@@ -7,8 +7,13 @@ use std::num::{IntErrorKind, ParseFloatError, ParseIntError};
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 
-/// The same error, in plain words if it is about a number. `command` has the style of the output.
+/// The same error, in plain words if it is about a number, and without the password of a URL. `command` has the output's style.
 pub(crate) fn in_plain_words(error: Error, command: &Command) -> Error {
+    let text = error.to_string();
+    let hidden = crate::quoting::without_passwords(&text);
+    if error.use_stderr() && hidden != text {
+        return Error::raw(error.kind(), hidden.trim_start_matches("error: ")).with_cmd(command);
+    }
     let why = error.source().and_then(|source| {
         if let Some(error) = source.downcast_ref::<ParseIntError>() {
             return Some(about_whole_number(error).to_owned());

@@ -29,7 +29,7 @@ fn words(line: &str) -> Result<Vec<OsString>, CliError> {
     let open =
         || CliError::Misuse(format!("{line:?}: a quote is not closed, or holds an unknown escape"));
     let mut words = Vec::new();
-    let mut rest = line.trim_start();
+    let mut rest = line.trim_start_matches('\u{feff}').trim_start();
     while let Some(first) = rest.chars().next() {
         let (word, behind) = match first {
             '"' => unquote(rest).ok_or_else(open)?,

@@ -33,6 +33,7 @@ mod limits;
 mod lock;
 mod member;
 mod mirror;
+mod process_title;
 mod recover;
 mod role;
 mod serve;
@@ -150,9 +151,11 @@ enum Command {
 
 fn main() -> ExitCode {
     version::set_commit(quorate_version::COMMIT);
+    let args: Vec<OsString> = std::env::args_os().collect();
+    process_title::hide_secrets(&args);
     let outcome = match serve::redis_server::called_as() {
-        Some(name) => serve::redis_server::run(name, std::env::args_os().skip(1).collect()),
-        None => parse(std::env::args_os().collect()).and_then(carry_out),
+        Some(name) => serve::redis_server::run(name, args.into_iter().skip(1).collect()),
+        None => parse(args).and_then(carry_out),
     };
     match outcome {
         Ok(code) => code,

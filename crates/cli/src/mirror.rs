@@ -84,7 +84,13 @@ struct DestinationArgs {
 
     /// The password of --dest-user
     #[arg(long, value_name = "PASSWORD", help_heading = HEADING)]
+    #[arg(env = "QUORATE_DEST_PASSWORD", hide_env_values = true)]
     dest_password: Option<String>,
+
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = quorate_command::password::from_file)]
+    #[arg(help_heading = HEADING)]
+    dest_password_file: Option<String>,
 
     /// Trust certificates that an authority in this file has signed, in TLS [default: this machine's]
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
@@ -123,7 +129,11 @@ pub(crate) fn run(args: MirrorArgs) -> Result<(), CliError> {
     };
     let user = login.dest_user.clone().map(|user| {
         let advice = "give the password with --dest-user NAME:PASSWORD or --dest-password";
-        credentials(user, || login.dest_password.clone(), advice)
+        credentials(
+            user,
+            || login.dest_password_file.as_ref().or(login.dest_password.as_ref()).cloned(),
+            advice,
+        )
     });
     let user = user.transpose()?;
     args.endpoints.ask(async |nodes| {

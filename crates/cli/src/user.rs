@@ -195,7 +195,7 @@ impl Typed {
         if !self.interactive {
             let mut line = String::new();
             std::io::stdin().lock().read_line(&mut line).map_err(CliError::Input)?;
-            return Ok(line.trim_end_matches(['\r', '\n']).to_string());
+            return Ok(password::of_line(&line).to_string());
         }
         let otherwise = "pipe the password in, with --interactive=false";
         let password = password::ask(&format!("Password of {name}"), otherwise)?;

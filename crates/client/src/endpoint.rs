@@ -61,7 +61,11 @@ impl FromStr for Endpoint {
     type Err = ClientError;
 
     fn from_str(text: &str) -> Result<Self, ClientError> {
-        let bad = |fault| ClientError::BadEndpoint { value: text.into(), fault };
+        // Applications log this error, and a URL may have a password before its host.
+        let shown = || {
+            text.rsplit_once('@').map_or_else(|| text.to_owned(), |(_, host)| format!("***@{host}"))
+        };
+        let bad = |fault| ClientError::BadEndpoint { value: shown(), fault };
         if let Some(path) = text.strip_prefix("unix://") {
             if path.is_empty() {
                 return Err(bad("it has no path behind unix://"));
@@ -76,6 +80,9 @@ impl FromStr for Endpoint {
                 dialer: None,
                 transport,
             });
+        }
+        if text.contains('@') {
+            return Err(bad("it has a login, which must be given separately"));
         }
         let (scheme, authority) =
             match (text.strip_prefix("https://"), text.strip_prefix("http://")) {

@@ -23,7 +23,7 @@ pub enum ClientError {
     /// Something that is not an endpoint.
     #[error("endpoint {value:?}: {fault}; write HOST:PORT, as in 127.0.0.1:2379")]
     BadEndpoint {
-        /// As it was written.
+        /// As it was written, without a user and a password.
         value: String,
         /// What is wrong.
         fault: &'static str,

@@ -37,10 +37,20 @@ pub struct EndpointArgs {
     #[arg(hide_env_values = true, help_heading = HEADING)]
     password: Option<String>,
 
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = password::from_file)]
+    #[arg(hide_short_help = true, help_heading = HEADING)]
+    password_file: Option<String>,
+
     /// The Redis password, if one is set; for backups, and for changes of the cluster
     #[arg(long, value_name = "PASSWORD", env = "REDISCLI_AUTH", hide_short_help = true)]
     #[arg(hide_env_values = true, help_heading = HEADING)]
     redis_password: Option<String>,
+
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = password::from_file)]
+    #[arg(hide_short_help = true, help_heading = HEADING)]
+    redis_password_file: Option<String>,
 
     /// The Redis user of --redis-password [default: default]
     #[arg(long, value_name = "NAME", hide_short_help = true, help_heading = HEADING)]
@@ -422,9 +432,10 @@ impl EndpointArgs {
 
     /// The Redis user, if a flag or a variable names one or its password.
     pub fn redis_login(&self) -> Option<Credentials> {
-        (self.redis_user.is_some() || self.redis_password.is_some()).then(|| Credentials {
+        let password = self.redis_password_file.as_ref().or(self.redis_password.as_ref());
+        (self.redis_user.is_some() || password.is_some()).then(|| Credentials {
             name: self.redis_user.clone().unwrap_or_default(),
-            password: self.redis_password.clone().unwrap_or_default(),
+            password: password.cloned().unwrap_or_default(),
         })
     }
 
@@ -452,7 +463,8 @@ impl EndpointArgs {
         let Some(user) = self.user.clone().or_else(|| text_variable("ETCDCTL_USER")) else {
             return Ok(None);
         };
-        let password = || self.password.clone().or_else(|| text_variable("ETCDCTL_PASSWORD"));
+        let given = self.password_file.as_ref().or(self.password.as_ref());
+        let password = || given.cloned().or_else(|| text_variable("ETCDCTL_PASSWORD"));
         let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
         credentials(user, password, advice).map(Some)
     }

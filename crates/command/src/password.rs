@@ -1,4 +1,4 @@
-//! Passwords that are typed at a terminal, which does not show them.
+//! Passwords that are typed at a terminal, which does not show them, or read from a file.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
@@ -8,6 +8,7 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 
 use crate::error::CliError;
 
+const FILE_BYTES_MAX: usize = 64 << 10;
 const INTERRUPT: u8 = 0x03;
 const END: u8 = 0x04;
 const CLEAR: u8 = 0x15;
@@ -23,6 +24,26 @@ pub fn ask(question: &str, otherwise: &str) -> Result<String, CliError> {
     let _ = silent.terminal.write_all(b"\n");
     let typed = typed?.ok_or_else(|| CliError::NotDone("interrupted".into()))?;
     String::from_utf8(typed).map_err(|_| CliError::Misuse("the password is no text".into()))
+}
+
+/// Reads a file that holds one password. It is the value parser of the flags that name such a file.
+pub fn from_file(path: &str) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read = File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    read.map_err(|error| format!("cannot read the file: {error}"))?;
+    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    let text = text.ok_or("the file is binary or in UTF-16; save it as UTF-8")?;
+    let password = of_line(&text);
+    if password.is_empty() || password.contains(['\r', '\n']) || text.len() > FILE_BYTES_MAX {
+        return Err("the file must hold the password in one line, and nothing else".into());
+    }
+    Ok(password.to_owned())
+}
+
+/// The password in a line, without a byte order mark and the line's end. Blanks belong to the password.
+pub fn of_line(line: &str) -> &str {
+    line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
 }
 
 /// A terminal without echo, line editing and signals, until this is dropped.

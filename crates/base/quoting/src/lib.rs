@@ -7,16 +7,19 @@
 //! | a terminal | [`lines`], which all output passes; [`printable`], [`path`] and [`bytes()`] for what must stay in its line |
 //! | fields between double quotes, as etcdctl has them | `quote` in `cli/src/go_string.rs` |
 //! | the log | `cli/src/serve/logging.rs`, each field of text with [`printable`], JSON with [`lines`] |
+//! | an error or the log, which may quote a URL | [`without_passwords`] |
 //! | a line of the audit | `audit::part` in `quorate-admin` |
 //! | HTML, SVG | `escape` in `quorate-trace` |
 //! | JSON | `serde_json` |
 //!
 //! What must never live here: I/O, or a dependency. The server, the commands and the simulator all use this crate.
 
+mod passwords;
 mod shell;
 
 use std::path::Path;
 
+pub use passwords::{url_passwords, without_passwords};
 pub use shell::shell_word;
 
 /// The text in one line that any medium can show. What controls a terminal, turns the direction of the words around it, or

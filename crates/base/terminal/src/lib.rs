@@ -50,9 +50,9 @@ pub fn write(bytes: &[u8]) -> Result<(), CommandError> {
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(CommandError::Output)
 }
 
-/// Writes an error or a warning to the standard error.
+/// Writes an error or a warning to the standard error, without the passwords of URLs.
 pub fn complain(what: &str) {
-    eprintln!("quorate: {}", quoting::lines(what));
+    eprintln!("quorate: {}", quoting::lines(&quoting::without_passwords(what)));
 }
 
 /// Parses the value of a flag: more than 0 seconds, and at most a day.

@@ -23,6 +23,7 @@ use crate::quoting::{self, printable};
 const PARTS: &[(&str, &str)] = &[
     ("quorate_access", "quorate_server"),
     ("quorate_admin::address_check", "quorate_server"),
+    ("quorate_admin::security", "quorate_server"),
     ("quorate_admin::service_manager", "quorate_server"),
     ("quorate_api_etcd::plugin", "quorate_server"),
     ("quorate_api_redis::acl::cluster_store", "quorate_server"),
@@ -128,7 +129,7 @@ fn filter(text: &str) -> Option<Targets> {
 
 /// Writes a field of a line. Whatever it quotes stays in the line.
 fn write_field(line: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
-    let value = printable(&format!("{value:?}"));
+    let value = printable(&quoting::without_passwords(&format!("{value:?}")));
     match field.name() {
         "message" => write!(line, "{value}"),
         name if line.has_ansi_escapes() => write!(line, "\x1b[3m{name}\x1b[0m={value}"),
@@ -210,12 +211,13 @@ impl Write for Outputs {
     }
 }
 
-/// Escapes the control characters that JSON allows. Each write must be a whole line. The parsed values stay the same.
+/// Escapes the control characters that JSON allows, and hides the passwords of URLs. Each write must be a whole line.
 struct JsonLines(Outputs);
 
 impl Write for JsonLines {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write_all(quoting::lines(&String::from_utf8_lossy(bytes)).as_bytes())?;
+        let line = quoting::without_passwords(&String::from_utf8_lossy(bytes));
+        self.0.write_all(quoting::lines(&line).as_bytes())?;
         Ok(bytes.len())
     }
 

@@ -35,7 +35,7 @@ const USAGE: &str = "[/path/to/redis.conf] [--NAME VALUE ...] [-]
 
 Runs one node of Quorate with the settings of Redis or Valkey. The command line wins over the file, and - reads more settings
 from the standard input. The data is in the folder redis.quorate of --dir. Variables QUORATE_... set the flags of `quorate serve`.
-See docs/redis/operators.md.
+QUORATE_REQUIREPASS or QUORATE_REQUIREPASS_FILE sets the password. See docs/redis/operators.md.
 
   redis-server --port 7777 --dir /var/lib/redis --requirepass secret
   redis-server /etc/redis/redis.conf --maxmemory 2gb

@@ -31,7 +31,7 @@ pub(super) fn read(input: impl BufRead, has_prompts: bool) -> Result<TxnRequest,
         }
         let mut block = Vec::new();
         for line in lines.by_ref() {
-            let line = line.map_err(CliError::Input)?;
+            let line = line.map_err(CliError::Input)?.trim_start_matches('\u{feff}').to_owned();
             if line.trim().is_empty() {
                 break;
             }

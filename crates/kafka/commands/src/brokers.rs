@@ -57,6 +57,11 @@ pub(crate) struct KafkaArgs {
     #[arg(long, global = true, env = "QUORATE_PASSWORD", hide_env_values = true)]
     password: Option<String>,
 
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = quorate_command::password::from_file)]
+    #[arg(global = true)]
+    password_file: Option<String>,
+
     /// The Redis password, for the topics of Redis feeds while authentication is off
     #[arg(long, global = true, value_name = "PASSWORD", hide_short_help = true)]
     #[arg(env = "REDISCLI_AUTH", hide_env_values = true)]
@@ -130,13 +135,25 @@ pub(crate) struct RetryPacer(Instant);
 impl KafkaArgs {
     /// Connects to the first broker that answers.
     pub(crate) async fn connect(self) -> Result<Brokers, CliError> {
-        let KafkaArgs { brokers: seeds, user, password, mechanism, tls, cacert, cert, key, .. } =
-            self;
+        let KafkaArgs {
+            brokers: seeds,
+            user,
+            password,
+            password_file,
+            mechanism,
+            tls,
+            cacert,
+            cert,
+            key,
+            ..
+        } = self;
         if let Some(bad) = seeds.iter().find(|seed| host_of(seed).is_none()) {
             return Err(CliError::Misuse(format!("--brokers {}: write HOST:PORT", printable(bad))));
         }
         let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
-        let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
+        let user = user
+            .map(|user| credentials(user, || password_file.or(password), advice))
+            .transpose()?;
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         let dialer = files.dialer(tls, &[])?;

@@ -20,6 +20,10 @@ pub(crate) struct LoginArgs {
     #[arg(long, env = "QUORATE_PASSWORD", hide_env_values = true)]
     password: Option<String>,
 
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = quorate_command::password::from_file)]
+    password_file: Option<String>,
+
     /// Use TLS, and trust the authorities of this machine
     #[arg(long)]
     tls: bool,
@@ -56,9 +60,11 @@ impl LoginArgs {
         self,
         is_https: bool,
     ) -> Result<(Option<Credentials>, Option<Dialer>), CliError> {
-        let LoginArgs { user, password, tls, cacert, cert, key } = self;
+        let LoginArgs { user, password, password_file, tls, cacert, cert, key } = self;
         let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
-        let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
+        let user = user
+            .map(|user| credentials(user, || password_file.or(password), advice))
+            .transpose()?;
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         Ok((user, files.dialer(tls || is_https, &[])?))

@@ -60,6 +60,11 @@ struct FollowArgs {
     #[arg(value_name = "PASSWORD", help_heading = "The source")]
     source_password: Option<String>,
 
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = quorate_command::password::from_file)]
+    #[arg(help_heading = "The source")]
+    source_password_file: Option<String>,
+
     /// Use TLS, and trust the authorities of this machine
     #[arg(long, help_heading = "The source")]
     source_tls: bool,
@@ -126,7 +131,7 @@ fn import(ImportArgs { file: path, check, choice, target }: ImportArgs) -> Resul
 
 fn follow(args: FollowArgs) -> Result<(), CliError> {
     let advice = "give the password with --source-user NAME:PASSWORD or QUORATE_SOURCE_PASSWORD";
-    let password = args.source_password;
+    let password = args.source_password_file.or(args.source_password);
     let user = args.source_user.or_else(|| password.is_some().then(|| "default".into()));
     let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
     let files = TlsChoice {

@@ -7,10 +7,17 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use quorate_api_redis::settings::file::{self, Directive, Reader};
 
+use crate::endpoints::{text_variable, variable};
+use crate::password;
+
+/// The variables with the value of `requirepass`, and with the path of a file that holds the value.
+pub(super) const PASSWORD_VARIABLES: [&str; 2] =
+    ["QUORATE_REQUIREPASS", "QUORATE_REQUIREPASS_FILE"];
+
 /// All that a server was told.
 #[derive(Debug)]
 pub(super) struct Input {
-    /// Those of the file, then those of the standard input, then those of the command line.
+    /// Those of the file, then those of the standard input, of the variables, and of the command line.
     pub(super) directives: Vec<Directive>,
     /// The working directory at the start.
     pub(super) start_dir: PathBuf,
@@ -42,8 +49,26 @@ pub(super) fn read(words: &[OsString], start_dir: PathBuf) -> Result<Input, Stri
         reader.read(std::io::stdin().lock(), Path::new("the standard input"))?;
         (words, is_repeatable) = (rest, false);
     }
+    if let Some(password) = password_of_variables()? {
+        reader.add(Directive {
+            name: "requirepass".into(),
+            values: vec![password],
+            place: None,
+        })?;
+    }
     directives(words)?.into_iter().try_for_each(|directive| reader.add(directive))?;
     Ok(Input { directives: reader.directives, start_dir, dir: reader.dir, file, is_repeatable })
+}
+
+fn password_of_variables() -> Result<Option<Bytes>, String> {
+    let [of_value, of_file] = PASSWORD_VARIABLES;
+    match (variable(of_value), text_variable(of_file)) {
+        (Some(_), Some(_)) => Err(format!("{of_value} and {of_file} exclude each other; set one")),
+        (None, Some(path)) => password::from_file(&path)
+            .map(|it| Some(it.into()))
+            .map_err(|why| format!("{of_file}={path}: {why}")),
+        (value, None) => Ok(value.map(|it| Bytes::copy_from_slice(it.as_bytes()))),
+    }
 }
 
 /// As in Redis, a flag's first value may begin with `--`, and a flag may be one word with its values: `"--maxmemory 1gb"`.

@@ -16,6 +16,7 @@ use quorate_server::{Config, Settings};
 use quorate_tls::{Authorities, PairFiles};
 use tokio::sync::mpsc;
 
+use super::arguments::PASSWORD_VARIABLES;
 use super::options::{Bind, Options};
 use crate::error::CliError;
 use crate::serve::{ServeArgs, flags};
@@ -43,7 +44,11 @@ pub(super) struct Node {
 pub(super) fn flags_of_variables() -> Result<Box<ServeArgs>, CliError> {
     let variables = std::env::vars_os();
     let variables = variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
-    let variables: Vec<_> = variables.filter(|(name, _)| name.starts_with("QUORATE_")).collect();
+    let variables: Vec<_> = variables
+        .filter(|(name, _)| {
+            name.starts_with("QUORATE_") && !PASSWORD_VARIABLES.contains(&name.as_str())
+        })
+        .collect();
     match flags::read_with(&["quorate".into(), "serve".into()], &variables)?.command {
         crate::Command::Serve(args) => Ok(args),
         other => unreachable!("the command line of serve was read as {other:?}"),

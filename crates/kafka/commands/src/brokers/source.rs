@@ -26,6 +26,11 @@ pub(crate) struct SourceArgs {
     #[arg(value_name = "PASSWORD", help_heading = "The source")]
     source_password: Option<String>,
 
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = quorate_command::password::from_file)]
+    #[arg(help_heading = "The source")]
+    source_password_file: Option<String>,
+
     /// How --source-user logs in. `plain` sends the password as it is
     #[arg(long, value_name = "NAME", help_heading = "The source")]
     #[arg(default_value = "scram-sha-256", ignore_case = true)]
@@ -59,7 +64,8 @@ impl SourceArgs {
         }
         let advice =
             "give the password with --source-user NAME:PASSWORD or QUORATE_SOURCE_PASSWORD";
-        let user = self.source_user.map(|user| credentials(user, || self.source_password, advice));
+        let password = self.source_password_file.or(self.source_password);
+        let user = self.source_user.map(|user| credentials(user, || password, advice));
         let files = TlsChoice {
             cacert: self.source_cacert,
             cert: self.source_cert,

@@ -76,7 +76,6 @@ impl Configured {
             }
             let text = read_file(path)
                 .map_err(|error| format!("cannot read the ACL file {path:?}: {error}"))?;
-            let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
             for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
                 self.add_line(&mut users, line)
                     .map_err(|why| format!("{path:?}, line {number}: {why}"))?;
@@ -92,6 +91,8 @@ impl Configured {
     }
 
     fn add_line(&self, users: &mut BTreeMap<String, User>, line: &[u8]) -> Result<(), String> {
+        // Any line may begin with a byte order mark, since people join files with `cat`.
+        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
         let words: Vec<&[u8]> =
             line.split(u8::is_ascii_whitespace).filter(|it| !it.is_empty()).collect();
         match &words[..] {
