@@ -306,3 +306,16 @@ tests:
             exp_annotations:
               summary: n1 has not compared its eventual keys with some member for 1h 0m 0s
               description: Replicas may differ, and the space of deleted keys does not come back. Look for a member that is down or cut off.
+  - name: a certificate has a day left, and its authority a year
+    interval: 1m
+    input_series:
+      - {series: 'quorate_certificate_expiry_timestamp_seconds{job="quorate", instance="n1", usage="peer", kind="certificate"}', values: "86400x10"}
+      - {series: 'quorate_certificate_expiry_timestamp_seconds{job="quorate", instance="n1", usage="peer", kind="authority"}', values: "31536000x10"}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: QuorateCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n1, usage: peer, kind: certificate}
+            exp_annotations:
+              summary: The peer certificate of n1 has less than 14 days left
+              description: New connections fail after that. Replace the files, for example with `quorate cert node --replace`.

@@ -224,3 +224,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not compared its eventual keys with some member for {{ $value | humanizeDuration }}"
           description: "Replicas may differ, and the space of deleted keys does not come back. Look for a member that is down or cut off."
+      - alert: QuorateCertificateExpires
+        expr: quorate_certificate_expiry_timestamp_seconds{job="quorate"} - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.usage }} {{ $labels.kind }} of {{ $labels.instance }} has less than 14 days left"
+          description: "New connections fail after that. Replace the files, for example with `quorate cert node --replace`."

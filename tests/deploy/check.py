@@ -232,7 +232,8 @@ def main():
         checks.run("the Dockerfile has no known faults", tools / "hadolint", DEPLOY / "docker" / "Dockerfile")
         check_queries(checks, directory)
         alerts, panels = queries()
-        names = re.findall(r"\b(?:etcd|quorate|grpc)_(?!method|code|type)[a-z_]+", " ".join(alerts + panels))
+        # These nodes have no TLS. tests/access/test_secure_cluster.py checks the metric of certificates.
+        names = re.findall(r"\b(?:etcd|quorate|grpc)_(?!method|code|type|certificate)[a-z_]+", " ".join(alerts + panels))
         check_nodes(checks, binary, directory, "the unit file", unit_file_nodes())
         check_nodes(checks, binary, directory, "the compose file", compose_nodes())
         check_nodes(checks, binary, directory, "the StatefulSet", stateful_set_nodes(), names)

@@ -2,6 +2,7 @@
 
 import os
 import re
+import subprocess
 from pathlib import Path
 
 from clusters import http
@@ -36,6 +37,9 @@ def test_the_page_lists_all_metrics(cluster):
     quotas = ["--quota-backend-bytes", "1000000000", "--redis-quota-bytes", "1000000000"]
     apis = ["--redis", "--kafka", "--kafka-port-offset", "6", "--consul"]
     dns = {"QUORATE_LISTEN_DNS": f"127.0.0.1:{free_base_port(1) + 7}"}
+    for words in (["authority"], ["node", "n1", "127.0.0.1"]):
+        subprocess.run([cluster.binary, "cert", *words, f"--dir={cluster.directory}"], check=True)
+    apis += [f"--cert-file={cluster.directory}/node-n1.pem", f"--key-file={cluster.directory}/node-n1.key"]
     node, _, lost = cluster.start(3, [*apis, "--shards", "1", *quotas], lambda index: {} if index else dns)
     cluster.until("a key is written", lambda: node.command("put", "key", "value"))
     cluster.until("the keys are in shards", lambda: node.metric("quorate_etcd_shards ") > 0)

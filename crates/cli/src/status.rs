@@ -1,5 +1,6 @@
 //! `quorate status`: the state of each node, including those that do not answer.
 
+mod openings;
 mod versions;
 
 use std::collections::BTreeSet;
@@ -18,9 +19,10 @@ use crate::shard_health::ShardReport;
 use crate::survey::{SurveyedNode, reason, survey};
 use crate::table::{self, Align};
 use crate::topology::Topology;
+use openings::Openings;
 use versions::Versions;
 
-/// Show the role, term, revision, size and version of each member, and the shards that need attention
+/// Show the role, term, revision, size and version of each member, the shards that need attention, and what is open
 #[derive(Debug, Args)]
 #[command(
     after_help = "The members are those that the nodes behind --endpoints know. The ones that do not answer are listed too, \
@@ -74,7 +76,8 @@ impl Role {
 pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
     args.endpoints.inspect(async |nodes| {
         let seen = survey(nodes).await?;
-        let versions = Versions::of(nodes, &seen).await;
+        let (versions, openings) =
+            tokio::join!(Versions::of(nodes, &seen), Openings::of(nodes, &seen));
         let client = answering_client(nodes, &seen);
         let shards = match &client {
             Some(client) => ShardReport::of(client).await,
@@ -88,7 +91,8 @@ pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
             ShardReport::default()
         });
         if args.json {
-            print_json(seen.iter().map(|seen| shards.add_to(as_json(seen, &versions))).collect())?;
+            let rows = seen.iter().map(|seen| shards.add_to(as_json(seen, &versions)));
+            print_json(openings.add_to(rows.collect()).into())?;
         } else {
             let topology = match &client {
                 Some(client) => Topology::of(client).await,
@@ -99,6 +103,7 @@ pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
             for line in [shards.outages(), shards.warnings()].concat() {
                 print(&(line + "\n"))?;
             }
+            print(&openings.lines(&seen))?;
         }
         if seen.iter().any(|seen| seen.status.is_ok()) {
             return Ok(());

@@ -8,10 +8,10 @@ use crate::proto::shards::configure_request::Change;
 use crate::proto::shards::shards_client::ShardsClient;
 use crate::proto::shards::{
     AddDataNodeRequest, ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth,
-    ListRequest, MoveRequest, Partition, PartitionsRequest, PlacementRequest, PlacementResponse,
-    Range, RangesRequest, RecoverRequest, RecoverResponse, SetReplicasRequest, Shard,
-    SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse, VersionRequest,
-    VersionResponse,
+    ListRequest, MoveRequest, Opening, OpeningsRequest, Partition, PartitionsRequest,
+    PlacementRequest, PlacementResponse, Range, RangesRequest, RecoverRequest, RecoverResponse,
+    SetReplicasRequest, Shard, SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse,
+    VersionRequest, VersionResponse,
 };
 
 impl Client {
@@ -138,6 +138,16 @@ impl Client {
                 Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
                 answer => Ok(answer?.keyspaces),
             }
+        })
+    }
+
+    /// What the node that answers leaves open, such as a port without TLS. An etcd or an earlier release refuses the call.
+    pub fn openings(&self) -> BoxFuture<'_, Result<Vec<Opening>, ClientError>> {
+        Box::pin(async move {
+            let call = |connection| async move {
+                ShardsClient::new(connection).openings(OpeningsRequest {}).await
+            };
+            Ok(self.ask(call).await?.openings)
         })
     }
 

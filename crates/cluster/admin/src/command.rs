@@ -13,7 +13,7 @@ use quorate_root::error::Error as NodeError;
 
 use crate::audit::{member, part};
 use crate::endpoints::Endpoints;
-use crate::{health, quotas, recovery, shards, topology, version};
+use crate::{health, quotas, recovery, security, shards, topology, version};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +36,8 @@ pub enum Command {
     RangeSplit,
     /// Lists the members with their zones, and the keyspaces.
     Topology,
+    /// Lists what the node leaves open.
+    Openings,
     /// Sets the replica count of one keyspace.
     ReplicasSet,
     /// Adds a data node.
@@ -115,6 +117,7 @@ impl Command {
         Command::RangeList,
         Command::RangeSplit,
         Command::Topology,
+        Command::Openings,
         Command::ReplicasSet,
         Command::DataNodeAdd,
         Command::Health,
@@ -141,6 +144,7 @@ impl Command {
             Command::RangeList => "Ranges",
             Command::RangeSplit => "SplitRange",
             Command::Topology => "Topology",
+            Command::Openings => "Openings",
             Command::ReplicasSet => "SetReplicas",
             Command::DataNodeAdd => "AddDataNode",
             Command::Health => "Health",
@@ -168,6 +172,7 @@ impl Command {
             Command::RangeList => "shards/ranges",
             Command::RangeSplit => "shards/splitrange",
             Command::Topology => "shards/topology",
+            Command::Openings => "shards/openings",
             Command::ReplicasSet => "shards/setreplicas",
             Command::DataNodeAdd => "shards/adddatanode",
             Command::Health => "shards/health",
@@ -193,6 +198,7 @@ impl Command {
                 | Command::RangeList
                 | Command::PartitionList
                 | Command::Topology
+                | Command::Openings
                 | Command::Version
                 | Command::QuotaList
                 | Command::Health
@@ -279,6 +285,7 @@ impl Command {
             | Command::RangeList
             | Command::PartitionList
             | Command::Topology
+            | Command::Openings
             | Command::Version
             | Command::QuotaList
             | Command::Health => {
@@ -297,6 +304,7 @@ impl CommandCall<'_> {
             Command::Placement => self.run(|it| shards::placement(node, it)),
             Command::PlacementChange => self.run(|it| shards::placement_change(node, it)),
             Command::Topology => self.run(|it| topology::topology(endpoints, node, it)),
+            Command::Openings => self.run(|it| security::openings(endpoints, it)),
             Command::ReplicasSet => self.run(|it| topology::set_replicas(node, it)),
             Command::DataNodeAdd => self.run(|it| topology::add_data_node(leader, it)),
             Command::Health => self.run(|it| health::health(endpoints, node, it)),

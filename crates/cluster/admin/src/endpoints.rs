@@ -33,6 +33,7 @@ use crate::keyspace::KeyspaceAdmin;
 use crate::metrics::grpc::GrpcMetrics;
 use crate::metrics::{self, ApiMetrics, Counters};
 use crate::probes::{self, Check, health, probe};
+use crate::security::PortSecurity;
 
 pub(crate) const JSON: &str = "application/json";
 const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -56,6 +57,8 @@ pub struct Endpoints {
     pub counters: Arc<Counters>,
     /// The HTTP port that serves the endpoints.
     pub port: Arc<HttpPort>,
+    /// The risks and the certificates of the node's ports.
+    pub security: PortSecurity,
     /// All keyspaces, in the order of their metrics.
     pub keyspaces: Vec<Arc<dyn KeyspaceAdmin>>,
     /// The counters of the port's gRPC calls.

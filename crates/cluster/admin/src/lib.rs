@@ -9,6 +9,7 @@
 //! | [`metrics`] | counts, and encodes for Prometheus | an [`ApiMetrics`](metrics::ApiMetrics) |
 //! | [`audit`] | writes the audit log | the method, user, subject and outcome of a change |
 //! | [`spans`] | follows sampled requests through the event loops, and exports all spans | the span of each sampled request |
+//! | [`security`] | lists what the node leaves open, and when its certificates expire | its ports |
 //! | [`service_manager`] | reports the node's state to systemd | |
 //! | [`address_check`] | logs the members whose peer URLs are out of date | |
 //!
@@ -29,6 +30,7 @@ pub mod private_names;
 mod probes;
 mod quotas;
 mod recovery;
+pub mod security;
 pub mod service_manager;
 mod shards;
 pub mod spans;

@@ -47,6 +47,7 @@ impl FakeNode {
             watch_server: Arc::new(WatchServer::new(node.clone(), long)),
             node,
             vitals: Default::default(),
+            security: Default::default(),
             runtime: Arc::default(),
             counters: Arc::default(),
             port: HttpPort::new(HttpConfig::default()),

@@ -22,6 +22,7 @@ use quorate_access::password::Passwords;
 use quorate_access::{AuthCache, NodeUsers, UsersBarrier};
 use quorate_admin::endpoints::Mounts;
 use quorate_admin::keyspace::KeyspaceAdmin;
+use quorate_admin::security::PortSecurity;
 use quorate_duties::BoxFuture;
 use quorate_duties::peers::PeerServices;
 use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed, RedisPasswords};
@@ -123,6 +124,8 @@ pub struct NodeParts {
     pub admins: Vec<Arc<dyn KeyspaceAdmin>>,
     /// The APIs' HTTP routes, request metrics and console views.
     pub mounts: Mounts,
+    /// The risks and the certificates of the ports.
+    pub security: PortSecurity,
     /// The tasks that accept clients. If one ends before [`PluginHost::stopped`] closes, the node stops.
     pub listeners: JoinSet<io::Result<()>>,
     /// The Redis users, once the Redis plug-in has started.

@@ -112,6 +112,7 @@ impl EtcdConfig {
             node,
             port,
             vitals: Default::default(),
+            security: Default::default(),
             runtime,
             counters: Arc::default(),
             keyspaces: Vec::new(),

@@ -58,6 +58,7 @@ impl EtcdPlugin {
         let mut endpoints =
             config.endpoints(node.client.clone(), port.clone(), node.metrics.clone());
         endpoints.vitals = node.member.vitals.clone();
+        endpoints.security = parts.security.clone();
         endpoints.keyspaces = std::mem::take(&mut parts.admins);
         endpoints.api_metrics.extend(metrics);
         endpoints.api_metrics.push(node.client.state::<NodeQuotas>());

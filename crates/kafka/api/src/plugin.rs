@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::audit::{self, part};
 use quorate_admin::metrics::requests::RequestMetrics;
+use quorate_admin::security::OpenWhile;
 use quorate_feed::RedisCheck;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::ports::{BoundPort, NodeSockets, PortError, listen};
@@ -80,6 +81,13 @@ impl KafkaPlugin {
                 }
                 crate::serve(listener, service, stopped).await
             });
+        }
+        for at in &api.listen {
+            parts.security.add_client_port(
+                *at,
+                node.tls.demands_certificate,
+                OpenWhile::AuthenticationIsOff,
+            );
         }
         parts.needs_scram = true;
         let metrics = &mut parts.mounts.metrics;

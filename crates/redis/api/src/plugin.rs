@@ -5,6 +5,7 @@ mod cache_size;
 mod flags;
 mod guard;
 mod leaderships;
+mod risks;
 mod shard_log;
 mod shards;
 mod standalone;
@@ -106,8 +107,7 @@ impl RedisPlugin {
             "Redis maintenance",
             shards::maintain(keyspace, service.clone(), acl, me, node.is_restart, refresh),
         );
-        let opened =
-            start::open_after(refreshed, service.clone(), node, api, self.standalone.clone());
+        let opened = start::open_after(refreshed, service.clone(), api, self.standalone.clone());
         let (admits, mut opening) =
             (node.member.vitals.admits_redis_clients.clone(), opened.clone());
         tasks::spawn("Redis admission", async move {
@@ -139,6 +139,8 @@ impl RedisPlugin {
                 crate::serve(listener, port, service, stopping).await
             });
         }
+        risks::add(&mut parts.security, &service, node, api, self.standalone.as_deref());
+        parts.security.acceptors.extend(self.own_tls.clone().map(|tls| ("redis", tls)));
         let metrics = RequestMetrics { api: "redis", stats: service.stats().clone() };
         parts.mounts.metrics.push(Arc::new(metrics));
         parts.mounts.views.push(Arc::new(RedisView { service, opened }));

@@ -1,5 +1,6 @@
 //! The ports of a node. They are bound before anything else, so that a second start fails before it touches any data.
 
+use quorate_admin::security::{OpenWhile, PortSecurity};
 use quorate_frontend::ports::{
     BoundPort, ClientTls, NodeSockets, PortError, acceptor, listen_and_note,
 };
@@ -19,6 +20,7 @@ pub(crate) struct Ports {
     pub(crate) client_tls: ClientTls,
     pub(crate) peers: Vec<PeerListener>,
     pub(crate) dialer: Option<Dialer>,
+    pub(crate) security: PortSecurity,
 }
 
 impl Ports {
@@ -63,10 +65,29 @@ impl Ports {
         let callers = config.peer_tls.as_ref().map(|tls| Dialer::new(&tls.port.caller()));
         let dialer =
             callers.transpose().map_err(|source| PortError::Tls { whom: "peers", source })?;
+        let mut security = risks(config, &client_tls);
+        security.acceptors.extend(client_tls.acceptor.clone().map(|tls| ("client", tls)));
+        security.acceptors.extend(peer_tls.clone().map(|tls| ("peer", tls)));
+        security.peer_dialer = dialer.clone();
         let peers = peers.into_iter().map(|(listener, is_tls)| match &peer_tls {
             Some(tls) if is_tls => PeerListener::with_tls(listener, tls.clone()),
             _ => PeerListener::from(listener),
         });
-        Ok(Ports { sockets, metrics, client_tls, peers: peers.collect(), dialer })
+        Ok(Ports { sockets, metrics, client_tls, peers: peers.collect(), dialer, security })
     }
+}
+
+fn risks(config: &Config, client_tls: &ClientTls) -> PortSecurity {
+    let mut security = PortSecurity::default();
+    for at in &config.listen_client {
+        security.add_client_port(
+            *at,
+            client_tls.demands_certificate,
+            OpenWhile::AuthenticationIsOff,
+        );
+    }
+    for at in &config.listen_peer {
+        security.add_peer_port(*at, config.peer_tls.as_ref(), config.client_tls.as_ref());
+    }
+    security
 }

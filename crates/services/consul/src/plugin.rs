@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate_admin::metrics::requests::RequestMetrics;
+use quorate_admin::security::{OpenWhile, Risk};
 use quorate_agent::{Agent, start_probes};
 use quorate_dns::{Datagrams, Server, Sockets};
 use quorate_frontend::ports::{NodeSockets, PortError, cannot_listen, listen};
@@ -16,6 +17,12 @@ use tokio::net::UdpSocket;
 
 use crate::{BODY_BYTES_MAX, Config, Service};
 pub use flags::{RegistryConfig, RegistryFlagError, RegistryFlags};
+
+const OPEN_DNS: Risk = Risk {
+    kind: "dns",
+    text: "DNS tells the addresses of services without a login",
+    fix: "restart without `--listen-dns`",
+};
 
 /// The plug-in for the service registry. Its probes and its DNS server each get half of its open files.
 pub struct RegistryPlugin {
@@ -39,6 +46,9 @@ impl RegistryPlugin {
                     () = stopping => Ok(()),
                 }
             });
+        }
+        for address in &self.config.listen_dns {
+            parts.security.add(OPEN_DNS, *address, OpenWhile::Running);
         }
         let metrics = RequestMetrics { api: "dns", stats: server.stats().clone() };
         parts.mounts.metrics.push(Arc::new(metrics));

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use super::{Console, events, lock, millis};
 use crate::endpoints::Endpoints;
-use crate::private_names;
+use crate::{private_names, wire};
 
 pub(super) async fn of(
     console: &Console,
@@ -32,6 +32,7 @@ pub(super) async fn of(
     let is_root = OpenTo::Root.check(node).await.is_ok();
     let ReplicaSurvey { is_pending, mut health, .. } = endpoints.vitals.survey.borrow().clone();
     private_names::hide(endpoints, node, &mut health.keyspaces, |it| &mut it.name).await;
+    let openings = endpoints.security.openings(&endpoints.node, true).await.unwrap_or_default();
     let now = Instant::now();
     let hidden = if is_root { Vec::new() } else { private_names::of(endpoints) };
     let events = lock(&console.observer).events(events_after, &hidden, now);
@@ -51,6 +52,7 @@ pub(super) async fn of(
         "memory_bytes": ProcessStats::read().resident_bytes,
         "requests_per_second": requests_per_second,
         "troubles": troubles(console, &status),
+        "open": Vec::from_iter(openings.iter().map(opening)),
         "members": Vec::from_iter(members.iter().map(|it| member(console, it, now))),
         "keyspaces": (!is_pending).then(|| Vec::from_iter(health.keyspaces.iter().map(|it| keyspace(endpoints, it)))),
         "replica_sets": replica_sets(&directory),
@@ -65,6 +67,10 @@ fn version(own: BuildVersion) -> Value {
         "feature_level_known": own.feature_level_known,
         "has_lab": own.has_lab,
     })
+}
+
+fn opening(it: &wire::Opening) -> Value {
+    json!({ "kind": it.kind, "risk": it.risk, "fix": it.fix, "is_local": it.is_local })
 }
 
 fn troubles(console: &Console, status: &Status) -> Vec<String> {

@@ -8,7 +8,7 @@ use quorate_plugin::PluginHost;
 use quorate_runtime::tasks;
 use quorate_tls::LogThrottle;
 use tokio::sync::watch;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::{RedisConfig, RedisListener, Standalone, StandaloneEvent};
 use crate::settings::Startup;
@@ -50,16 +50,10 @@ pub(crate) fn startup(
 pub(crate) fn open_after(
     mut refreshed: watch::Receiver<()>,
     service: Arc<Service>,
-    node: &PluginHost,
     redis: &RedisConfig,
     standalone: Option<Arc<Standalone>>,
 ) -> watch::Receiver<()> {
     let (open, opened) = watch::channel(());
-    let demands_certificate = match &standalone {
-        Some(standalone) => standalone.tls.as_ref().is_some_and(|tls| tls.demands_certificate),
-        None => node.tls.demands_certificate,
-    };
-    let exposed = exposed(&redis.listen, demands_certificate);
     let redis = redis.clone();
     tasks::spawn("Redis start", async move {
         // After an error the node is stopping, and the ports must stay closed.
@@ -79,12 +73,6 @@ pub(crate) fn open_after(
             tokio::time::sleep(RETRY_EVERY).await;
         }
         open.send_replace(());
-        if !exposed.is_empty() && service.is_open_to_all() {
-            warn!(
-                ports = exposed,
-                "the Redis API is open to the network without a login; set a password, or listen on 127.0.0.1"
-            );
-        }
         match &standalone {
             Some(standalone) if standalone.is_loading => {}
             _ => log_ports(&redis),
@@ -99,14 +87,6 @@ pub(crate) fn open_after(
         }
     });
     opened
-}
-
-/// The ports that other machines can reach without a certificate.
-fn exposed(listeners: &[RedisListener], demands_certificate: bool) -> String {
-    addresses(listeners, |it| {
-        let is_guarded = it.at.is_tls && demands_certificate;
-        !is_guarded && !it.at.address.ip().to_canonical().is_loopback()
-    })
 }
 
 fn addresses(listeners: &[RedisListener], is_named: impl Fn(&RedisListener) -> bool) -> String {
@@ -125,23 +105,4 @@ fn log_ports(redis: &RedisConfig) {
         socket,
         "Ready to accept connections of Redis clients"
     );
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_frontend::ports::Listener;
-
-    use super::*;
-
-    #[test]
-    fn a_port_is_exposed_unless_it_is_local_or_demands_a_certificate() {
-        let all =
-            [("127.0.0.2:1", false), ("[::1]:1", false), ("0.0.0.0:1", false), ("[::]:2", true)];
-        let listeners = all.map(|(address, is_tls)| {
-            let at = Listener { address: address.parse().unwrap(), is_tls };
-            RedisListener { port: Port::Any, at, is_optional: false }
-        });
-        assert_eq!(exposed(&listeners, false), "0.0.0.0:1, [::]:2 (TLS)");
-        assert_eq!(exposed(&listeners, true), "0.0.0.0:1");
-    }
 }

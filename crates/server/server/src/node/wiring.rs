@@ -48,7 +48,8 @@ pub(super) fn start(
     started: StartedNode,
     ports: &mut Ports,
 ) -> NodeTasks {
-    let mut parts = NodeParts::default();
+    let mut parts =
+        NodeParts { security: std::mem::take(&mut ports.security), ..NodeParts::default() };
     let (node, stop) = host(config, &mut keyspaces, identity, &started, ports, &mut parts);
     let PluginHost { client, member, metrics, .. } = &node;
     quorate_duties::event_loops::start(client);
@@ -81,12 +82,13 @@ pub(super) fn start(
     let port = http_port(config, &node);
     let router = keyspaces.etcd.router(&node, &mut parts, port, backups);
 
-    let NodeParts { peer_services, pending, mut listeners, .. } = parts;
+    let NodeParts { peer_services, pending, mut listeners, security, .. } = parts;
     readiness::start(member, move || pending.iter().any(|is_pending| is_pending()));
     tasks::spawn(
         "ready message",
         service_manager::announce(member.vitals.clone(), config.listen_client.clone()),
     );
+    tasks::spawn("open ports", security.log(member.clone()));
     let manager = ServiceManager::start(member, keyspaces.redis.is_loading());
     let cluster_id = node.cluster_id;
     answer_each("peer requests", started.peer_calls, move |question| {

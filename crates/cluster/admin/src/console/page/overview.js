@@ -26,7 +26,8 @@ export function overviewPage(place) {
     state.historySeconds = seconds;
     patch(place, h("h1.unseen", "Overview"), tiles(), card("Members", undefined, membersTable()),
       h("header.heading", h("h2", "Load"), windowChoice()), charts(place, ["all"], draw),
-      card("Latest events", h("a", { href: "#/events" }, "All events"), eventsTable(mergeEvents(state.members).slice(0, EVENTS_IN_OVERVIEW))));
+      card("Latest events", h("a", { href: "#/events" }, "All events"), eventsTable(mergeEvents(state.members).slice(0, EVENTS_IN_OVERVIEW))),
+      openingsCard());
   };
   return draw;
 }
@@ -117,6 +118,18 @@ function membersTable() {
       size(report?.memory_bytes), report?.applied_index?.toLocaleString("en") ?? UNKNOWN];
     return { cells, tone: member === leader ? "leads" : (report ? "" : "unheard") };
   }));
+}
+
+/** What the members leave open, with a row for each risk. There is no card if nothing is open. */
+function openingsCard() {
+  const all = state.members.flatMap((member) => (member.report?.open ?? []).map((opening) => ({ ...opening, name: member.name })));
+  const rows = [...new Set(all.map((it) => it.kind))].map((kind) => {
+    const same = all.filter((it) => it.kind === kind);
+    const reach = same.every((it) => it.is_local) ? badge("info", "Same machine") : badge("warning", "Network");
+    const fix = String(same[0].fix).split("`").map((part, at) => (at % 2 ? h("code.bytes", part) : part));
+    return [reach, [`On ${same.map((it) => it.name).join(", ")}, ${same[0].risk}.`, h("small", "To close it, ", fix, ".")]];
+  });
+  return rows.length > 0 && card("What is open", undefined, table("openings", ["Open to", "Risk"], rows));
 }
 
 function version(report) {
