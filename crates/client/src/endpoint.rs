@@ -95,7 +95,7 @@ impl FromStr for Endpoint {
         if !port.parse::<u16>().is_ok_and(|port| port != 0) {
             return Err(bad("its port is not between 1 and 65535"));
         }
-        if host.is_empty() || host.contains(['/', '@', ' ']) {
+        if host.is_empty() || host.contains(['/', ' ']) {
             return Err(bad("its host is neither a name nor an address"));
         }
         let transport = Transport::from_shared(format!("http://{authority}"))

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use quorate_command::error::CliError;
-use quorate_command::{print, wait_for};
+use quorate_command::{complain, print, wait_for};
 use quorate_kafka_catalog::is_topic_name;
 use quorate_kafka_wire::messages::{
     AclCreation, CreateAclsRequest, DeleteAclsFilter, DeleteAclsRequest, DescribeAclsRequest,
@@ -204,6 +204,12 @@ async fn add(brokers: &mut Brokers, wanted: Vec<DeleteAclsFilter>) -> Result<Vec
     }
     for result in brokers.any(3, &request).await?.results {
         check_message(result.error_code, result.error_message, "ACLs")?;
+    }
+    if brokers.is_authentication_off().await {
+        complain(
+            "the ACLs are stored, but have no effect yet: authentication is off, so every client may do everything. \
+             Run `quorate user add root && quorate auth enable`.",
+        );
     }
     Ok(acls)
 }

@@ -18,6 +18,7 @@ use quorate_kafka_client::{
 use quorate_kafka_wire::messages::{
     ApiVersionsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
+    SaslHandshakeRequest,
 };
 use quorate_kafka_wire::{ErrorCode, Request};
 use quorate_quoting::printable;
@@ -195,6 +196,20 @@ impl Brokers {
         }
         let broker = self.connections.keys().next().cloned().unwrap_or_default();
         self.at(&broker, version, request).await
+    }
+
+    /// Whether a broker says that authentication is off. It then refuses to begin a login on a new connection.
+    pub(crate) async fn is_authentication_off(&self) -> bool {
+        let Some(broker) = self.connections.keys().next() else { return false };
+        let options =
+            BrokerOptions { dialer: self.options.dialer.clone(), ..BrokerOptions::default() };
+        let Ok(mut connection) = BrokerConnection::open(broker, &options).await else {
+            return false;
+        };
+        let answer = connection
+            .call(1, &SaslHandshakeRequest { mechanism: ScramHash::Sha256.name().into() })
+            .await;
+        answer.is_ok_and(|it| it.error_code == ErrorCode::ILLEGAL_SASL_STATE)
     }
 
     /// Sends a request to the broker at `HOST:PORT`. After an error, the request may have happened.
