@@ -29,6 +29,7 @@ OWN_STARTERS = {
     "benches/long_work.py",
     "benches/restart.py",
     "benches/watches.py",
+    "tests/access/test_secure_cluster.py",
     "tests/cli/test_up.py",
     "tests/conformance/cases/nodes.py",
     "tests/conformance/run.py",
