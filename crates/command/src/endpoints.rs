@@ -32,6 +32,11 @@ pub struct EndpointArgs {
     #[arg(hide_env_values = true, help_heading = HEADING)]
     user: Option<String>,
 
+    /// Log in with the OpenID token in this file, unless there is a --user
+    #[arg(long, value_name = "FILE", env = "QUORATE_OIDC_TOKEN_FILE")]
+    #[arg(hide_env_values = true, hide_short_help = true, help_heading = HEADING)]
+    oidc_token_file: Option<PathBuf>,
+
     /// The password of --user
     #[arg(long, env = "QUORATE_PASSWORD", hide_short_help = true)]
     #[arg(hide_env_values = true, help_heading = HEADING)]
@@ -450,7 +455,7 @@ impl EndpointArgs {
     /// The user. Asks for the password if no flag and no variable has it.
     fn user(&self) -> Result<Option<Credentials>, CliError> {
         let Some(user) = self.user.clone().or_else(|| text_variable("ETCDCTL_USER")) else {
-            return Ok(None);
+            return self.oidc_token_file.as_deref().map(crate::token::read).transpose();
         };
         let password = || self.password.clone().or_else(|| text_variable("ETCDCTL_PASSWORD"));
         let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";

@@ -14,6 +14,7 @@ pub mod numbers;
 pub mod output;
 pub mod password;
 pub mod survey;
+pub mod token;
 
 use std::ffi::OsStr;
 use std::io::IsTerminal;

@@ -59,6 +59,11 @@ pub struct Accepted {
 pub struct Certificate(CertificateDer<'static>);
 
 impl Certificate {
+    /// The subject as RFC 2253 writes it, such as `CN=shop,O=Example`; none if it is malformed.
+    pub fn subject(&self) -> Option<String> {
+        crate::subject::text(&self.0)
+    }
+
     /// Whether it names this host, by its name or its address.
     pub fn is_good_for(&self, host: &str) -> bool {
         verify::is_good_for(&self.0, host)

@@ -33,6 +33,7 @@ mod provider;
 mod revoked;
 pub mod self_signed;
 mod stream;
+mod subject;
 mod verify;
 mod watched;
 mod x509;

@@ -197,7 +197,9 @@ fn from_serial(certificate: &[u8]) -> Option<SliceReader<'_>> {
     Some(fields)
 }
 
-fn validity_and_subject(certificate: &[u8]) -> Option<(SliceReader<'_>, SliceReader<'_>)> {
+pub(crate) fn validity_and_subject(
+    certificate: &[u8],
+) -> Option<(SliceReader<'_>, SliceReader<'_>)> {
     let mut fields = from_serial(certificate)?;
     let _serial = take(&mut fields, Tag::Integer)?;
     let _algorithm = take(&mut fields, Tag::Sequence)?;
@@ -212,12 +214,12 @@ fn sequence(bytes: &[u8]) -> Option<SliceReader<'_>> {
 }
 
 /// The fields of the next element, which must have this tag.
-fn enter<'a>(reader: &mut SliceReader<'a>, tag: Tag) -> Option<SliceReader<'a>> {
+pub(crate) fn enter<'a>(reader: &mut SliceReader<'a>, tag: Tag) -> Option<SliceReader<'a>> {
     SliceReader::new(take(reader, tag)?).ok()
 }
 
 /// The content of the next element, which must have this tag.
-fn take<'a>(reader: &mut SliceReader<'a>, tag: Tag) -> Option<&'a [u8]> {
+pub(crate) fn take<'a>(reader: &mut SliceReader<'a>, tag: Tag) -> Option<&'a [u8]> {
     AnyRef::decode(reader).ok().filter(|element| element.tag() == tag).map(AnyRef::value)
 }
 

@@ -20,6 +20,7 @@ use quorate_multiraft::recovery;
 use quorate_root::error::Error;
 use tokio::sync::watch;
 
+use crate::logins::NodeLogins;
 use crate::recoveries::KnownRecoveries;
 
 const RENEW_EVERY: Duration = Duration::from_millis(500);
@@ -50,6 +51,11 @@ impl AuthCache {
             renewals: watch::Sender::new(()),
             recoveries: KnownRecoveries::default(),
         })
+    }
+
+    /// The logins that all APIs of the node share.
+    pub fn logins(&self) -> Arc<NodeLogins> {
+        self.node.state()
     }
 
     /// The users; none until the store was read.

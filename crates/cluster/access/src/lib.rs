@@ -8,6 +8,7 @@
 //! | [`AuthCache`] | keeps the copy, and renews its lease |
 //! | [`UsersBarrier`] | waits until no node serves clients by an older copy |
 //! | [`users`], [`NodeUsers`] | log a connection in, and tell when its access ends |
+//! | [`logins`] | logs in by certificate or OpenID token, and delays failed logins |
 //! | [`password`], [`scram`] | hash and check passwords |
 //! | [`quotas`] | slows down the clients that are over their quotas |
 //!
@@ -18,6 +19,12 @@
 mod barrier;
 mod cache;
 pub mod level;
+#[expect(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "the simulator has no certificates or tokens"
+)]
+pub mod logins;
 mod node_users;
 #[expect(clippy::disallowed_types, reason = "the simulator checks no passwords")]
 #[cfg_attr(test, allow(clippy::disallowed_methods, reason = "the tests run on tokio"))]

@@ -80,7 +80,17 @@ impl NodeUsers {
 
 impl UserSource for NodeUsers {
     fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
-        Box::pin(self.check(name, password, ""))
+        Box::pin(async move {
+            let login = self.check(name.clone(), password.clone(), "").await?;
+            if login.is_none() {
+                self.cache.logins().failures.delay(name.as_bytes(), password.as_bytes()).await;
+            }
+            Ok(login)
+        })
+    }
+
+    fn auth_cache(&self) -> Option<&AuthCache> {
+        Some(&self.cache)
     }
 
     fn permits(&self, login: Option<&VerifiedLogin>) -> bool {

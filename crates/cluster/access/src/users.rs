@@ -3,19 +3,28 @@
 //! A connection may stay open for long after its login. So its [`AccessGrant`] is checked for each request, and tells when it
 //! ends. While the users do not change, a check takes no lock.
 
+mod identities;
+
 use std::future::pending;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_duties::until;
 use quorate_root::error::Error;
 use tokio::time::timeout;
+
+use crate::AuthCache;
+use crate::logins::{Identity, sleep_until};
 
 /// How long a request waits for the node's lease on the users.
 const LEASE_WITHIN: Duration = Duration::from_secs(5);
 /// Differs from every version of the users.
 const UNCHECKED: u64 = u64::MAX;
+
+/// The expiry of a login without a token.
+const NEVER: u64 = u64::MAX;
 
 /// A wait that may be sent to another thread.
 pub type AccessFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
@@ -28,6 +37,11 @@ pub type LoggingIn<'a> =
 pub trait UserSource: Send + Sync + 'static {
     /// A login, if this is the password of that user, and the user may use the API.
     fn log_in(&self, name: String, password: String) -> LoggingIn<'_>;
+
+    /// The copy itself. Without it, certificates and tokens log no client in.
+    fn auth_cache(&self) -> Option<&AuthCache> {
+        None
+    }
 
     /// Whether a client with this login, or without one, may use the API.
     fn permits(&self, login: Option<&VerifiedLogin>) -> bool;
@@ -45,7 +59,7 @@ pub trait UserSource: Send + Sync + 'static {
     fn leased(&self) -> AccessFuture<'_>;
 }
 
-/// A successful check of a password.
+/// A successful login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedLogin {
     /// The user's name.
@@ -59,7 +73,7 @@ pub struct VerifiedLogin {
 /// What a [`VerifiedLogin`] rests on.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Credential {
-    /// The password of one of the cluster's users.
+    /// The password, a certificate or a token of one of the cluster's users.
     Cluster,
     /// The password of a Redis user, as its SHA-256.
     Redis([u8; 32]),
@@ -88,6 +102,10 @@ pub enum AccessDenial {
 pub struct AccessGrant {
     users: Option<Arc<dyn UserSource>>,
     login: Mutex<Option<VerifiedLogin>>,
+    /// The certificate or token that the login rests on. It is locked after `login`.
+    identity: Mutex<Option<Identity>>,
+    /// The expiry of that identity, in cluster time.
+    expiry_ms: AtomicU64,
     /// The version of the users that last permitted the login.
     permitted_at: AtomicU64,
 }
@@ -95,7 +113,13 @@ pub struct AccessGrant {
 impl AccessGrant {
     /// For a connection that has not logged in. Without `users`, it need not.
     pub fn new(users: Option<Arc<dyn UserSource>>) -> Self {
-        AccessGrant { users, login: Mutex::new(None), permitted_at: AtomicU64::new(UNCHECKED) }
+        AccessGrant {
+            users,
+            login: Mutex::new(None),
+            identity: Mutex::new(None),
+            expiry_ms: AtomicU64::new(NEVER),
+            permitted_at: AtomicU64::new(UNCHECKED),
+        }
     }
 
     /// The connection's login.
@@ -117,19 +141,21 @@ impl AccessGrant {
 
     /// Replaces the login.
     pub fn set_login(&self, login: Option<VerifiedLogin>) {
-        *self.login() = login;
-        self.permitted_at.store(UNCHECKED, Ordering::Relaxed);
+        self.set_login_by(login, None);
     }
 
     /// Whether the users that this node knows permit the connection. They may be out of date.
     #[inline]
     pub fn is_permitted(&self) -> bool {
         let Some(users) = &self.users else { return true };
+        if self.has_expired() {
+            return false;
+        }
         let version = users.version();
         if self.permitted_at.load(Ordering::Relaxed) == version {
             return true;
         }
-        let is_permitted = users.permits(self.login().as_ref());
+        let is_permitted = self.check_login(users.as_ref());
         if is_permitted {
             self.permitted_at.store(version, Ordering::Relaxed);
         }
@@ -172,7 +198,7 @@ impl AccessGrant {
             if !self.is_permitted() {
                 return;
             }
-            change.await;
+            until(sleep_until(self.expiry()), change).await;
         }
     }
 }

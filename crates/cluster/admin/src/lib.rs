@@ -24,6 +24,7 @@ pub mod console;
 pub mod endpoints;
 mod health;
 pub mod keyspace;
+mod logins;
 pub mod metrics;
 pub mod private_names;
 mod probes;

@@ -8,6 +8,7 @@
 //! | [`flags`], [`url`], [`port_tls`] | check the numbers, addresses and TLS settings in flags |
 //! | [`ports`], [`socket_file`] | bind ports and Unix sockets |
 //! | [`listener`] | accepts connections, in TLS or not, and identifies the caller |
+//! | [`certificate_names`] | maps the subject of a client certificate to a name |
 //! | [`head_timeout`] | closes a connection whose client is too slow with the head of a request |
 //! | [`memory`] | has the pools that requests and replies are reserved from |
 //! | [`access`] | checks that a user may send a request that names no keys |
@@ -34,6 +35,7 @@
 pub mod access;
 pub mod backups;
 mod blocking;
+pub mod certificate_names;
 pub mod clock;
 pub mod denials;
 pub mod duration;

@@ -12,6 +12,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::certificate_names::{CertificateNames, NameRules};
+
 /// How long to wait before accepting again when the process has run out of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -23,18 +25,18 @@ pub const BUDGET_BYTES_PER_CONNECTION: usize = 64 << 10;
 pub struct ClientListener {
     listener: PortOrSocket,
     tls: Option<Acceptor>,
-    names_users: bool,
+    name_rules: Option<Arc<NameRules>>,
 }
 
 impl ClientListener {
     /// A listener for clients that speak TLS, if there is an acceptor for it.
     pub fn with_tls(listener: impl Into<PortOrSocket>, tls: Option<Acceptor>) -> Self {
-        ClientListener { listener: listener.into(), tls, names_users: false }
+        ClientListener { listener: listener.into(), tls, name_rules: None }
     }
 
-    /// Sets whether the common name of a client's certificate logs that user in.
-    pub fn naming_users(self, names_users: bool) -> Self {
-        ClientListener { names_users, ..self }
+    /// The same listener. With rules, the certificate of a client logs its user in.
+    pub fn naming_users(self, name_rules: Option<Arc<NameRules>>) -> Self {
+        ClientListener { name_rules, ..self }
     }
 
     /// Begins to accept connections. Each holds one of the `permits`; a connection without one is closed, so that the client
@@ -94,7 +96,7 @@ impl Accepting {
     /// # Errors
     /// If the socket is lost. All other errors may pass: they are logged, and the wait goes on.
     pub async fn next(&self) -> io::Result<(Connection, OwnedSemaphorePermit)> {
-        let ClientListener { listener, tls, names_users } = &self.listener;
+        let ClientListener { listener, tls, name_rules } = &self.listener;
         loop {
             let (tcp, address) = match listener.accept().await {
                 Ok(accepted) => accepted,
@@ -115,9 +117,9 @@ impl Accepting {
             if let Err(error) = prepare(&tcp, self.keep_alive) {
                 tracing::debug!(%error, "could not set the options of a connection");
             }
-            let (tls, names_users) = (tls.clone(), *names_users);
+            let (tls, name_rules) = (tls.clone(), name_rules.clone());
             let log_throttle = self.log_throttle.clone();
-            return Ok((Connection { address, tcp, tls, names_users, log_throttle }, permit));
+            return Ok((Connection { address, tcp, tls, name_rules, log_throttle }, permit));
         }
     }
 
@@ -171,7 +173,7 @@ pub struct Connection {
     address: SocketAddr,
     tcp: TcpStream,
     tls: Option<Acceptor>,
-    names_users: bool,
+    name_rules: Option<Arc<NameRules>>,
     log_throttle: Arc<LogThrottle>,
 }
 
@@ -183,8 +185,7 @@ pub struct Caller {
     /// Whether it speaks TLS.
     pub is_tls: bool,
     common_name: Option<Arc<str>>,
-    /// Whether that name logs the user in.
-    names_user: bool,
+    certified: Option<Arc<CertificateNames>>,
 }
 
 impl Caller {
@@ -193,9 +194,9 @@ impl Caller {
         self.common_name.as_deref()
     }
 
-    /// The user that the certificate logs in, if there is one.
-    pub fn certified_user(&self) -> Option<Arc<str>> {
-        self.common_name.clone().filter(|_| self.names_user)
+    /// The names of its certificate, if certificates log users in.
+    pub fn certified_user(&self) -> Option<Arc<CertificateNames>> {
+        self.certified.clone()
     }
 }
 
@@ -208,15 +209,19 @@ impl Connection {
     /// Shakes hands, if the listener speaks TLS. A client that speaks something else there is sent `not_tls`. None if the
     /// handshake fails.
     pub async fn open(self, not_tls: &[u8]) -> Option<(Stream, Caller)> {
-        let Connection { address, tcp, tls, names_users, log_throttle } = self;
+        let Connection { address, tcp, tls, name_rules, log_throttle } = self;
         let Some(tls) = tls else {
-            let caller = Caller { address, is_tls: false, common_name: None, names_user: false };
+            let caller = Caller { address, is_tls: false, common_name: None, certified: None };
             return Some((Stream::Plain(tcp), caller));
         };
         let (why, tcp) = match tls.accept(tcp).await {
             Ok(accepted) => {
+                let certified = name_rules.and_then(|rules| {
+                    let subject = accepted.certificate.as_ref()?.subject().unwrap_or_default();
+                    rules.names(subject, accepted.common_name.as_deref()).map(Arc::new)
+                });
                 let common_name = accepted.common_name.map(Arc::from);
-                let caller = Caller { address, is_tls: true, common_name, names_user: names_users };
+                let caller = Caller { address, is_tls: true, common_name, certified };
                 return Some((accepted.stream, caller));
             }
             Err(Refusal::Gone) => return None,

@@ -36,7 +36,7 @@ pub struct HttpRequest {
     /// The client's address.
     pub caller: SocketAddr,
     /// The user that the client's certificate logs in.
-    pub certified_user: Option<Arc<str>>,
+    pub certified_user: Option<Arc<crate::certificate_names::CertificateNames>>,
     /// Whether a browser has sent it for a page whose origin `--cors` does not name. That includes the node's own origin, which a
     /// page can take over by DNS rebinding.
     pub is_from_page: bool,

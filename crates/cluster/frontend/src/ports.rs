@@ -2,12 +2,14 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use quorate_tls::{Acceptor, PortOrSocket, TlsError, self_signed};
 use rustix::io::Errno;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket};
 
+use crate::certificate_names::NameRules;
 use crate::listener::ClientListener;
 use crate::port_tls::{SelfSigned, TlsConfig};
 use crate::socket_file::{self, BoundFile, SocketFile};
@@ -41,7 +43,8 @@ pub struct NodeSockets {
 #[derive(Clone)]
 pub struct ClientTls {
     acceptor: Option<Acceptor>,
-    names_users: bool,
+    /// None unless certificates log users in.
+    name_rules: Option<Arc<NameRules>>,
     /// Whether a client needs a certificate.
     pub demands_certificate: bool,
 }
@@ -94,15 +97,20 @@ impl ClientTls {
     pub fn load(config: &Option<TlsConfig>) -> Result<Self, PortError> {
         Ok(ClientTls {
             acceptor: acceptor(config, "clients")?,
-            names_users: config.as_ref().is_some_and(|tls| tls.names_users),
+            name_rules: config.as_ref().is_some_and(|tls| tls.names_users).then(Arc::default),
             demands_certificate: config.as_ref().is_some_and(|tls| tls.port.demands_certificate),
         })
+    }
+
+    /// The same, with other rules for the names of certificates.
+    pub fn with_name_rules(self, rules: Arc<NameRules>) -> Self {
+        ClientTls { name_rules: self.name_rules.is_some().then_some(rules), ..self }
     }
 
     /// The listener for a port, with TLS if the port uses it.
     pub fn listener(&self, (listener, is_tls): BoundPort) -> ClientListener {
         let tls = self.acceptor.clone().filter(|_| is_tls);
-        ClientListener::with_tls(listener, tls).naming_users(self.names_users)
+        ClientListener::with_tls(listener, tls).naming_users(self.name_rules.clone())
     }
 }
 

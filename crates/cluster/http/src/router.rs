@@ -8,6 +8,7 @@ use std::sync::Arc;
 use http::Response;
 use http::request::Parts;
 use hyper::upgrade::OnUpgrade;
+use quorate_frontend::certificate_names::CertificateNames;
 use quorate_frontend::head_timeout::UnderWay;
 use quorate_frontend::listener::Caller;
 use quorate_frontend::plain_http::HttpApi;
@@ -58,7 +59,7 @@ pub struct RouteRequest<'a> {
     /// The client's address and certificate.
     pub caller: &'a Caller,
     /// The user that the certificate logs in; none for a page of an origin that `--cors` does not name.
-    pub certified_user: Option<Arc<str>>,
+    pub certified_user: Option<Arc<CertificateNames>>,
     /// The upgrade to a WebSocket, if an HTTP/1.1 client asks for one.
     pub upgrade: Option<(OnUpgrade, UnderWay)>,
 }

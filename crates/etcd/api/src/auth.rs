@@ -73,12 +73,12 @@ impl EtcdService {
         &self,
         metadata: &Metadata,
     ) -> Result<Option<Principal>, Error> {
-        match (&metadata.token, &metadata.common_name) {
+        match (&metadata.token, &metadata.certified_user) {
             (Some(token), _) => {
                 // Boxed, since most calls have no token, and their futures are copied several times.
                 Box::pin(self.owner(token.to_str().unwrap_or_default())).await
             }
-            (None, Some(user)) => Ok(Some(Principal { user: user.to_string(), checked_at: None })),
+            (None, Some(names)) => self.owner_of_certificate(names).await,
             (None, None) => Ok(None),
         }
     }
@@ -89,7 +89,14 @@ impl EtcdService {
         if let Some(principal) = self.tokens.remembered(token) {
             return Ok(Some(principal));
         }
+        let by_provider = self.owner_of_provider_token("", token).await;
+        if matches!(by_provider, Ok(Some(_))) && !self.tokens.are_needless() {
+            return by_provider;
+        }
         let Some(key) = self.token_key().await? else { return Ok(None) };
+        if let Some(principal) = by_provider? {
+            return Ok(Some(principal));
+        }
         if let Some(node) = self.tokens.clock_to_ask(token, &key)
             && let Some(reading) = self.clock_of(node).await
         {
@@ -154,7 +161,13 @@ impl EtcdService {
             AuthAnswer::Password(hash) => hash,
             other => unreachable!("the node answered after a password with {other:?}"),
         };
-        if !self.passwords.check(password, hash, "").await? {
+        if self.owner_of_provider_token(&name, &password).await?.is_some() {
+            // A token of the cluster's own would outlast the provider's.
+            let header = self.header(asked.revision, term);
+            return Ok(wire::AuthenticateResponse { header, token: password });
+        }
+        if !self.passwords.check(password.clone(), hash, "").await? {
+            self.logins.failures.delay(name.as_bytes(), password.as_bytes()).await;
             return Err(Error::AuthFailed);
         }
         // If the password was changed meanwhile, the token is of a revision before that, and counts for nothing.

@@ -10,6 +10,7 @@ use quorate_admin::console::{
     self, Answering, ConsoleLogin, DataView, PAGE_ITEMS, Refusal, ViewRequest,
 };
 use quorate_duties::BoxFuture;
+use quorate_frontend::certificate_names::CertificateNames;
 use quorate_http::{RouteRequest, RouteResponse};
 use quorate_kv::auth::Principal;
 use quorate_kv::request::{KeyValue, Query, RangeRequest, Response as Answer};
@@ -47,7 +48,7 @@ impl ConsoleLogin for EtcdService {
     fn identify(
         self: Arc<Self>,
         headers: &HeaderMap,
-        certified_user: Option<Arc<str>>,
+        certified_user: Option<Arc<CertificateNames>>,
         reads_data: bool,
     ) -> BoxFuture<'static, Result<Option<Principal>, Status>> {
         let metadata = Metadata::of(headers, certified_user);

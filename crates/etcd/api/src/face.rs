@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_access::UsersBarrier;
+use quorate_access::logins::NodeLogins;
 use quorate_access::password::{BCRYPT_COST, Passwords};
 use quorate_access::quotas::NodeQuotas;
 use quorate_admin::endpoints::Endpoints;
@@ -142,6 +143,7 @@ pub struct EtcdService {
     /// Whether the call is a login that may be [local](crate::local_login).
     pub(crate) accepts_local_login: bool,
     pub(crate) passwords: Arc<Passwords>,
+    pub(crate) logins: Arc<NodeLogins>,
     pub(crate) quotas: Arc<NodeQuotas>,
     /// Limits the writes in flight that return previous values.
     pub(crate) reply_window: Arc<ReplyWindow>,
@@ -188,6 +190,7 @@ impl EtcdService {
             local_tokens: Arc::new(LocalTokens::new()),
             accepts_local_login: false,
             passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
+            logins: node.state(),
             quotas: node.state(),
             config: Arc::new(config),
             node,

@@ -97,6 +97,9 @@ where
             ) {
                 // It would never end by itself. With this error clients go on at another node; one that is cut off gives up.
                 messages.end_when(face.admin.port.stopping(), NodeError::Stopped);
+                if let Some(expiry) = face.expiry_of(&metadata) {
+                    messages.expire_at(expiry);
+                }
             }
             messages.answer(call, method.shape());
         }

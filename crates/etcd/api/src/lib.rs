@@ -35,6 +35,7 @@ mod face;
 mod gateway;
 mod grpc;
 mod health;
+mod identities;
 mod inbound;
 mod kv;
 mod leader;

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use http::{HeaderMap, HeaderValue};
 use quorate_frontend::access::RedisLogin;
+use quorate_frontend::certificate_names::CertificateNames;
 use quorate_frontend::spans::TRACEPARENT;
 
 use crate::compression::Encoding;
@@ -32,8 +33,8 @@ const OF_GATEWAY: &str = "grpc-metadata-";
 pub(crate) struct Metadata {
     /// As the client has sent it, perhaps with the prefix `Bearer `.
     pub(crate) token: Option<HeaderValue>,
-    /// The common name of the client's certificate, if certificates log users in.
-    pub(crate) common_name: Option<Arc<str>>,
+    /// The names of the client's certificate, if certificates log users in.
+    pub(crate) certified_user: Option<Arc<CertificateNames>>,
     /// Whether the call is to fail if there is no leader.
     pub(crate) requires_leader: bool,
     /// Whether a node without a leader may check the password against its own copy of the users.
@@ -52,7 +53,7 @@ impl Metadata {
     /// The metadata of a gRPC call, from the names and values of its headers. Of two with one name, the first counts.
     pub(crate) fn of_fields<'a>(
         fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
-        common_name: Option<Arc<str>>,
+        certified_user: Option<Arc<CertificateNames>>,
     ) -> Self {
         const NAMES: [&str; 7] = [
             TOKEN[0],
@@ -80,7 +81,7 @@ impl Metadata {
         ] = values;
         Metadata {
             token: plain_token.or(authorization).map(token),
-            common_name,
+            certified_user,
             requires_leader: requires_leader == Some(REQUIRES_LEADER.1.as_bytes()),
             accepts_local_login: local_login.is_some(),
             is_json: false,
@@ -101,17 +102,20 @@ impl Metadata {
     }
 
     /// As [`Metadata::of_fields`], from a map.
-    pub(crate) fn of(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Self {
+    pub(crate) fn of(headers: &HeaderMap, certified_user: Option<Arc<CertificateNames>>) -> Self {
         let fields =
             headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()));
-        Metadata::of_fields(fields, common_name)
+        Metadata::of_fields(fields, certified_user)
     }
 
     /// The metadata of a call through the JSON gateway. Its messages are never compressed.
-    pub(crate) fn of_json(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Self {
+    pub(crate) fn of_json(
+        headers: &HeaderMap,
+        certified_user: Option<Arc<CertificateNames>>,
+    ) -> Self {
         let field = |name: &str| headers.get(format!("{OF_GATEWAY}{name}"));
         let (name, value) = REQUIRES_LEADER;
-        let plain = Metadata::of(headers, common_name);
+        let plain = Metadata::of(headers, certified_user);
         Metadata {
             token: TOKEN
                 .iter()

@@ -6,9 +6,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use quorate_access::logins::{has_passed, sleep_until};
 use quorate_access::quotas::QuotaMeter;
 use quorate_admin::metrics::grpc::OpenCall;
+use quorate_core::UnixMillis;
 use quorate_http::MessageStream;
+use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error as NodeError;
 use tokio::sync::mpsc::Receiver;
 use tonic::{Code, Status};
@@ -26,6 +29,8 @@ pub(crate) struct Outbound {
     prefix_left: usize,
     /// When one of these ends, so does the call, with that error.
     ends: Vec<Pin<Box<dyn Future<Output = NodeError> + Send>>>,
+    /// The expiry of the call's token. Messages that still wait then are not sent.
+    expiry: Option<UnixMillis>,
     /// Counts the messages for their user's quota.
     pub(crate) meter: Option<Arc<QuotaMeter>>,
 }
@@ -38,7 +43,14 @@ impl fmt::Debug for Outbound {
 
 impl From<Receiver<Result<Bytes, Error>>> for Outbound {
     fn from(messages: Receiver<Result<Bytes, Error>>) -> Self {
-        Outbound { messages, call: None, prefix_left: PREFIX_BYTES, ends: Vec::new(), meter: None }
+        Outbound {
+            messages,
+            call: None,
+            prefix_left: PREFIX_BYTES,
+            ends: Vec::new(),
+            expiry: None,
+            meter: None,
+        }
     }
 }
 
@@ -60,6 +72,12 @@ impl Outbound {
         }));
     }
 
+    /// Ends the call when its token expires.
+    pub(crate) fn expire_at(&mut self, expiry: UnixMillis) {
+        self.expiry = Some(expiry);
+        self.end_when(sleep_until(Some(expiry)), NodeError::Store(StoreError::InvalidAuthToken));
+    }
+
     pub(crate) async fn recv(&mut self) -> Option<Result<Bytes, Error>> {
         std::future::poll_fn(|context| self.poll_recv(context)).await
     }
@@ -68,7 +86,11 @@ impl Outbound {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Error>>> {
-        let mut polled = self.messages.poll_recv(context);
+        let mut polled = match self.expiry.is_some_and(has_passed) {
+            true if self.ends.is_empty() => Poll::Ready(None),
+            true => Poll::Pending,
+            false => self.messages.poll_recv(context),
+        };
         if polled.is_pending()
             && let Some(Poll::Ready(error)) =
                 self.ends.iter_mut().map(|end| end.as_mut().poll(context)).find(Poll::is_ready)

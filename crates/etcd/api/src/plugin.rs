@@ -60,6 +60,7 @@ impl EtcdPlugin {
         endpoints.vitals = node.member.vitals.clone();
         endpoints.keyspaces = std::mem::take(&mut parts.admins);
         endpoints.api_metrics.extend(metrics);
+        endpoints.api_metrics.push(node.users.logins());
         endpoints.api_metrics.push(node.client.state::<NodeQuotas>());
         let endpoints = Arc::new(endpoints);
 

@@ -11,6 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_access::logins::sleep_until;
+use quorate_duties::until;
 use quorate_frontend::memory::Reservation;
 use quorate_frontend::spans::{self, OpenSpan, Operation};
 use quorate_kafka_wire::{ApiKey, RequestHeader};
@@ -161,7 +163,12 @@ async fn write_replies(
     mut in_flight: mpsc::UnboundedReceiver<InFlight<'_>>,
 ) -> Result<(), Close> {
     let stats = &session.service.stats;
-    while let Some(mut request) = in_flight.recv().await {
+    loop {
+        let next = match session.admission.expiry() {
+            None => in_flight.recv().await,
+            expiry => until(sleep_until(expiry), in_flight.recv()).await.ok_or(Close::Revoked)?,
+        };
+        let Some(mut request) = next else { break };
         let reply = request.reply.as_mut().await?;
         request.memory.shrink_to(0);
         stats.commands.fetch_add(1, Relaxed);

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_access::logins::Identity;
 use quorate_access::quotas::QuotaMeter;
 use quorate_access::users::{AccessDenial, AccessGrant, VerifiedLogin};
 use quorate_frontend::memory::{MemoryRefusal, Reservation};
@@ -91,7 +92,11 @@ impl Session {
     }
 
     pub(crate) fn set_login(&self, login: VerifiedLogin) {
-        self.admission.set_login(Some(login));
+        self.set_login_by(login, None);
+    }
+
+    pub(crate) fn set_login_by(&self, login: VerifiedLogin, identity: Option<Identity>) {
+        self.admission.set_login_by(Some(login), identity);
         *self.rights.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
@@ -101,7 +106,15 @@ impl Session {
         known.take_if(|(version, _)| *version != self.service.users.version());
         let (_, rights) = known.get_or_insert_with(|| {
             let table = self.service.table.current();
-            let rights = Rights::of(&table, self.admission.login().as_ref(), self.address.ip());
+            // This check finds the user of a certificate.
+            let is_permitted = self.admission.is_permitted();
+            let login = self.admission.login().clone().filter(|_| is_permitted);
+            let mut rights = Rights::of(&table, login.as_ref(), self.address.ip());
+            if let (Rights::ByAcls(acls), Some(Identity::Certificate(names))) =
+                (&mut rights, &*self.admission.identity())
+            {
+                acls.add_principal(table.acls(), &names.subject);
+            }
             (table.version(), Arc::new(rights))
         });
         rights.clone()

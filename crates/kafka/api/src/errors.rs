@@ -57,10 +57,16 @@ pub(crate) enum Close {
     NoMemory(#[from] MemoryRefusal),
     #[error("the client has stopped in the middle of a request, or reads no replies")]
     Stalled,
-    #[error("authentication is on, and the client has not logged in with SASL")]
+    #[error(
+        "authentication is on, and the client has logged in neither by SASL nor by certificate"
+    )]
     NoLogin,
     #[error("the client's login has failed")]
     LoginFailed,
+    #[error(
+        "the client's token cannot be checked now: the provider or the cluster does not answer"
+    )]
+    LoginUnchecked,
     #[error("the connection's access was revoked")]
     Revoked,
     #[error("this node cannot confirm access with a majority of the members")]

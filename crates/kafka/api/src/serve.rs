@@ -54,6 +54,9 @@ async fn accept_all(
                 stream.move_to_this_thread();
             }
             let session = Arc::new(Session::new(service.clone(), caller.address));
+            if let Some(names) = caller.certified_user() {
+                session.admission.show_certificate(names).await;
+            }
             if let Err(why) = connection::serve(stream, session, stopped).await {
                 service.log_closed(caller.address, &why);
             }

@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use quorate_client::Credentials;
 use quorate_command::endpoints::{TlsChoice, credentials};
 use quorate_command::error::CliError;
+use quorate_command::token;
 use quorate_kafka_client::{
     BrokerConnection, BrokerError, BrokerOptions, SaslLogin, ScramHash, host_of,
 };
@@ -52,6 +53,11 @@ pub(crate) struct KafkaArgs {
     #[arg(long, global = true, value_name = "NAME[:PASSWORD]")]
     #[arg(env = "QUORATE_USER", hide_env_values = true)]
     user: Option<String>,
+
+    /// Log in with the OpenID token in this file, unless there is a --user
+    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_OIDC_TOKEN_FILE")]
+    #[arg(hide_env_values = true)]
+    oidc_token_file: Option<PathBuf>,
 
     /// The password of --user
     #[arg(long, global = true, env = "QUORATE_PASSWORD", hide_env_values = true)]
@@ -115,7 +121,17 @@ pub(crate) struct RetryPacer(Instant);
 impl KafkaArgs {
     /// Connects to the first broker that answers.
     pub(crate) async fn connect(self) -> Result<Brokers, CliError> {
-        let KafkaArgs { brokers: seeds, user, password, mechanism, tls, cacert, cert, key } = self;
+        let KafkaArgs {
+            brokers: seeds,
+            user,
+            oidc_token_file,
+            password,
+            mechanism,
+            tls,
+            cacert,
+            cert,
+            key,
+        } = self;
         if let Some(bad) = seeds.iter().find(|seed| host_of(seed).is_none()) {
             return Err(CliError::Misuse(format!("--brokers {}: write HOST:PORT", printable(bad))));
         }
@@ -124,7 +140,10 @@ impl KafkaArgs {
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         let dialer = files.dialer(tls, &[])?;
-        let login = user.map(|user| mechanism.login(user));
+        let login = match (user, oidc_token_file) {
+            (None, Some(file)) => Some(Mechanism::Plain.login(token::read(&file)?)),
+            (user, _) => user.map(|user| mechanism.login(user)),
+        };
         Brokers::discover(seeds, BrokerOptions { dialer, login, is_source: false }).await
     }
 }

@@ -38,6 +38,11 @@ impl ClientAcls {
         ClientAcls { rules: acls.of_user(user).cloned().collect(), address }
     }
 
+    /// Also counts the ACLs of another name of the client, such as the subject of its certificate.
+    pub fn add_principal(&mut self, acls: &Acls, name: &str) {
+        self.rules.extend(acls.of_user(name).cloned());
+    }
+
     /// The operations that the client may do with a resource.
     pub fn operations(&self, resource_type: ResourceType, name: &str) -> Operations {
         let literal = self.by_name(resource_type, Pattern::Literal);

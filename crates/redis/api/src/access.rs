@@ -7,6 +7,7 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use quorate_access::logins::Identity;
 use quorate_access::users::AccessGrant;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot};
@@ -68,7 +69,7 @@ impl Access {
     fn is_valid(&self) -> bool {
         let version = self.admission.version();
         if self.valid_at.load(Ordering::Relaxed) == version {
-            return true;
+            return !self.admission.has_expired();
         }
         let now = self.present_rights();
         let is_valid = self.admission.is_permitted()
@@ -80,6 +81,8 @@ impl Access {
     }
 
     fn present_rights(&self) -> Option<Arc<Rights>> {
+        // This check finds the user of a certificate.
+        self.admission.is_permitted();
         self.acl.as_ref()?.rights(self.admission.login().as_ref())
     }
 
@@ -93,7 +96,12 @@ impl Access {
 
     /// Replaces the login.
     pub(crate) fn set_login(&self, login: Option<VerifiedLogin>) {
-        self.admission.set_login(login);
+        self.set_login_by(login, None);
+    }
+
+    /// Replaces the login, and the identity that it rests on.
+    pub(crate) fn set_login_by(&self, login: Option<VerifiedLogin>, identity: Option<Identity>) {
+        self.admission.set_login_by(login, identity);
         self.valid_at.store(UNCHECKED, Ordering::Relaxed);
     }
 

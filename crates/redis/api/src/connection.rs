@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
+use quorate_access::logins::sleep_until;
 use quorate_access::quotas::QuotaMeter;
 use quorate_frontend::memory::{MEMORY_WITHIN, MemoryRefusal, Reservation};
 use quorate_frontend::spans::{self, Attribute, OpenSpan, Operation};
@@ -390,6 +391,7 @@ impl Connection {
         client.set(Gauge::InputRoom, self.input.capacity() - self.input.len());
         client.set(Gauge::Arguments, self.requests.memory());
         let is_writing = !self.output.is_done();
+        let expiry = self.session.access.expiry();
         let (pool, is_holder) =
             (self.reservation.pool(), needed > 0 || self.session.holds_request_memory());
         let read = tokio::select! {
@@ -402,6 +404,7 @@ impl Connection {
                 return Ok(());
             }
             () = self.session.client.inbox.news() => return Ok(()),
+            () = async { sleep_until(expiry).await }, if expiry.is_some() => return Ok(()),
             refusal = async { Box::pin(pool.evicts_stalled()).await }, if is_holder => {
                 return self.refuse(no_memory(refusal)).await;
             }

@@ -108,7 +108,8 @@ async fn accept_all(
             let local_ip = stream.tcp().local_addr().ok().map(|address| address.ip());
             let client = service.clients.add(endpoints, local_ip);
             let _open = Open { service: service.clone(), id: client.id };
-            let session = Session::new(service.clone(), port, client);
+            let mut session = Session::new(service.clone(), port, client);
+            session.show_certificate(caller.certified_user()).await;
             let served = Connection::new(&service, session, stream, stopped).serve().await;
             if let Err(error) = served {
                 tracing::debug!(address = %caller.address, %error, "a connection of the Redis API broke");

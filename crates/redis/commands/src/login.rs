@@ -7,6 +7,7 @@ use clap::Args;
 use quorate_client::{Credentials, Dialer, Endpoint, RedisClient, RedisOptions};
 use quorate_command::endpoints::{self, TlsChoice, credentials};
 use quorate_command::error::CliError;
+use quorate_command::token;
 
 /// The login and the TLS of every command that calls the Redis API.
 #[derive(Debug, Args)]
@@ -15,6 +16,11 @@ pub(crate) struct LoginArgs {
     /// The user, if authentication is on; without a password, the command asks for it
     #[arg(long, value_name = "NAME[:PASSWORD]", env = "QUORATE_USER", hide_env_values = true)]
     user: Option<String>,
+
+    /// Log in with the OpenID token in this file, unless there is a --user
+    #[arg(long, value_name = "FILE", env = "QUORATE_OIDC_TOKEN_FILE")]
+    #[arg(hide_env_values = true)]
+    oidc_token_file: Option<PathBuf>,
 
     /// The password of --user
     #[arg(long, env = "QUORATE_PASSWORD", hide_env_values = true)]
@@ -56,9 +62,10 @@ impl LoginArgs {
         self,
         is_https: bool,
     ) -> Result<(Option<Credentials>, Option<Dialer>), CliError> {
-        let LoginArgs { user, password, tls, cacert, cert, key } = self;
+        let LoginArgs { user, oidc_token_file, password, tls, cacert, cert, key } = self;
         let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
-        let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
+        let user = user.map(|user| credentials(user, || password, advice));
+        let user = user.or_else(|| oidc_token_file.as_deref().map(token::read)).transpose()?;
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         Ok((user, files.dialer(tls || is_https, &[])?))

@@ -15,6 +15,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_access::logins::LoginConfig;
 use quorate_admin::spans::SpanConfig;
 use quorate_core::NodeId;
 use quorate_frontend::flags::{check_range, count, duration};
@@ -166,6 +167,8 @@ pub struct Config {
     pub corrupt_check_time: Option<Duration>,
     /// How much work it is to check a password: 4 to 31, one more for twice as much.
     pub bcrypt_cost: u32,
+    /// The logins without passwords.
+    pub logins: LoginConfig,
     /// Whether each change is logged, with its user and its outcome.
     pub audit: bool,
     /// The hosts that HTTP clients may call the node by where TLS isn't spoken; any if it is empty or has `*`.
@@ -310,6 +313,7 @@ impl Config {
             auto_compaction,
             corrupt_check_time: Some(corrupt_check_time).filter(|it| !it.is_zero()),
             bcrypt_cost: check_range("bcrypt-cost", settings.bcrypt_cost as usize, 4, 31)? as u32,
+            logins: settings.logins.check()?,
             audit: settings.audit,
             host_whitelist: settings.host_whitelist,
             cors: settings.cors,

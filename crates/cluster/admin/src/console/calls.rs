@@ -18,6 +18,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::OpenTo;
+use quorate_frontend::certificate_names::CertificateNames;
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_http::status::json_error;
 use quorate_http::{HttpRoute, ResponseBody, RouteRequest, RouteResponse, pages};
@@ -55,7 +56,7 @@ pub trait ConsoleLogin: Debug + Send + Sync {
     fn identify(
         self: Arc<Self>,
         headers: &HeaderMap,
-        certified_user: Option<Arc<str>>,
+        certified_user: Option<Arc<CertificateNames>>,
         reads_data: bool,
     ) -> BoxFuture<'static, Result<Option<Principal>, Status>>;
 
@@ -69,7 +70,7 @@ struct ConsoleCall<'a> {
     head: Parts,
     body: Bytes,
     caller: SocketAddr,
-    certified_user: Option<Arc<str>>,
+    certified_user: Option<Arc<CertificateNames>>,
 }
 
 impl HttpRoute for Console {

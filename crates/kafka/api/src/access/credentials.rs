@@ -106,6 +106,7 @@ pub(crate) async fn alter(
 async fn alter_one(cx: &Context, change: VerifierChange, deadline: Instant) -> Result<(), Refused> {
     let node = cx.node_of_user();
     let own = cx.session.admission.login().clone().filter(|login| login.user == change.user);
+    let own = own.filter(|_| cx.session.admission.identity().is_none());
     // The change ends its user's logins. This connection keeps its own, or it would get no reply. Root checks the old login.
     if let Some(own) = &own {
         cx.session.set_login(VerifiedLogin { revision: u64::MAX, ..own.clone() });

@@ -1,7 +1,9 @@
-//! Logs a connection in, with SASL PLAIN (RFC 4616) or SCRAM.
+//! Logs a connection in, with SASL PLAIN (RFC 4616), SCRAM or OAUTHBEARER (RFC 7628).
 //!
 //! After version 1 of the handshake, tokens come in SaslAuthenticate requests. After version 0 they come as bare frames.
 //! A connection has one attempt. Whether a user exists or has a verifier makes no difference to the answers.
+//!
+//! A SASL login replaces that of a certificate. A login with an OpenID token may be renewed by the same user (KIP-368).
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -9,8 +11,10 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use quorate_access::logins::{Identity, NodeLogins};
 use quorate_access::scram::{Mechanism, decoy, random};
 use quorate_access::users::{Credential, VerifiedLogin};
+use quorate_frontend::clock;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -22,6 +26,9 @@ use crate::context::{Context, Reply, Session};
 use crate::errors::{Close, Refused};
 
 const PLAIN: &str = "PLAIN";
+const OAUTHBEARER: &str = "OAUTHBEARER";
+const WRONG_TOKEN: &str =
+    "Authentication failed: the token is invalid, has expired, or names no user";
 const WRONG: &str = "Authentication failed: wrong user name or password";
 const WRONG_FOR_SCRAM: &str = "Authentication failed: wrong user name or password. If the password was set before the cluster \
     served Kafka, set it again with `quorate user passwd`, or use the mechanism PLAIN";
@@ -45,6 +52,7 @@ enum Step {
 
 /// What the next token is.
 enum Expected {
+    Bearer,
     Password,
     ScramName(Mechanism),
     /// With the login that the proof would give.
@@ -61,19 +69,25 @@ pub(crate) async fn handshake(
         return Err(close);
     }
     let mut state = session.login_state();
-    if !matches!(state.step, Step::Handshake) || session.admission.is_permitted() {
+    let is_renewal = matches!(state.step, Step::Done) && session.admission.expiry().is_some();
+    let may_begin = matches!(state.step, Step::Handshake) || is_renewal;
+    if !may_begin || session.service.users.permits(None) {
         let error_code = ErrorCode::ILLEGAL_SASL_STATE;
         cx.count(error_code);
         return Ok(SaslHandshakeResponse { error_code, mechanisms: Vec::new() });
     }
+    let bearer = session.service.node.state::<NodeLogins>().takes_tokens().then_some(OAUTHBEARER);
     let (error_code, step) = match Mechanism::ALL.iter().find(|it| it.name() == request.mechanism) {
         Some(mechanism) => (ErrorCode::NONE, Step::Token(Expected::ScramName(*mechanism))),
         None if request.mechanism == PLAIN => (ErrorCode::NONE, Step::Token(Expected::Password)),
+        None if bearer == Some(request.mechanism.as_str()) => {
+            (ErrorCode::NONE, Step::Token(Expected::Bearer))
+        }
         None => (ErrorCode::UNSUPPORTED_SASL_MECHANISM, Step::Failed),
     };
     *state = LoginState { step, has_bare_tokens: cx.version == 0 };
     cx.count(error_code);
-    let names = [PLAIN].into_iter().chain(Mechanism::ALL.map(Mechanism::name));
+    let names = [PLAIN].into_iter().chain(Mechanism::ALL.map(Mechanism::name)).chain(bearer);
     Ok(SaslHandshakeResponse { error_code, mechanisms: names.map(Into::into).collect() })
 }
 
@@ -84,7 +98,16 @@ pub(crate) async fn authenticate(
     let outcome = take_token(&cx.session, &request.auth_bytes).await?;
     let (error_code, error_message) = cx.report(outcome.as_ref().err().cloned());
     let auth_bytes = outcome.unwrap_or_default().into();
-    Ok(SaslAuthenticateResponse { error_code, error_message, auth_bytes, ..Default::default() })
+    let is_done = matches!(cx.session.login_state().step, Step::Done);
+    let left_ms = cx
+        .session
+        .admission
+        .expiry()
+        .filter(|_| is_done)
+        .map(|it| it.0.saturating_sub(clock::now().0));
+    // 0 stands for a login without an end. Clients convert the lifetime to nanoseconds, which must not overflow.
+    let session_lifetime_ms = left_ms.map_or(0, |it| it.clamp(1, i32::MAX as u64) as i64);
+    Ok(SaslAuthenticateResponse { error_code, error_message, auth_bytes, session_lifetime_ms })
 }
 
 /// Whether the next frame is a token without a header.
@@ -112,6 +135,7 @@ pub(crate) async fn bare_token(
 async fn take_token(session: &Session, token: &[u8]) -> Result<Result<String, Refused>, Close> {
     let step = replace(&mut session.login_state().step, Step::Failed);
     let (answer, why) = match step {
+        Step::Token(Expected::Bearer) => (check_bearer(session, token).await?, WRONG_TOKEN),
         Step::Token(Expected::Password) => (check_password(session, token).await?, WRONG),
         Step::Token(Expected::ScramName(mechanism)) => {
             (challenge(session, mechanism, token).await?, "Authentication failed: no SCRAM message")
@@ -130,10 +154,27 @@ async fn take_token(session: &Session, token: &[u8]) -> Result<Result<String, Re
 
 async fn check_password(session: &Session, token: &[u8]) -> Result<Option<String>, Close> {
     let Some((user, password)) = credentials(token) else { return Ok(None) };
+    let by_token = session.admission.check_token(user, password).await;
+    if let Some((login, identity)) = by_token.map_err(|_| Close::LoginUnchecked)? {
+        let entry = session.audit("SaslAuthenticate", &[&login.user]);
+        return conclude(session, entry, Some((login, String::new())), Some(identity)).await;
+    }
     let entry = session.audit("SaslAuthenticate", &[user]);
     let checked = session.service.users.log_in(user.into(), password.into()).await;
     let login = checked.map_err(|_| Close::NoLease)?;
-    conclude(session, entry, login.map(|login| (login, String::new()))).await
+    conclude(session, entry, login.map(|login| (login, String::new())), None).await
+}
+
+async fn check_bearer(session: &Session, message: &[u8]) -> Result<Option<String>, Close> {
+    let Some((name, token)) = bearer(message) else { return Ok(None) };
+    let checked = session.admission.check_token(&name, token).await;
+    let (login, identity) = checked.map_err(|_| Close::LoginUnchecked)?.unzip();
+    if login.is_none() {
+        session.admission.delay_refusal(name.as_bytes(), token.as_bytes()).await;
+    }
+    let entry =
+        session.audit("SaslAuthenticate", &[login.as_ref().map_or(&name, |it| &it.user).as_str()]);
+    conclude(session, entry, login.map(|login| (login, String::new())), identity).await
 }
 
 async fn challenge(
@@ -177,7 +218,10 @@ async fn check_proof(
             "a user cannot log in by SCRAM until `quorate user passwd` sets its password again"
         );
     }
-    conclude(session, entry, answer.map(|answer| (login, answer))).await
+    if answer.is_none() {
+        session.admission.delay_refusal(login.user.as_bytes(), token).await;
+    }
+    conclude(session, entry, answer.map(|answer| (login, answer)), None).await
 }
 
 /// Ends a login. If it has succeeded, returns the server's last token.
@@ -185,13 +229,16 @@ async fn conclude(
     session: &Session,
     entry: Entry,
     success: Option<(VerifiedLogin, String)>,
+    identity: Option<Identity>,
 ) -> Result<Option<String>, Close> {
+    let renewed = session.admission.expiry().and_then(|_| session.admission.login().clone());
+    let success = success.filter(|(login, _)| renewed.is_none_or(|it| it.user == login.user));
     let Some((login, answer)) = success else {
         entry.finish(ErrorCode::SASL_AUTHENTICATION_FAILED);
         return Ok(None);
     };
     entry.finish(ErrorCode::NONE);
-    session.set_login(login);
+    session.set_login_by(login, identity);
     session.login_state().step = Step::Done;
     session.confirm().await.map(|()| Some(answer))
 }
@@ -204,9 +251,31 @@ fn credentials(token: &[u8]) -> Option<(&str, &str)> {
     (is_own && !user.is_empty() && !password.contains('\0')).then_some((user, password))
 }
 
+/// The name and the token of `n,[a=name],^Aauth=Bearer token^A[key=value^A]^A`. The name may be empty.
+fn bearer(message: &[u8]) -> Option<(String, &str)> {
+    let text = str::from_utf8(message).ok()?.strip_prefix(['n', 'y'])?.strip_prefix(',')?;
+    let (name, pairs) = text.strip_suffix("\x01\x01")?.split_once(",\x01")?;
+    let name = if name.is_empty() { name } else { name.strip_prefix("a=")? };
+    let (scheme, token) =
+        pairs.split('\x01').find_map(|it| it.strip_prefix("auth="))?.split_once(' ')?;
+    scheme
+        .eq_ignore_ascii_case("bearer")
+        .then(|| (name.replace("=2C", ",").replace("=3D", "="), token.trim()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bearer_message_has_a_token_and_perhaps_a_name() {
+        assert_eq!(bearer(b"n,,\x01auth=Bearer t\x01\x01"), Some((String::new(), "t")));
+        assert_eq!(
+            bearer(b"n,a=x=2Cy,\x01k=v\x01auth=bearer t\x01\x01"),
+            Some(("x,y".into(), "t"))
+        );
+        assert_eq!(bearer(b"n,,\x01auth=Basic t\x01\x01"), None);
+    }
 
     #[test]
     fn a_token_names_one_user_and_its_password() {

@@ -203,6 +203,10 @@ impl UserSource for ClusterStore {
         self.users.log_in(name, password)
     }
 
+    fn auth_cache(&self) -> Option<&AuthCache> {
+        self.users.auth_cache()
+    }
+
     fn permits(&self, login: Option<&VerifiedLogin>) -> bool {
         self.users.permits(login)
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_access::AuthCache;
 use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
 
@@ -182,6 +183,10 @@ impl Acl {
 impl UserSource for Acl {
     fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
         self.store.log_in(name, password)
+    }
+
+    fn auth_cache(&self) -> Option<&AuthCache> {
+        self.store.auth_cache()
     }
 
     fn permits(&self, login: Option<&VerifiedLogin>) -> bool {

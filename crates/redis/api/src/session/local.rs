@@ -114,7 +114,9 @@ impl Session {
     async fn reset(&mut self) -> Value {
         self.subscriber.reset().await;
         let is_skipped = self.replies == Replies::NotThis;
+        let certificate = self.certificate.take();
         *self = Session::new(self.service.clone(), self.port, self.client.clone());
+        self.show_certificate(certificate).await;
         if is_skipped {
             self.replies = Replies::NotThis;
         }

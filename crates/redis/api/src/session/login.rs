@@ -1,8 +1,11 @@
 //! `AUTH` and `HELLO`: who the client is, and how it speaks.
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_access::logins::Identity;
+use quorate_frontend::certificate_names::CertificateNames;
 
 use super::client::is_name;
 use super::state::Session;
@@ -42,38 +45,48 @@ async fn log_in(
     password: &[u8],
 ) -> Option<Value> {
     // As with a Redis that has no password, `default` needs none. That is no login: it must not outlast a new password.
-    let login = if user == DEFAULT.as_bytes() && !session.service.needs_login() {
-        None
+    let (login, identity) = if user == DEFAULT.as_bytes() && !session.service.needs_login() {
+        (None, session.certificate.clone().map(Identity::Certificate))
     } else {
         match check(session, user, password).await {
-            Ok(Some(login)) => Some(login),
+            Ok(Some((login, identity))) => (Some(login), identity),
             Ok(None) => {
                 log_failure(session, command, user);
+                session.access.delay_refusal(user, password).await;
                 return Some(Value::error(WRONG));
             }
             Err(error) => return Some(answer::unavailable(&error)),
         }
     };
     session.client.about().user = login.as_ref().map_or(DEFAULT, |login| &login.user).to_owned();
-    session.access.set_login(login);
+    session.access.set_login_by(login, identity);
     session.rights_version = UNCHECKED;
     None
 }
 
+/// The login that a password gives. It has an identity if the password is a token of the OpenID provider.
 async fn check(
     session: &Session,
     user: &[u8],
     password: &[u8],
-) -> Result<Option<VerifiedLogin>, Unavailable> {
+) -> Result<Option<(VerifiedLogin, Option<Identity>)>, Unavailable> {
     let Ok(user) = str::from_utf8(user) else { return Ok(None) };
-    match (&session.service.acl, &session.service.users, str::from_utf8(password)) {
+    let by_token =
+        session.access.check_token(user, str::from_utf8(password).unwrap_or_default()).await;
+    if let Some((login, identity)) =
+        by_token.map_err(|error| Unavailable::NotDone(error.to_string()))?
+    {
+        return Ok(Some((login, Some(identity))));
+    }
+    let checked = match (&session.service.acl, &session.service.users, str::from_utf8(password)) {
         (Some(acl), ..) => acl.authenticate(user, password, &host_of(session)).await,
         (None, Some(users), Ok(password)) => {
             let checked = users.log_in(user.to_owned(), password.to_owned()).await;
             checked.map_err(|error| Unavailable::NotDone(error.to_string()))
         }
         _ => Ok(None),
-    }
+    };
+    Ok(checked?.map(|login| (login, None)))
 }
 
 /// `ACL LOG` counts each failure. The node's log has a line a minute for each user and host, so a client cannot fill the disk.
@@ -162,6 +175,14 @@ fn describe(session: &Session) -> Value {
 }
 
 impl Session {
+    /// Logs a new session in by its client's certificate, if certificates log users in.
+    pub(crate) async fn show_certificate(&mut self, names: Option<Arc<CertificateNames>>) {
+        if let Some(names) = names {
+            self.certificate = Some(names.clone());
+            self.access.show_certificate(names).await;
+        }
+    }
+
     /// Ends a session that is not permitted, as Redis does for a deleted user. A session that has not logged in, and has begun
     /// nothing, stays open so that it can log in.
     pub(crate) async fn end_access(&mut self, output: &mut Output) -> io::Result<()> {

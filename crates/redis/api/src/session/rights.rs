@@ -32,6 +32,13 @@ impl Session {
     fn take_up_rights(&mut self, version: u64) {
         self.rights_version = version;
         let before = std::mem::replace(&mut self.rights, self.access.take_up_rights());
+        let user = self
+            .certificate
+            .as_ref()
+            .and_then(|_| Some(self.access.login().as_ref()?.user.clone()));
+        if let Some(user) = user {
+            self.client.about().user = user;
+        }
         let Some(now) = self.rights.clone().filter(|now| are_reduced(before.as_deref(), Some(now)))
         else {
             return;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_frontend::certificate_names::CertificateNames;
 use quorate_redis::SlotRange;
 use quorate_redis::database::Database;
 use quorate_redis_duties::waiting::{BlockedClient, Reservation};
@@ -36,6 +37,8 @@ pub(crate) struct Session {
     /// What the user may do, as of that version of the users; none if it may do everything.
     pub(super) rights: Option<Arc<Rights>>,
     pub(super) rights_version: u64,
+    /// The certificate that logs the client in, also after `RESET`.
+    pub(super) certificate: Option<Arc<CertificateNames>>,
     pub(crate) selection: Selection,
     pub(crate) wishes: Wishes,
     pub(crate) replies: Replies,
@@ -121,6 +124,7 @@ impl Session {
             )),
             rights: None,
             rights_version: UNCHECKED,
+            certificate: None,
             batcher: service.batchers.of_this_thread(&service.keyspace, &service.reply_memory),
             transaction: Transaction::new(service.request_memory.reservation()),
             trail: Trail::default(),

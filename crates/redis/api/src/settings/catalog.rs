@@ -68,7 +68,7 @@ const UNSAFE: &[(&str, Option<&str>, &str)] = &[
         Some(""),
         "the key must not be encrypted; decrypt it with `openssl pkey`",
     ),
-    ("tls-auth-clients-user", Some("off"), "a certificate logs no user in; clients send AUTH"),
+    ("tls-auth-clients-user", Some("off"), "use `quorate serve --client-cert-auth`"),
 ];
 
 /// A reason, and the names that have no effect for it.

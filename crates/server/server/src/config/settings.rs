@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use clap::builder::TypedValueParser;
 use clap::{ArgAction, Args};
+use quorate_access::logins::LoginFlags;
 use quorate_admin::spans::TraceFlags;
 use quorate_frontend::flags::defaults;
 use quorate_frontend::port_tls::TlsFlags;
@@ -216,6 +217,10 @@ pub struct Settings {
     /// The TLS flags.
     #[command(flatten)]
     pub tls: TlsFlags,
+
+    /// The flags for logins without passwords.
+    #[command(flatten)]
+    pub logins: LoginFlags,
 
     /// The flags for traces.
     #[command(flatten)]

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use quorate_access::logins::NodeLogins;
 use quorate_access::quotas::NodeQuotas;
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::address_check;
@@ -109,6 +110,8 @@ fn host(
 ) -> (PluginHost, watch::Sender<()>) {
     let users = AuthCache::new(started.client.local(), config.election_timeout);
     NodeQuotas::start(&started.client);
+    let takes_certificates = config.client_tls.as_ref().is_some_and(|it| it.names_users);
+    NodeLogins::start(&started.client, &config.logins, takes_certificates);
     let keeps_lease = keyspaces.needs().iter().any(|it| it.keeps_users_lease);
     let admits_alone = AdmitsAlone::default();
     let registered = admits_alone.clone();
@@ -131,7 +134,7 @@ fn host(
         users,
         admits_alone,
         stopped,
-        tls: ports.client_tls.clone(),
+        tls: ports.client_tls.clone().with_name_rules(config.logins.name_rules.clone()),
         connections_max: started
             .connections_max
             .min(started.client.memory().bytes() / BUDGET_BYTES_PER_CONNECTION),

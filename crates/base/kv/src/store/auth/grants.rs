@@ -21,6 +21,10 @@ impl AuthTable {
 
     /// The user that a certificate's name or a token's subject is attached to.
     pub fn user_of_login_name(&self, kind: LoginKind, name: &str) -> Option<&str> {
+        // Each request with a certificate asks, and the key below allocates.
+        if self.login_names.is_empty() {
+            return None;
+        }
         self.login_names
             .get(&LoginName { kind: kind.into(), name: name.into() })
             .map(String::as_str)

@@ -1,0 +1,41 @@
+//! Finds the user of a call that has a client certificate, or a token of the OpenID provider.
+
+use std::sync::Arc;
+
+use quorate_access::logins::Identity;
+use quorate_core::UnixMillis;
+use quorate_frontend::certificate_names::CertificateNames;
+use quorate_kv::auth::Principal;
+
+use crate::error::Error;
+use crate::face::EtcdService;
+use crate::metadata::Metadata;
+
+impl EtcdService {
+    /// A certificate without a user keeps its name, for the audit log and for etcd's error "permission denied".
+    pub(crate) async fn owner_of_certificate(
+        &self,
+        names: &Arc<CertificateNames>,
+    ) -> Result<Option<Principal>, Error> {
+        let found =
+            self.logins.principal(&self.node, &Identity::Certificate(names.clone())).await?;
+        Ok(found.or_else(|| Some(Principal { user: names.mapped.clone()?, checked_at: None })))
+    }
+
+    /// The user of a text, if it is a valid token of the provider that [goes with](Identity::goes_with) `name`.
+    pub(crate) async fn owner_of_provider_token(
+        &self,
+        name: &str,
+        text: &str,
+    ) -> Result<Option<Principal>, Error> {
+        let Some(identity) = self.logins.verify_token(text).await? else { return Ok(None) };
+        let found = self.logins.principal(&self.node, &identity).await?;
+        Ok(found.filter(|it| identity.goes_with(name, &it.user)))
+    }
+
+    /// When a stream must end, if its token is from the provider.
+    pub(crate) fn expiry_of(&self, metadata: &Metadata) -> Option<UnixMillis> {
+        let token = metadata.token.as_ref()?.to_str().ok()?;
+        self.logins.token_expiry(token.strip_prefix("Bearer ").unwrap_or(token))
+    }
+}
