@@ -15,7 +15,7 @@ pub(crate) enum Job {
     Sync,
     /// [`Log::prepare_ahead`].
     Prepare,
-    /// [`Log::write_watermark`] and [`Log::prepare_step`].
+    /// [`Log::do_idle_work`].
     Rest,
 }
 
@@ -34,7 +34,7 @@ impl Job {
         let outcome = match self {
             Job::Sync => log.sync_records().map(Some),
             Job::Prepare => log.prepare_ahead().map(|()| None),
-            Job::Rest => log.write_watermark().and_then(|_| log.prepare_step()).map(|_| None),
+            Job::Rest => log.do_idle_work().map(|()| None),
         };
         Done { job: self, log, outcome, ended: Instant::now() }
     }

@@ -332,11 +332,20 @@ impl<V: Vfs> Log<V> {
         self.note_failure(outcome)
     }
 
-    /// Whether [`Log::write_watermark`] or [`Log::prepare_step`] has anything to do.
+    /// Calls [`Log::write_watermark`], and [`Log::prepare_step`] if the next segment lacks its room or will be needed soon.
+    pub fn do_idle_work(&mut self) -> Result<()> {
+        self.write_watermark()?;
+        if self.is_idle_step_due() {
+            self.prepare_step()?;
+        }
+        Ok(())
+    }
+
+    /// Whether [`Log::do_idle_work`] has anything to do.
     pub fn has_idle_work(&self) -> bool {
         !self.is_marked
             || self.high_water_mark.is_behind(self.active.header.index)
-            || self.pool.has_step_left()
+            || self.is_idle_step_due()
     }
 
     /// The first record that the log still has, or will have.
@@ -384,6 +393,16 @@ impl<V: Vfs> Log<V> {
     pub fn record_bytes_max(&self) -> u64 {
         let room = self.options.segment_bytes - HEADER_BYTES - record::HEADER_BYTES as u64;
         if self.options.stretches_segments { RECORD_BYTES_MAX } else { room.min(RECORD_BYTES_MAX) }
+    }
+
+    /// A quiet log may not need its next segment for days, so it only reserves the room.
+    fn is_idle_step_due(&self) -> bool {
+        self.pool.has_step_left()
+            && (self.pool.ready() == 0 || self.is_full() || self.is_half_full())
+    }
+
+    fn is_half_full(&self) -> bool {
+        self.active.end > self.active.header.capacity / 2
     }
 
     fn push(&mut self, kind: Kind, sequence: Sequence, parts: &[&[u8]]) {
@@ -447,7 +466,7 @@ impl<V: Vfs> Log<V> {
         if self.buffer.capacity() > BUFFER_BYTES_KEPT {
             self.buffer = Vec::new();
         }
-        if self.active.end > self.active.header.capacity / 2 {
+        if self.is_half_full() {
             self.unprepared_bytes += length as u64;
         }
         Ok(())

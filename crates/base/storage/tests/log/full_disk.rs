@@ -263,3 +263,18 @@ fn a_long_record_stretches_its_segment_once_there_is_room() -> Result<(), LogErr
     assert_eq!(found, records);
     Ok(())
 }
+
+#[test]
+fn an_idle_log_reserves_its_next_segment_and_fills_it_only_when_half_full() {
+    let (vfs, mut options) = (MemoryVfs::new(), LogOptions::new(LogId(0xfeed)));
+    options.segment_bytes = 1 << 20;
+    let (mut log, _) = Log::open(vfs.clone(), DIR, options, |_, _| {}).expect("the log opens");
+    fill(&vfs);
+    assert_full(log.do_idle_work());
+    vfs.set_capacity(None);
+    log.do_idle_work().expect("there is room");
+    assert!(!log.is_full() && !log.has_idle_work());
+    append(&mut log, 600);
+    log.do_idle_work().expect("there is room");
+    assert!(log.has_idle_work());
+}
