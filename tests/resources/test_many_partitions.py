@@ -26,6 +26,20 @@ def test_a_topic_that_is_created_again_is_new_and_leaves_the_others_alone(cluste
     assert [(it["Name"], len(it["Partitions"])) for it in listed] == [("a", 2), ("b", 3), ("c", 2)]
 
 
+def test_a_stop_that_flushes_only_some_partitions_keeps_the_records_of_all(cluster):
+    (node,) = cluster.start_kafka()
+    kafka, partitions = Connection(node.kafka_port), range(160)
+    kafka.create_topic("a", len(partitions))
+    assert all(kafka.produce("a", batch(b"value"), partition=it)["ErrorCode"] == 0 for it in partitions)
+    assert node.stop() == 0
+    node.start()
+    cluster.await_ready(node)
+    kafka = Connection(node.kafka_port)
+    cluster.until(
+        "all records are back", lambda: all(kafka.offset("a", LATEST, partition=it)["Offset"] == 1 for it in partitions)
+    )
+
+
 @pytest.mark.full
 def test_the_memory_budget_limits_partitions_and_a_larger_one_carries_more_than_4096(cluster):
     (node,) = cluster.start_kafka(arguments=("--memory", "256MiB"))

@@ -111,6 +111,11 @@ impl Volume {
         self.write_now()
     }
 
+    /// The bytes of the batches that are durable only in Raft's log.
+    pub fn unflushed_bytes(&self) -> u64 {
+        self.fresh_bytes + self.flush.as_ref().map_or(0, |it| it.bytes)
+    }
+
     pub(crate) fn load(&mut self) -> Result<(), Stop> {
         if !self.is_loaded {
             // Damage is not read twice: the files of the received pieces must have one owner.
@@ -310,10 +315,6 @@ impl Volume {
             None if self.mutants.has("releases_the_log_early") => Ok(self.wanted),
             None => Ok(self.durable),
         }
-    }
-
-    fn unflushed_bytes(&self) -> u64 {
-        self.fresh_bytes + self.flush.as_ref().map_or(0, |it| it.bytes)
     }
 
     fn install(&mut self, import: LogImport) -> Result<bool, EngineError> {

@@ -37,6 +37,8 @@ const SHARD_MEMTABLE_BYTES: u64 = 32 << 20;
 const BIRTHS_MAX: usize = 8;
 /// With a smaller memory budget, event loops read their logs one after the other. Each holds a whole segment meanwhile.
 const PARALLEL_REPLAY_BYTES: usize = 2 << 30;
+/// How many partitions a stopping event loop flushes. A flush takes several syncs, so the next start replays small ones faster.
+const FLUSHES_AT_STOP_MAX: usize = 128;
 const SET_ASIDE: &str = "corrupt-engine";
 /// What the name of an engine ends with whose replica has left this node.
 pub(crate) const REMOVED: &str = ".removed";
@@ -403,13 +405,16 @@ fn set_aside(data_dir: &Path, from: &Path) -> Result<PathBuf, EnginesError> {
     Ok(to)
 }
 
-/// Makes durable what is only in memory, so that the next start need not apply it again.
+/// Flushes the engines and the partitions with the most new records, so that the next start applies fewer entries again.
 pub(crate) fn close(node: Node) {
-    let (mut engines, partitions) = node.into_volumes();
+    let (mut engines, mut partitions) = node.into_volumes();
     // All flushes begin before the first is waited for.
     engines.values_mut().for_each(Engine::flush);
-    for (group, partition) in partitions {
-        if let Err(failure) = partition.close() {
+    let mut sizes: Vec<_> =
+        partitions.iter().map(|(group, it)| (it.unflushed_bytes(), *group)).collect();
+    sizes.sort_unstable();
+    for (_, group) in sizes.into_iter().rev().take(FLUSHES_AT_STOP_MAX) {
+        if let Some(Err(failure)) = partitions.remove(&group).map(Volume::close) {
             error!(%group, %failure, "a partition could not be closed in good order");
         }
     }

@@ -1,6 +1,6 @@
 //! Chooses the shards that a survey visits, so that its cost does not grow with the number of idle partitions.
 //!
-//! A survey visits the shards that are busy, have changed or lack a leader, and the next [`IDLE_VISITS_MAX`] partitions in turn.
+//! A survey visits the shards that are busy, have changed or lack a leader, and some other partitions in turn.
 //! It visits all shards after an event that may concern them all.
 
 use std::collections::BTreeSet;
@@ -10,6 +10,9 @@ use quorate_core::{GroupId, NodeId};
 use crate::directory::{Directory, Kind, ShardEntry};
 use crate::{Host, Model, Shards};
 
+/// An idle partition has its turn once in so many surveys, unless the two bounds on a survey's visits apply.
+const SURVEYS_PER_ROUND: usize = 4;
+const IDLE_VISITS_MIN: usize = 256;
 const IDLE_VISITS_MAX: usize = 1_024;
 
 #[derive(Default)]
@@ -28,13 +31,15 @@ pub(super) struct ShardSurvey {
 impl ShardSurvey {
     /// The groups of one survey.
     fn take_turn(&mut self, directory: &Directory, kind: Kind, visits_all: bool) -> Vec<GroupId> {
-        if visits_all || directory.partition_count(kind) <= IDLE_VISITS_MAX {
+        let partitions = directory.partition_count(kind);
+        let visits = partitions.div_ceil(SURVEYS_PER_ROUND).clamp(IDLE_VISITS_MIN, IDLE_VISITS_MAX);
+        if visits_all || partitions <= visits {
             self.due.extend(directory.shards_of(kind).map(ShardEntry::group));
             self.next_group = 0;
         } else {
             let rest = directory.partitions_from(GroupId(self.next_group));
             let mut rest = rest.filter(|it| it.0 == kind).map(|(_, shard)| shard.group());
-            self.due.extend(rest.by_ref().take(IDLE_VISITS_MAX));
+            self.due.extend(rest.by_ref().take(visits));
             self.next_group = rest.next().map_or(0, |group| group.0);
         }
         self.rounds += u64::from(self.next_group == 0);
@@ -79,9 +84,9 @@ mod tests {
             directory = directory.create_keyspace((name, Kind(1)), 1_000, 1, &root).unwrap();
         }
         let mut survey = ShardSurvey { due: [GroupId(4_000)].into(), ..ShardSurvey::default() };
-        let turns =
-            [false, false, false, true].map(|all| survey.take_turn(&directory, Kind(1), all));
-        assert_eq!(turns.each_ref().map(Vec::len), [1_025, 1_024, 952, 3_000]);
-        assert_eq!(BTreeSet::from_iter(turns[..3].concat()).len(), 3_000);
+        let turns = [false, false, false, false, true]
+            .map(|all| survey.take_turn(&directory, Kind(1), all));
+        assert_eq!(turns.each_ref().map(Vec::len), [751, 750, 750, 750, 3_000]);
+        assert_eq!(BTreeSet::from_iter(turns[..4].concat()).len(), 3_000);
     }
 }
