@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_access::quotas::QuotaMeter;
 use quorate_frontend::memory::{MEMORY_WITHIN, MemoryRefusal, Reservation};
 use quorate_frontend::spans::{self, Attribute, OpenSpan, Operation};
@@ -76,8 +77,8 @@ pub(crate) struct Connection {
     is_read: bool,
     /// Ends when the node stops. It is kept, because each new wait would join and leave a list that all connections share.
     stopped: Fuse<BoxFuture<'static, ()>>,
-    /// Ends when the users change. It is kept for the same reason.
-    users_changed: BoxFuture<'static, ()>,
+    /// Ends when the users change. It is kept for the same reason. In a set it is polled only when it was woken itself.
+    users_changed: FuturesUnordered<BoxFuture<'static, ()>>,
 }
 
 impl Connection {
@@ -92,7 +93,7 @@ impl Connection {
         let (reader, writer) = tokio::io::split(stream);
         let (config, client) = (&service.config, session.client.clone());
         Connection {
-            users_changed: session.access.next_change().boxed(),
+            users_changed: FuturesUnordered::from_iter([session.access.next_change().boxed()]),
             quota: ConnectionQuota::new(&session),
             session,
             reader,
@@ -397,8 +398,8 @@ impl Connection {
             written = self.output.write(), if is_writing => return written,
             read = self.reader.read_buf(&mut self.input) => read?,
             () = &mut self.stopped => 0,
-            () = &mut self.users_changed => {
-                self.users_changed = self.session.access.next_change().boxed();
+            _ = self.users_changed.next() => {
+                self.users_changed.push(self.session.access.next_change().boxed());
                 return Ok(());
             }
             () = self.session.client.inbox.news() => return Ok(()),
