@@ -10,10 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
+use quorate_runtime::alarm::Alarm;
+
 use crate::connection::{Answer, Call, Connection, Request};
 use crate::keys::{Random, Values};
 use crate::load::{Operation, Plan, Round, Tally};
-use crate::pace::{Alarm, Schedule};
+use crate::pace::Schedule;
 
 /// How long a client that failed waits, so that a node that refuses immediately is not asked a million times.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(5);

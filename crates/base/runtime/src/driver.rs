@@ -543,7 +543,8 @@ where
             return;
         }
         if let Some(catch_up) = C::catch_up(&timer) {
-            return self.timers.arm_periodic(timer, Instant::now(), after.start, catch_up);
+            let at = self.timers.arm_periodic(timer, Instant::now(), after.start, catch_up);
+            return beat::follow_tick(at);
         }
         if C::is_heartbeat(&timer) {
             return self.timers.arm(timer, beat::end_of_period(Instant::now(), after.start));
@@ -593,7 +594,7 @@ async fn gather<T>(inbox: &mut mpsc::UnboundedReceiver<T>, batch: &mut Vec<T>, u
 
 async fn sleep_until(at: Option<Instant>) {
     match at {
-        Some(at) => tokio::time::sleep_until(at.into()).await,
+        Some(at) => beat::sleep_until(at).await,
         None => std::future::pending().await,
     }
 }

@@ -9,6 +9,7 @@
 //!
 //! Open first: [`driver`], [`handle`], `peer/mod.rs`.
 
+pub mod alarm;
 pub mod beat;
 pub mod codec;
 pub mod driver;

@@ -1,10 +1,12 @@
-//! Runs a node on the calling thread.
+//! Runs a node, or one of its event loops, on the calling thread.
 
 use std::cell::Cell;
 use std::pin::Pin;
 use std::rc::Rc;
 
 use tokio::runtime::LocalRuntime;
+
+use crate::beat::sleepers;
 
 /// Runs a node to its end, and passes its panic on.
 ///
@@ -22,6 +24,10 @@ pub fn run_as_task<T: 'static>(
 /// The scheduler's loop is generic. Behind a box it is compiled here, and not in the command line, which is not optimised.
 #[inline(never)]
 fn run_boxed(runtime: &LocalRuntime, node: Pin<Box<dyn Future<Output = ()>>>) {
+    let entered = runtime.enter();
+    sleepers::start();
+    drop(entered);
     let ended = runtime.block_on(runtime.spawn_local(node));
+    sleepers::stop();
     ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
 }

@@ -68,18 +68,20 @@ impl<T: Clone + Ord> Timers<T> {
     }
 
     /// Sets the periodic timer to one period after its last deadline, but at most `catch_up` earlier than one period from now.
+    /// Returns the new deadline.
     pub(crate) fn arm_periodic(
         &mut self,
         timer: T,
         now: Instant,
         period: Duration,
         catch_up: Duration,
-    ) {
+    ) -> Instant {
         let late =
             self.period_ended_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         let at = now + period.saturating_sub(late.min(catch_up));
         self.period_ended_at = Some(at);
         self.arm(timer, at);
+        at
     }
 
     /// Postpones the chosen timers by the time for which the loop was absent, so that it first reads the waiting messages.

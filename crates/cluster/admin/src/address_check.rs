@@ -88,7 +88,7 @@ impl AddressCheck {
             for member in &members {
                 self.measure(member).await;
             }
-            self.node.sleep(MEASURE_EVERY).await;
+            self.node.next_round(MEASURE_EVERY).await;
         }
     }
 
@@ -111,7 +111,7 @@ impl AddressCheck {
     async fn find_self(self: Arc<Self>, whereabouts: Whereabouts) {
         let mut found_at = Vec::new();
         while self.node.status().await.is_ok() {
-            self.node.sleep(FIND_SELF_EVERY).await;
+            self.node.next_round(FIND_SELF_EVERY).await;
             let members = known_members(&self.node).await;
             let Some(own) = members.iter().find(|it| it.node == self.node.me()) else { continue };
             if found_at != own.info.peer_urls && self.check_own(own, &whereabouts).await {

@@ -160,7 +160,7 @@ async fn report(node: LocalNode, other: EventLoop) {
                 // If the directory is refused or lost, the loop gives it again.
                 node.call(Propose(directory)).await.ok();
             }
-            node.sleep(TELL_EVERY).await;
+            node.next_round(TELL_EVERY).await;
         }
     }
 }

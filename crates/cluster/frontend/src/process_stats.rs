@@ -53,7 +53,9 @@ impl ProcessStats {
 
 /// The memory that is in RAM. This call is cheaper than [`ProcessStats::read`], which lists all open files.
 pub fn resident_bytes() -> Option<i64> {
-    bytes_at(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
+    let pages: i64 =
+        fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
+    pages.checked_mul(rustix::param::page_size() as i64)
 }
 
 /// A number of kilobytes in `/proc/self/status`.

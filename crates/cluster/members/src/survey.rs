@@ -234,7 +234,7 @@ impl LocalMember {
             }
             let shards = directory.shard_count() as u32;
             let calm_until = self.node.uptime() + CALM_PAUSE_PER_SHARD * shards;
-            self.node.sleep(pause.max(PAUSE_PER_SHARD * shards)).await;
+            self.node.next_round(pause.max(PAUSE_PER_SHARD * shards)).await;
             while self.node.uptime() < calm_until {
                 let newest = self.member_news().await?;
                 if newest != news {
@@ -243,7 +243,7 @@ impl LocalMember {
                 if quiet_surveys < CALM_AFTER_SURVEYS {
                     break;
                 }
-                self.node.sleep(PAUSE).await;
+                self.node.next_round(PAUSE).await;
             }
         }
     }

@@ -26,13 +26,13 @@ pub(crate) async fn run(node: &KafkaClient) {
         let mut configured = 0;
         loop {
             configured = configure(node, configured).await.unwrap_or(configured);
-            node.sleep(CHECK_EVERY).await;
+            node.next_round(CHECK_EVERY).await;
         }
     };
     let history = async {
         for check in (1..=CHECKS_PER_REGISTRY_RELEASE).cycle() {
             release_history(node, check == CHECKS_PER_REGISTRY_RELEASE).await.ok();
-            node.sleep(CHECK_EVERY).await;
+            node.next_round(CHECK_EVERY).await;
         }
     };
     let ((), ()) = join(shards, history).await;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_frontend::listener::ClientListener;
+use quorate_runtime::beat;
 use quorate_tls::{LogThrottle, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::clients::Endpoints;
 use crate::connection::Connection;
@@ -75,14 +75,15 @@ async fn accept_all(
     // Dropping the set ends every connection.
     let mut connections = JoinSet::new();
     let (stop, stopped) = tokio::sync::watch::channel(false);
-    let mut sampling = interval(SAMPLE_EVERY);
-    sampling.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut sampling = Box::pin(beat::next_round(SAMPLE_EVERY));
+    service.monitoring.rates.sample(&service.monitoring.counters);
     loop {
         let (accepted, permit) = tokio::select! {
             () = &mut shutdown => break,
             Some(_) = connections.join_next() => continue,
             accepted = accepting.next() => accepted?,
-            _ = sampling.tick() => {
+            () = &mut sampling => {
+                sampling.set(beat::next_round(SAMPLE_EVERY));
                 let counters = &service.monitoring.counters;
                 counters.of_this_thread().add(Total::RejectedConnections, accepting.take_refused());
                 service.monitoring.rates.sample(counters);

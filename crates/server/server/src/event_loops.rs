@@ -19,7 +19,7 @@ use quorate_node::event_loops::{
 };
 use quorate_node::service::NodeRequest;
 use quorate_node::{self as node, DEFAULT_GROUP, Envelope, LAYOUT_LEVEL, Node, VolumeFactory};
-use quorate_runtime::{Driver, Metrics, PeerPort};
+use quorate_runtime::{Driver, Metrics, PeerPort, beat, run_as_task};
 use quorate_storage::data_dir::DataDir;
 use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
@@ -175,7 +175,7 @@ impl Threads {
                 let count = layout.loops(&cluster.directory);
                 break (layout, count, root);
             }
-            tokio::time::sleep(TELL_EVERY).await;
+            beat::next_round(TELL_EVERY).await;
         };
         let directories = layout::open(data_dir, self.setup.wal_dir.as_deref(), &layout, count)?;
         if self.setup.config.layout.is_none() {
@@ -227,7 +227,8 @@ impl Threads {
         let ((assign, assigned), (built, handle)) =
             (oneshot::channel(), std::sync::mpsc::channel());
         let run = move || {
-            let runtime = match runtime::Builder::new_current_thread().enable_all().build() {
+            let mut builder = runtime::Builder::new_current_thread();
+            let runtime = match builder.enable_all().build_local(runtime::LocalOptions::default()) {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(built.send(Err(error))),
             };
@@ -256,7 +257,7 @@ async fn advise_restart(node: NodeClient) {
             );
             return;
         }
-        tokio::time::sleep(CHECK_LEVEL_EVERY).await;
+        beat::next_round(CHECK_LEVEL_EVERY).await;
     }
 }
 
@@ -274,7 +275,7 @@ fn is_only_voter(root: &RootState, config: &node::Config) -> bool {
 
 /// Runs one loop on this thread, until the sender of `stopped` is gone.
 fn serve(
-    runtime: runtime::Runtime,
+    runtime: runtime::LocalRuntime,
     setup: Setup,
     event_loop: EventLoop,
     Assignment { layout, mut data_dir, root, started }: Assignment,
@@ -292,7 +293,7 @@ fn serve(
     };
     let recovered =
         recovery::recover(&mut data_dir, &DiskVfs, &config, &metrics, &resources, is_alone)?;
-    let node = runtime.block_on(async {
+    let node = run_as_task(&runtime, async move {
         let (driver, node) =
             Driver::<_, NodeCodec, _>::start_beside(config, recovered, &port, event_loop.0);
         // It is taken before any request of a client.

@@ -42,7 +42,7 @@ pub(crate) async fn maintain(client: NodeClient, wanted: u32, event_loops: u32, 
             }
             _ => {}
         }
-        tokio::time::sleep(if is_waiting { WAIT_EVERY } else { CHECK_EVERY }).await;
+        client.next_round(if is_waiting { WAIT_EVERY } else { CHECK_EVERY }).await;
     }
 }
 

@@ -62,7 +62,7 @@ pub(super) async fn maintain(
             service.redirected().await;
         };
         tokio::select! {
-            () = tokio::time::sleep(REFRESH_EVERY) => {}
+            () = keyspace.client.next_round(REFRESH_EVERY) => {}
             () = keyspace.is_old.notified() => {}
             _ = surveys.changed() => {}
             () = redirected => {}

@@ -222,10 +222,11 @@ impl Session {
                 return Chance::Attempt;
             }
             let on_blocked = || client.about().is_blocked = true;
-            match timeout_at(until, wait.wait(&attempt, &on_blocked)).await {
-                Ok(Some(reservation)) => Chance::Reserved(Box::new(reservation)),
-                Err(_) if wait.may_time_out() => Chance::TimedOut,
-                Ok(None) | Err(_) => Chance::Attempt,
+            let timeout = beat::sleep_until(until.into_std());
+            match quorate_duties::until(timeout, wait.wait(&attempt, &on_blocked)).await {
+                Some(Some(reservation)) => Chance::Reserved(Box::new(reservation)),
+                None if wait.may_time_out() => Chance::TimedOut,
+                Some(None) | None => Chance::Attempt,
             }
         }
     }
