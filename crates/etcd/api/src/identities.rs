@@ -19,7 +19,9 @@ impl EtcdService {
     ) -> Result<Option<Principal>, Error> {
         let found =
             self.logins.principal(&self.node, &Identity::Certificate(names.clone())).await?;
-        Ok(found.or_else(|| Some(Principal { user: names.mapped.clone()?, checked_at: None })))
+        // As in etcd, a certificate without a common name gets the error for a missing user name.
+        let name = names.mapped.as_ref().filter(|it| **it != names.subject);
+        Ok(found.or_else(|| name.map(|user| Principal { user: user.clone(), checked_at: None })))
     }
 
     /// The user of a text, if it is a valid token of the provider that [goes with](Identity::goes_with) `name`.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
-use quorate_client::Credentials;
+use quorate_client::{Credentials, Dialer};
 use quorate_command::endpoints::{TlsChoice, credentials};
 use quorate_command::error::CliError;
 use quorate_command::token;
@@ -62,6 +62,21 @@ pub(crate) struct KafkaArgs {
     /// The password of --user
     #[arg(long, global = true, env = "QUORATE_PASSWORD", hide_env_values = true)]
     password: Option<String>,
+
+    /// The Redis password, for the topics of Redis feeds while authentication is off
+    #[arg(long, global = true, value_name = "PASSWORD", hide_short_help = true)]
+    #[arg(env = "REDISCLI_AUTH", hide_env_values = true)]
+    redis_password: Option<String>,
+
+    /// The Redis user of --redis-password
+    #[arg(
+        long,
+        global = true,
+        value_name = "NAME",
+        default_value = "default",
+        hide_short_help = true
+    )]
+    redis_user: String,
 
     /// How --user logs in. `plain` sends the password as it is
     #[arg(long, global = true, value_name = "NAME")]
@@ -121,6 +136,7 @@ pub(crate) struct RetryPacer(Instant);
 impl KafkaArgs {
     /// Connects to the first broker that answers.
     pub(crate) async fn connect(self) -> Result<Brokers, CliError> {
+<<<<<<< HEAD
         let KafkaArgs {
             brokers: seeds,
             user,
@@ -132,6 +148,10 @@ impl KafkaArgs {
             cert,
             key,
         } = self;
+=======
+        let KafkaArgs { brokers: seeds, user, password, mechanism, tls, cacert, cert, key, .. } =
+            self;
+>>>>>>> next
         if let Some(bad) = seeds.iter().find(|seed| host_of(seed).is_none()) {
             return Err(CliError::Misuse(format!("--brokers {}: write HOST:PORT", printable(bad))));
         }
@@ -140,10 +160,16 @@ impl KafkaArgs {
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         let dialer = files.dialer(tls, &[])?;
+<<<<<<< HEAD
         let login = match (user, oidc_token_file) {
             (None, Some(file)) => Some(Mechanism::Plain.login(token::read(&file)?)),
             (user, _) => user.map(|user| mechanism.login(user)),
         };
+=======
+        let name = self.redis_user;
+        let of_redis = self.redis_password.map(|password| SaslLogin { name, password, hash: None });
+        let login = user.map(|user| mechanism.login(user)).or(of_redis);
+>>>>>>> next
         Brokers::discover(seeds, BrokerOptions { dialer, login, is_source: false }).await
     }
 }
@@ -439,7 +465,9 @@ pub(crate) fn check_message(
             | ErrorCode::GROUP_AUTHORIZATION_FAILED
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
             _,
-        ) => format!("{what}: the user may not do that ({code}); `quorate acl add` allows it"),
+        ) => format!(
+            "{what}: the user may not do that ({code}); `quorate acl add` allows it, or for a feed --redis-password"
+        ),
         (_, Some(message)) => format!("{what}: {message} ({code})"),
         (_, None) => format!("{what}: {code}"),
     };
@@ -472,9 +500,9 @@ pub(crate) fn no_leader(topic: &str, partition: i32) -> CliError {
 }
 
 /// Whether a node on this machine serves Kafka clients. It does once it is a broker. The request needs no login.
-pub async fn is_ready(port: u16) -> bool {
-    let opened =
-        BrokerConnection::open(&format!("127.0.0.1:{port}"), &BrokerOptions::default()).await;
+pub async fn is_ready(port: u16, dialer: Option<Dialer>) -> bool {
+    let options = BrokerOptions { dialer, ..BrokerOptions::default() };
+    let opened = BrokerConnection::open(&format!("127.0.0.1:{port}"), &options).await;
     let Ok(mut connection) = opened else { return false };
     connection.call(0, &ApiVersionsRequest::default()).await.is_ok()
 }

@@ -14,7 +14,11 @@ use bytes::Bytes;
 use quorate_access::logins::{Identity, NodeLogins};
 use quorate_access::scram::{Mechanism, decoy, random};
 use quorate_access::users::{Credential, VerifiedLogin};
+<<<<<<< HEAD
 use quorate_frontend::clock;
+=======
+use quorate_frontend::denials::log_denial;
+>>>>>>> next
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -68,10 +72,16 @@ pub(crate) async fn handshake(
     if let Err(close @ Close::NoLease) = session.confirm().await {
         return Err(close);
     }
+    let is_needless = session.admission.is_permitted()
+        && !(request.mechanism == PLAIN && session.is_guarded_by_redis());
     let mut state = session.login_state();
+<<<<<<< HEAD
     let is_renewal = matches!(state.step, Step::Done) && session.admission.expiry().is_some();
     let may_begin = matches!(state.step, Step::Handshake) || is_renewal;
     if !may_begin || session.service.users.permits(None) {
+=======
+    if !matches!(state.step, Step::Handshake) || is_needless {
+>>>>>>> next
         let error_code = ErrorCode::ILLEGAL_SASL_STATE;
         cx.count(error_code);
         return Ok(SaslHandshakeResponse { error_code, mechanisms: Vec::new() });
@@ -160,8 +170,17 @@ async fn check_password(session: &Session, token: &[u8]) -> Result<Option<String
         return conclude(session, entry, Some((login, String::new())), Some(identity)).await;
     }
     let entry = session.audit("SaslAuthenticate", &[user]);
+    if session.is_guarded_by_redis() {
+        if !session.show_redis_password(user, password) {
+            return conclude(session, user, entry, None).await;
+        }
+        entry.finish(ErrorCode::NONE);
+        session.login_state().step = Step::Done;
+        return Ok(Some(String::new()));
+    }
     let checked = session.service.users.log_in(user.into(), password.into()).await;
     let login = checked.map_err(|_| Close::NoLease)?;
+<<<<<<< HEAD
     conclude(session, entry, login.map(|login| (login, String::new())), None).await
 }
 
@@ -175,6 +194,9 @@ async fn check_bearer(session: &Session, message: &[u8]) -> Result<Option<String
     let entry =
         session.audit("SaslAuthenticate", &[login.as_ref().map_or(&name, |it| &it.user).as_str()]);
     conclude(session, entry, login.map(|login| (login, String::new())), identity).await
+=======
+    conclude(session, user, entry, login.map(|login| (login, String::new()))).await
+>>>>>>> next
 }
 
 async fn challenge(
@@ -218,15 +240,20 @@ async fn check_proof(
             "a user cannot log in by SCRAM until `quorate user passwd` sets its password again"
         );
     }
+<<<<<<< HEAD
     if answer.is_none() {
         session.admission.delay_refusal(login.user.as_bytes(), token).await;
     }
     conclude(session, entry, answer.map(|answer| (login, answer)), None).await
+=======
+    conclude(session, &login.user, entry, answer.map(|answer| (login.clone(), answer))).await
+>>>>>>> next
 }
 
 /// Ends a login. If it has succeeded, returns the server's last token.
 async fn conclude(
     session: &Session,
+    user: &str,
     entry: Entry,
     success: Option<(VerifiedLogin, String)>,
     identity: Option<Identity>,
@@ -234,6 +261,7 @@ async fn conclude(
     let renewed = session.admission.expiry().and_then(|_| session.admission.login().clone());
     let success = success.filter(|(login, _)| renewed.is_none_or(|it| it.user == login.user));
     let Some((login, answer)) = success else {
+        log_denial("kafka", user, "SaslAuthenticate", "cluster");
         entry.finish(ErrorCode::SASL_AUTHENTICATION_FAILED);
         return Ok(None);
     };
