@@ -42,15 +42,10 @@ pub struct NodeSockets {
 /// The TLS that the client ports of all APIs share.
 #[derive(Clone)]
 pub struct ClientTls {
-<<<<<<< HEAD
-    acceptor: Option<Acceptor>,
-    /// None unless certificates log users in.
-    name_rules: Option<Arc<NameRules>>,
-=======
     /// The certificates, if the node has any.
     pub acceptor: Option<Acceptor>,
-    names_users: bool,
->>>>>>> next
+    /// None unless certificates log users in.
+    name_rules: Option<Arc<NameRules>>,
     /// Whether a client needs a certificate.
     pub demands_certificate: bool,
 }
@@ -103,15 +98,10 @@ impl ClientTls {
     pub fn load(config: &Option<TlsConfig>) -> Result<Self, PortError> {
         Ok(ClientTls {
             acceptor: acceptor(config, "clients")?,
-<<<<<<< HEAD
             name_rules: config.as_ref().is_some_and(|tls| tls.names_users).then(Arc::default),
-            demands_certificate: config.as_ref().is_some_and(|tls| tls.port.demands_certificate),
-=======
-            names_users: config.as_ref().is_some_and(|tls| tls.names_users),
             demands_certificate: config
                 .as_ref()
                 .is_some_and(|tls| tls.port.demands_certificate && !tls.is_certificate_optional),
->>>>>>> next
         })
     }
 

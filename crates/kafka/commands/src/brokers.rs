@@ -136,22 +136,8 @@ pub(crate) struct RetryPacer(Instant);
 impl KafkaArgs {
     /// Connects to the first broker that answers.
     pub(crate) async fn connect(self) -> Result<Brokers, CliError> {
-<<<<<<< HEAD
-        let KafkaArgs {
-            brokers: seeds,
-            user,
-            oidc_token_file,
-            password,
-            mechanism,
-            tls,
-            cacert,
-            cert,
-            key,
-        } = self;
-=======
         let KafkaArgs { brokers: seeds, user, password, mechanism, tls, cacert, cert, key, .. } =
             self;
->>>>>>> next
         if let Some(bad) = seeds.iter().find(|seed| host_of(seed).is_none()) {
             return Err(CliError::Misuse(format!("--brokers {}: write HOST:PORT", printable(bad))));
         }
@@ -160,16 +146,12 @@ impl KafkaArgs {
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         let dialer = files.dialer(tls, &[])?;
-<<<<<<< HEAD
-        let login = match (user, oidc_token_file) {
-            (None, Some(file)) => Some(Mechanism::Plain.login(token::read(&file)?)),
-            (user, _) => user.map(|user| mechanism.login(user)),
-        };
-=======
         let name = self.redis_user;
         let of_redis = self.redis_password.map(|password| SaslLogin { name, password, hash: None });
-        let login = user.map(|user| mechanism.login(user)).or(of_redis);
->>>>>>> next
+        let login = match (user, self.oidc_token_file) {
+            (None, Some(file)) => Some(Mechanism::Plain.login(token::read(&file)?)),
+            (user, _) => user.map(|user| mechanism.login(user)).or(of_redis),
+        };
         Brokers::discover(seeds, BrokerOptions { dialer, login, is_source: false }).await
     }
 }

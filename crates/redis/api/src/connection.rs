@@ -14,11 +14,8 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
-<<<<<<< HEAD
-use quorate_access::logins::sleep_until;
-=======
 use futures_util::stream::{FuturesUnordered, StreamExt};
->>>>>>> next
+use quorate_access::logins::sleep_until;
 use quorate_access::quotas::QuotaMeter;
 use quorate_frontend::memory::{MEMORY_WITHIN, MemoryRefusal, Reservation};
 use quorate_frontend::spans::{self, Attribute, OpenSpan, Operation};

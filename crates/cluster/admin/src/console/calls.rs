@@ -18,11 +18,8 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::OpenTo;
-<<<<<<< HEAD
 use quorate_frontend::certificate_names::CertificateNames;
-=======
 use quorate_frontend::denials::log_denial;
->>>>>>> next
 use quorate_frontend::plain_http::{TEXT, text};
 use quorate_http::status::json_error;
 use quorate_http::{HttpRoute, ResponseBody, RouteRequest, RouteResponse, pages};

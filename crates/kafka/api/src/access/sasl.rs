@@ -14,11 +14,8 @@ use bytes::Bytes;
 use quorate_access::logins::{Identity, NodeLogins};
 use quorate_access::scram::{Mechanism, decoy, random};
 use quorate_access::users::{Credential, VerifiedLogin};
-<<<<<<< HEAD
 use quorate_frontend::clock;
-=======
 use quorate_frontend::denials::log_denial;
->>>>>>> next
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -72,16 +69,12 @@ pub(crate) async fn handshake(
     if let Err(close @ Close::NoLease) = session.confirm().await {
         return Err(close);
     }
-    let is_needless = session.admission.is_permitted()
+    let is_needless = session.service.users.permits(None)
         && !(request.mechanism == PLAIN && session.is_guarded_by_redis());
     let mut state = session.login_state();
-<<<<<<< HEAD
     let is_renewal = matches!(state.step, Step::Done) && session.admission.expiry().is_some();
     let may_begin = matches!(state.step, Step::Handshake) || is_renewal;
-    if !may_begin || session.service.users.permits(None) {
-=======
-    if !matches!(state.step, Step::Handshake) || is_needless {
->>>>>>> next
+    if !may_begin || is_needless {
         let error_code = ErrorCode::ILLEGAL_SASL_STATE;
         cx.count(error_code);
         return Ok(SaslHandshakeResponse { error_code, mechanisms: Vec::new() });
@@ -167,12 +160,13 @@ async fn check_password(session: &Session, token: &[u8]) -> Result<Option<String
     let by_token = session.admission.check_token(user, password).await;
     if let Some((login, identity)) = by_token.map_err(|_| Close::LoginUnchecked)? {
         let entry = session.audit("SaslAuthenticate", &[&login.user]);
-        return conclude(session, entry, Some((login, String::new())), Some(identity)).await;
+        return conclude(session, user, entry, Some((login, String::new())), Some(identity)).await;
     }
     let entry = session.audit("SaslAuthenticate", &[user]);
     if session.is_guarded_by_redis() {
         if !session.show_redis_password(user, password) {
-            return conclude(session, user, entry, None).await;
+            session.admission.delay_refusal(user.as_bytes(), password.as_bytes()).await;
+            return conclude(session, user, entry, None, None).await;
         }
         entry.finish(ErrorCode::NONE);
         session.login_state().step = Step::Done;
@@ -180,8 +174,7 @@ async fn check_password(session: &Session, token: &[u8]) -> Result<Option<String
     }
     let checked = session.service.users.log_in(user.into(), password.into()).await;
     let login = checked.map_err(|_| Close::NoLease)?;
-<<<<<<< HEAD
-    conclude(session, entry, login.map(|login| (login, String::new())), None).await
+    conclude(session, user, entry, login.map(|login| (login, String::new())), None).await
 }
 
 async fn check_bearer(session: &Session, message: &[u8]) -> Result<Option<String>, Close> {
@@ -193,10 +186,7 @@ async fn check_bearer(session: &Session, message: &[u8]) -> Result<Option<String
     }
     let entry =
         session.audit("SaslAuthenticate", &[login.as_ref().map_or(&name, |it| &it.user).as_str()]);
-    conclude(session, entry, login.map(|login| (login, String::new())), identity).await
-=======
-    conclude(session, user, entry, login.map(|login| (login, String::new()))).await
->>>>>>> next
+    conclude(session, &name, entry, login.map(|login| (login, String::new())), identity).await
 }
 
 async fn challenge(
@@ -240,14 +230,10 @@ async fn check_proof(
             "a user cannot log in by SCRAM until `quorate user passwd` sets its password again"
         );
     }
-<<<<<<< HEAD
     if answer.is_none() {
         session.admission.delay_refusal(login.user.as_bytes(), token).await;
     }
-    conclude(session, entry, answer.map(|answer| (login, answer)), None).await
-=======
-    conclude(session, &login.user, entry, answer.map(|answer| (login.clone(), answer))).await
->>>>>>> next
+    conclude(session, &login.user, entry, answer.map(|answer| (login.clone(), answer)), None).await
 }
 
 /// Ends a login. If it has succeeded, returns the server's last token.

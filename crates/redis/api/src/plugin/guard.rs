@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_access::logins::NodeLogins;
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::{RedisGuard, RedisLogin, RedisNeed, RedisPasswords};
 use quorate_frontend::backups::{BackupScope, Order};
@@ -51,7 +52,11 @@ impl AclGuard {
         let why = "permission denied: a feed needs a Redis user that may run DUMP on all keys with its prefix, in all databases; \
                    name one with --user, or with --redis-user and --redis-password";
         let named = (login.user.as_str(), login.password.as_bytes());
-        match self.acl.admit_reader(&table, named, user, prefix).ok_or(why)? {
+        let reader = self.acl.admit_reader(&table, named, user, prefix);
+        if reader.is_none() {
+            self.delay_refusal(login).await;
+        }
+        match reader.ok_or(why)? {
             Reader::Cluster(_) => Ok(None),
             Reader::Redis(name) => Ok(Some(name)),
         }
@@ -72,6 +77,7 @@ impl AclGuard {
         if matches!(purpose, Purpose::Backup) {
             log_denial("admin", &login.user, "Save", "the Redis data");
         }
+        self.delay_refusal(login).await;
         let rights = match purpose {
             Purpose::Backup => "SYNC and ACL LIST, and read all keys",
             Purpose::Login => "AUTH",
@@ -81,6 +87,17 @@ impl AclGuard {
         Err(format!(
             "a Redis password guards the data; give `quorate` --redis-password, and with --redis-user a user that may run {rights}"
         ))
+    }
+
+    /// A refused call that has a password may be a guess.
+    async fn delay_refusal(&self, RedisLogin { user, password }: &RedisLogin) {
+        if !password.is_empty() {
+            self.node
+                .state::<NodeLogins>()
+                .failures
+                .delay(user.as_bytes(), password.as_bytes())
+                .await;
+        }
     }
 
     /// The users, and whether a majority has confirmed that they are the newest.
