@@ -61,6 +61,7 @@ impl EtcdPlugin {
         endpoints.security = parts.security.clone();
         endpoints.keyspaces = std::mem::take(&mut parts.admins);
         endpoints.api_metrics.extend(metrics);
+        endpoints.api_metrics.push(node.users.logins());
         endpoints.api_metrics.push(node.client.state::<NodeQuotas>());
         let endpoints = Arc::new(endpoints);
 

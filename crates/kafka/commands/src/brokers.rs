@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use quorate_client::{Credentials, Dialer};
 use quorate_command::endpoints::{TlsChoice, credentials};
 use quorate_command::error::CliError;
+use quorate_command::token;
 use quorate_kafka_client::{
     BrokerConnection, BrokerError, BrokerOptions, SaslLogin, ScramHash, host_of,
 };
@@ -54,6 +55,11 @@ pub(crate) struct KafkaArgs {
     #[arg(env = "QUORATE_USER", hide_env_values = true)]
     user: Option<String>,
 
+    /// Log in with the OpenID token in this file, unless there is a --user
+    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_OIDC_TOKEN_FILE")]
+    #[arg(hide_env_values = true)]
+    oidc_token_file: Option<PathBuf>,
+
     /// The password of --user
     #[arg(long, global = true, env = "QUORATE_PASSWORD", hide_env_values = true)]
     password: Option<String>,
@@ -67,6 +73,11 @@ pub(crate) struct KafkaArgs {
     #[arg(long, global = true, value_name = "PASSWORD", hide_short_help = true)]
     #[arg(env = "REDISCLI_AUTH", hide_env_values = true)]
     redis_password: Option<String>,
+
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = quorate_command::password::from_file)]
+    #[arg(global = true, hide_short_help = true)]
+    redis_password_file: Option<String>,
 
     /// The Redis user of --redis-password
     #[arg(
@@ -159,8 +170,15 @@ impl KafkaArgs {
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         let dialer = files.dialer(tls, &[])?;
         let name = self.redis_user;
-        let of_redis = self.redis_password.map(|password| SaslLogin { name, password, hash: None });
-        let login = user.map(|user| mechanism.login(user)).or(of_redis);
+        let of_redis = self.redis_password_file.or(self.redis_password).map(|password| SaslLogin {
+            name,
+            password,
+            hash: None,
+        });
+        let login = match (user, self.oidc_token_file) {
+            (None, Some(file)) => Some(Mechanism::Plain.login(token::read(&file)?)),
+            (user, _) => user.map(|user| mechanism.login(user)).or(of_redis),
+        };
         Brokers::discover(seeds, BrokerOptions { dialer, login, is_source: false }).await
     }
 }
