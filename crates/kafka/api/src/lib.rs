@@ -16,6 +16,7 @@
 //! | `groups/`, `transactions/` | consumer groups and transactions |
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
 //! | `access/` | logs a connection in, says what it may do, and changes ACLs, SCRAM verifiers and quotas |
+//! | `properties/` | reads the `KAFKA_…` variables and a `server.properties` |
 //! | `throttle.rs` | slows down a client that is over its quota |
 //! | `errors.rs`, `audit.rs` | turn failures into Kafka's codes, and describe changes for the audit log |
 //! | `context.rs`, `service.rs` | what one request, one connection and all connections have |
@@ -43,6 +44,7 @@ mod metadata;
 mod offsets;
 pub mod plugin;
 mod produce;
+mod properties;
 mod serve;
 mod service;
 mod throttle;

@@ -19,6 +19,7 @@ use quorate_root::levels;
 
 use crate::admin::{KafkaAdmin, KafkaView, TransactionMetrics};
 use crate::audit::Audited;
+pub use crate::properties::PropertyError;
 use crate::{Config, Service, Syncing, UserTable};
 pub use flags::{KafkaConfig, KafkaFlagError, KafkaFlags, KafkaKeyspaceConfig};
 

@@ -4,12 +4,15 @@
 //! TLS, the Kafka API is served only beside such ports.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 use quorate_frontend::flags::{BadValue, count};
 use quorate_frontend::ports::Listener;
 use quorate_frontend::url::HttpUrl;
 use thiserror::Error;
+
+use crate::properties::{Properties, PropertyError};
 
 /// The most partitions of a topic that a client's first use creates.
 const PARTITIONS_MAX: u32 = 1024;
@@ -39,6 +42,10 @@ pub struct KafkaFlags {
     /// Where Kafka clients reach this node [default: the host of --advertise-client-urls, and the port that it listens on]
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_KAFKA_ADVERTISE")]
     pub kafka_advertise: Option<String>,
+
+    /// A server.properties with settings under Kafka's names; variables such as KAFKA_NUM_PARTITIONS win over it
+    #[arg(long, value_name = "FILE", env = "QUORATE_KAFKA_CONFIG")]
+    pub kafka_config: Option<PathBuf>,
 
     /// How many partitions a topic has if its creator does not say, up to 1,024
     #[arg(long, value_name = "N", env = "QUORATE_KAFKA_PARTITIONS")]
@@ -81,6 +88,9 @@ pub enum KafkaFlagError {
     /// A number is out of range.
     #[error(transparent)]
     BadValue(#[from] BadValue),
+    /// A setting under one of Kafka's names is invalid.
+    #[error(transparent)]
+    Property(#[from] PropertyError),
 }
 
 /// A node's configuration of Kafka's topics.
@@ -114,12 +124,21 @@ impl KafkaFlags {
         warnings: &mut Vec<String>,
     ) -> Result<KafkaKeyspaceConfig, KafkaFlagError> {
         let quota_bytes = Some(self.kafka_quota_bytes).filter(|bytes| *bytes > 0);
-        Ok(KafkaKeyspaceConfig { api: api(self, clients, client_urls, warnings)?, quota_bytes })
+        let mut properties = Properties::read(self.kafka_config.as_deref().filter(|_| self.kafka))?;
+        let api = api(self, &mut properties, clients, client_urls, warnings)?;
+        if self.kafka {
+            warnings.extend(properties.warnings());
+        } else if self.kafka_config.is_some() || !properties.warnings().is_empty() {
+            warnings
+                .push("KAFKA_… variables and --kafka-config have no effect without --kafka".into());
+        }
+        Ok(KafkaKeyspaceConfig { api, quota_bytes })
     }
 }
 
 fn api(
     settings: &KafkaFlags,
+    properties: &mut Properties,
     clients: &[Listener],
     client_urls: &[String],
     warnings: &mut Vec<String>,

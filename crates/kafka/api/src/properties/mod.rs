@@ -1,0 +1,140 @@
+//! The settings that a node is started with under Kafka's names: from `KAFKA_…` variables and from a `server.properties`.
+//!
+//! Each part of the node [takes](Properties::take) the settings that it implements. The remainder is
+//! [reported](Properties::warnings), by name only, because a value may be a password.
+
+mod file;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use thiserror::Error;
+
+/// How the names of variables begin that are for Kafka's scripts or for clients, or that Kubernetes sets for a service.
+const NO_SETTINGS: &str = "home version debug jmx log4j tools.log4j port service bootstrap brokers";
+/// How the names of settings begin that are about parts of Kafka which Quorate does not have.
+const NEEDLESS: &str = "process.roles controller zookeeper inter.broker security.inter.broker \
+    sasl.mechanism.inter.broker sasl.mechanism.controller kraft enable.kraft num.network.threads num.io.threads \
+    num.recovery.threads num.replica replica.fetch background.threads socket.send socket.receive offsets.topic \
+    transaction.state.log share.coordinator log.retention.check log.cleaner.threads log.cleaner.backoff confluent metric";
+/// Parts of the names of settings with which Kafka keeps clients out.
+const OF_ACCESS: [&str; 5] = ["authorizer", ".users", ".passwords", "allow.everyone", "jaas"];
+
+/// Why a node cannot start with a setting, or with its file of settings.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{0}")]
+pub struct PropertyError(String);
+
+/// One setting.
+pub(crate) struct Property {
+    /// The value, without blanks and quotes around it.
+    pub(crate) value: String,
+    /// The variable's name, or the name in the file.
+    written: String,
+    /// The file and the line, unless it is a variable.
+    place: Option<String>,
+}
+
+/// The settings that no part of the node has taken yet, by their [keys](key).
+#[derive(Default)]
+pub(crate) struct Properties(BTreeMap<String, Property>);
+
+impl Property {
+    /// An error that names the variable, or the file and the line. It does not show the value.
+    pub(crate) fn refuse(&self, why: &str) -> PropertyError {
+        let place = self.place.as_ref().map(|place| format!("{place}: ")).unwrap_or_default();
+        PropertyError(format!("{place}{}: {why}", self.written))
+    }
+}
+
+impl Properties {
+    /// Reads a file, and the variables of this process, which win over the file.
+    pub(crate) fn read(path: Option<&Path>) -> Result<Self, PropertyError> {
+        let mut properties = path.map(file::read).transpose()?.unwrap_or_default();
+        for (name, value) in std::env::vars_os() {
+            properties.add_variable(&name.to_string_lossy(), &value.to_string_lossy());
+        }
+        Ok(properties)
+    }
+
+    /// Adds a variable if it is a setting. Bitnami's `KAFKA_CFG_NAME` wins over `KAFKA_NAME`, and an empty variable is not set.
+    pub(crate) fn add_variable(&mut self, variable: &str, value: &str) {
+        const BITNAMI: &str = "KAFKA_CFG_";
+        let Some(name) = variable.strip_prefix(BITNAMI).or(variable.strip_prefix("KAFKA_")) else {
+            return;
+        };
+        let (key, value) = (key(name), unquoted(value));
+        let is_overruled = self.0.get(&key).is_some_and(|it| it.written.starts_with(BITNAMI));
+        if !value.is_empty() && !is_overruled && is_setting(&key, value) {
+            self.0.insert(
+                key,
+                Property { value: value.into(), written: variable.into(), place: None },
+            );
+        }
+    }
+
+    /// Removes the setting with one of Kafka's names, such as `broker.rack`. The value is empty if the file has `name=`.
+    pub(crate) fn take(&mut self, name: &str) -> Option<Property> {
+        self.0.remove(&key(name))
+    }
+
+    /// The warnings about the settings that were not taken.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+        for (key, property) in &self.0 {
+            let name = format!("{:.100}", property.written).escape_debug().to_string();
+            by_reason.entry(why_ignored(key)).or_default().push(name);
+        }
+        let warning = |(why, names): (&str, Vec<String>)| {
+            format!("these Kafka settings are ignored, because {why}: {}", names.join(", "))
+        };
+        by_reason.into_iter().map(warning).collect()
+    }
+}
+
+/// A name in lower case with single dots. The images disagree on how a variable spells `_` and `-`, so a key has neither.
+fn key(name: &str) -> String {
+    let words: Vec<&str> = name.split(['.', '_', '-']).filter(|word| !word.is_empty()).collect();
+    words.join(".").to_ascii_lowercase()
+}
+
+/// A list of variables in a compose file, and `docker --env-file`, pass quotes on as part of the value.
+fn unquoted(value: &str) -> &str {
+    let value = value.trim();
+    let within = |quote: char| {
+        value.strip_prefix(quote)?.strip_suffix(quote).filter(|it| !it.contains(quote))
+    };
+    within('"').or(within('\'')).unwrap_or(value)
+}
+
+fn is_setting(key: &str, value: &str) -> bool {
+    // Kubernetes and Docker's links set these for each service whose name begins with `kafka`.
+    let is_link =
+        [".service.host", ".service.port", ".port."].iter().any(|part| key.contains(part))
+            || (key.ends_with(".port") && value.contains("://"));
+    !is_link && !key.ends_with("opts") && !begins_with_any(key, NO_SETTINGS)
+}
+
+fn why_ignored(key: &str) -> &'static str {
+    match key {
+        "log.dir" | "log.dirs" | "metadata.log.dir" => {
+            "all data is in --data-dir, which must be on a lasting volume"
+        }
+        "node.id" | "broker.id" | "cluster.id" => "the cluster chooses its ids",
+        "controller.quorum.voters" | "controller.quorum.bootstrap.servers" => {
+            "--initial-cluster names the members"
+        }
+        _ if begins_with_any(key, NEEDLESS) => "Quorate needs nothing in their place",
+        _ if OF_ACCESS.iter().any(|part| key.contains(part)) => {
+            "only `quorate user add` and `quorate auth enable` keep clients out"
+        }
+        _ => "they are misspelled or not supported",
+    }
+}
+
+fn begins_with_any(key: &str, beginnings: &str) -> bool {
+    let mut rests = beginnings.split_whitespace().filter_map(|it| key.strip_prefix(it));
+    rests.any(|rest| rest.is_empty() || rest.starts_with('.'))
+}
