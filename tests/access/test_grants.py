@@ -64,7 +64,7 @@ def test_one_command_opens_all_apis_and_one_closes_them(cluster):
     keys, topics = redis(cluster), cluster.cleanup.enter_context(closing(Connection(node.kafka_port, "shop")))
 
     def produce(topic):
-        return error_codes(topics.ask("Produce", 9, **produce_request(topic, batch([b"x"]))))
+        return error_codes(topics.ask("Produce", 9, **produce_request(topic, batch(b"x"))))
 
     cluster.until("a record is written", lambda: not produce("orders"))
     assert (produce("other"), register(node, "web"), register(node, "other")) == ({TOPIC_REFUSED}, 200, 403)
@@ -116,9 +116,9 @@ def test_a_redis_grant_has_an_applications_commands_and_redis_users_are_users_to
 def test_an_etcd_cluster_rises_for_its_first_grant_and_a_backup_keeps_it(cluster, count):
     node = cluster.start(count, ("--bcrypt-cost", "4"))[0]
     add_users(cluster)
-    for line in "user add other:o", "user get other", "user delete other":
+    for line in "user add other:o", "user get other", "user delete other", "put a/1 x":
         do(cluster, line)
-    assert node.metric("quorate_feature_level ") == 0
+    assert node.metric("quorate_feature_level ") < node.metric("quorate_feature_level_known")
     cluster.until("the grant is made", lambda: node.command("grant", "shop", "--etcd=a/", "--subject=42", "--read-only", ROOT))
     assert "belongs to the user shop" in do(cluster, "grant root --subject 42", code=1)
     backup = cluster.directory / "backup"

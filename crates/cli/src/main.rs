@@ -15,6 +15,7 @@ mod auth;
 mod bad_value;
 mod barrier;
 mod bench;
+mod cert;
 mod check;
 mod completion;
 mod config_file;
@@ -32,6 +33,7 @@ mod limits;
 mod lock;
 mod member;
 mod mirror;
+mod process_title;
 mod recover;
 mod role;
 mod serve;
@@ -138,6 +140,7 @@ enum Command {
     Grant(Box<user::grants::GrantArgs>),
     Revoke(Box<user::grants::RevokeArgs>),
     Role(Box<role::RoleArgs>),
+    Cert(Box<cert::CertArgs>),
     Bench(Box<bench::BenchArgs>),
     Simulate(SimulateArgs),
     Explore(ExploreArgs),
@@ -150,9 +153,11 @@ enum Command {
 
 fn main() -> ExitCode {
     version::set_commit(quorate_version::COMMIT);
+    let args: Vec<OsString> = std::env::args_os().collect();
+    process_title::hide_secrets(&args);
     let outcome = match serve::redis_server::called_as() {
-        Some(name) => serve::redis_server::run(name, std::env::args_os().skip(1).collect()),
-        None => parse(std::env::args_os().collect()).and_then(carry_out),
+        Some(name) => serve::redis_server::run(name, args.into_iter().skip(1).collect()),
+        None => parse(args).and_then(carry_out),
     };
     match outcome {
         Ok(code) => code,
@@ -209,6 +214,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Grant(args) => user::grants::grant(*args),
         Command::Revoke(args) => user::grants::revoke(*args),
         Command::Role(args) => role::run(*args),
+        Command::Cert(args) => cert::run(*args),
         Command::Bench(args) => bench::run(*args),
         Command::Simulate(args) => Ok(simulate(args)?),
         Command::Explore(args) => Ok(explore(args)?),

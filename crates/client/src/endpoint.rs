@@ -61,7 +61,11 @@ impl FromStr for Endpoint {
     type Err = ClientError;
 
     fn from_str(text: &str) -> Result<Self, ClientError> {
-        let bad = |fault| ClientError::BadEndpoint { value: text.into(), fault };
+        // Applications log this error, and a URL may have a password before its host.
+        let shown = || {
+            text.rsplit_once('@').map_or_else(|| text.to_owned(), |(_, host)| format!("***@{host}"))
+        };
+        let bad = |fault| ClientError::BadEndpoint { value: shown(), fault };
         if let Some(path) = text.strip_prefix("unix://") {
             if path.is_empty() {
                 return Err(bad("it has no path behind unix://"));
@@ -77,6 +81,9 @@ impl FromStr for Endpoint {
                 transport,
             });
         }
+        if text.contains('@') {
+            return Err(bad("it has a login, which must be given separately"));
+        }
         let (scheme, authority) =
             match (text.strip_prefix("https://"), text.strip_prefix("http://")) {
                 (Some(rest), _) => (Some(Scheme::Https), rest),
@@ -88,7 +95,7 @@ impl FromStr for Endpoint {
         if !port.parse::<u16>().is_ok_and(|port| port != 0) {
             return Err(bad("its port is not between 1 and 65535"));
         }
-        if host.is_empty() || host.contains(['/', '@', ' ']) {
+        if host.is_empty() || host.contains(['/', ' ']) {
             return Err(bad("its host is neither a name nor an address"));
         }
         let transport = Transport::from_shared(format!("http://{authority}"))

@@ -174,7 +174,7 @@ pub(super) fn can(CanArgs { name, kind, request, from, flags }: CanArgs) -> Resu
     }
 }
 
-/// A user on all APIs. Without a description, the caller uses etcd's call, which gives etcd's errors and works with every version.
+/// A user on all APIs. Without a description, the caller uses etcd's call, which every version knows.
 pub(super) async fn describe(
     client: &Client,
     name: &str,
@@ -184,11 +184,11 @@ pub(super) async fn describe(
     }
     match client.describe_user(DescribeUserRequest { user: name.into() }).await {
         Err(ClientError::Refused { message, .. })
-            if message.starts_with("unknown ") || message.starts_with("etcdserver:") =>
+            if message.starts_with("unknown ") || message.ends_with("user name not found") =>
         {
             Ok(None)
         }
-        Err(ClientError::Refused { message, .. }) => {
+        Err(ClientError::Refused { message, .. }) if !message.starts_with("etcdserver:") => {
             complain(&format!("this leaves out the user's ACLs and its Redis user: {message}"));
             Ok(None)
         }

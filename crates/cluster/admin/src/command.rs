@@ -14,7 +14,7 @@ use quorate_root::error::Error as NodeError;
 
 use crate::audit::{member, part};
 use crate::endpoints::Endpoints;
-use crate::{health, quotas, recovery, shards, topology, users, version};
+use crate::{health, quotas, recovery, security, shards, topology, users, version};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +37,8 @@ pub enum Command {
     RangeSplit,
     /// Lists the members with their zones, and the keyspaces.
     Topology,
+    /// Lists what the node leaves open.
+    Openings,
     /// Sets the replica count of one keyspace.
     ReplicasSet,
     /// Adds a data node.
@@ -125,6 +127,7 @@ impl Command {
         Command::RangeList,
         Command::RangeSplit,
         Command::Topology,
+        Command::Openings,
         Command::ReplicasSet,
         Command::DataNodeAdd,
         Command::Health,
@@ -154,6 +157,7 @@ impl Command {
             Command::RangeList => "Ranges",
             Command::RangeSplit => "SplitRange",
             Command::Topology => "Topology",
+            Command::Openings => "Openings",
             Command::ReplicasSet => "SetReplicas",
             Command::DataNodeAdd => "AddDataNode",
             Command::Health => "Health",
@@ -184,6 +188,7 @@ impl Command {
             Command::RangeList => "shards/ranges",
             Command::RangeSplit => "shards/splitrange",
             Command::Topology => "shards/topology",
+            Command::Openings => "shards/openings",
             Command::ReplicasSet => "shards/setreplicas",
             Command::DataNodeAdd => "shards/adddatanode",
             Command::Health => "shards/health",
@@ -214,6 +219,7 @@ impl Command {
                 | Command::RangeList
                 | Command::PartitionList
                 | Command::Topology
+                | Command::Openings
                 | Command::Version
                 | Command::QuotaList
                 | Command::Health
@@ -303,6 +309,7 @@ impl Command {
             | Command::RangeList
             | Command::PartitionList
             | Command::Topology
+            | Command::Openings
             | Command::Version
             | Command::QuotaList
             | Command::Health => {
@@ -325,6 +332,7 @@ impl CommandCall<'_> {
             Command::Placement => self.run(|it| shards::placement(node, it)),
             Command::PlacementChange => self.run(|it| shards::placement_change(node, it)),
             Command::Topology => self.run(|it| topology::topology(endpoints, node, it)),
+            Command::Openings => self.run(|it| security::openings(endpoints, it)),
             Command::ReplicasSet => self.run(|it| topology::set_replicas(node, it)),
             Command::DataNodeAdd => self.run(|it| topology::add_data_node(leader, it)),
             Command::Health => self.run(|it| health::health(endpoints, node, it)),

@@ -33,6 +33,7 @@ use crate::keyspace::KeyspaceAdmin;
 use crate::metrics::grpc::GrpcMetrics;
 use crate::metrics::{self, ApiMetrics, Counters};
 use crate::probes::{self, Check, health, probe};
+use crate::security::PortSecurity;
 use crate::users::GrantLanguage;
 
 pub(crate) const JSON: &str = "application/json";
@@ -57,6 +58,8 @@ pub struct Endpoints {
     pub counters: Arc<Counters>,
     /// The HTTP port that serves the endpoints.
     pub port: Arc<HttpPort>,
+    /// The risks and the certificates of the node's ports.
+    pub security: PortSecurity,
     /// All keyspaces, in the order of their metrics.
     pub keyspaces: Vec<Arc<dyn KeyspaceAdmin>>,
     /// The APIs' languages of permissions, in the order of a user's grants.

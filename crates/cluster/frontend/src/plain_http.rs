@@ -9,6 +9,8 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode, header};
 
+use crate::certificate_names::CertificateNames;
+
 /// The content type of plain text.
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -36,7 +38,7 @@ pub struct HttpRequest {
     /// The client's address.
     pub caller: SocketAddr,
     /// The user that the client's certificate logs in.
-    pub certified_user: Option<Arc<str>>,
+    pub certified_user: Option<Arc<CertificateNames>>,
     /// Whether a browser has sent it for a page whose origin `--cors` does not name. That includes the node's own origin, which a
     /// page can take over by DNS rebinding.
     pub is_from_page: bool,

@@ -64,8 +64,7 @@ impl GrantLanguage for EtcdGrants {
 fn grants(user: UserView<'_>, is_wanted: &dyn Fn(&Permission) -> bool) -> Vec<Grant> {
     let direct =
         user.table.grants(user.name).into_iter().flat_map(|it| &it.keys).map(KeyGrant::permission);
-    let mut found: Vec<Grant> =
-        direct.filter(|it| is_wanted(it)).map(|it| as_grant(&it, DIRECT)).collect();
+    let mut found: Vec<Grant> = direct.filter(is_wanted).map(|it| as_grant(&it, DIRECT)).collect();
     for (role, permissions) in user.table.roles_of(user.name) {
         let source = format!("role {role}");
         found.extend(permissions.iter().filter(|it| is_wanted(it)).map(|it| as_grant(it, &source)));

@@ -37,6 +37,7 @@ mod gateway;
 mod grants;
 mod grpc;
 mod health;
+mod identities;
 mod inbound;
 mod kv;
 mod leader;

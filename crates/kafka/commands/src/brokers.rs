@@ -9,15 +9,17 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
-use quorate_client::Credentials;
+use quorate_client::{Credentials, Dialer};
 use quorate_command::endpoints::{TlsChoice, credentials};
 use quorate_command::error::CliError;
+use quorate_command::token;
 use quorate_kafka_client::{
     BrokerConnection, BrokerError, BrokerOptions, SaslLogin, ScramHash, host_of,
 };
 use quorate_kafka_wire::messages::{
     ApiVersionsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
+    SaslHandshakeRequest,
 };
 use quorate_kafka_wire::{ErrorCode, Request};
 use quorate_quoting::printable;
@@ -53,14 +55,29 @@ pub(crate) struct KafkaArgs {
     #[arg(env = "QUORATE_USER", hide_env_values = true)]
     user: Option<String>,
 
+    /// Log in with the OpenID token in this file, unless there is a --user
+    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_OIDC_TOKEN_FILE")]
+    #[arg(hide_env_values = true)]
+    oidc_token_file: Option<PathBuf>,
+
     /// The password of --user
     #[arg(long, global = true, env = "QUORATE_PASSWORD", hide_env_values = true)]
     password: Option<String>,
+
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = quorate_command::password::from_file)]
+    #[arg(global = true)]
+    password_file: Option<String>,
 
     /// The Redis password, for the topics of Redis feeds while authentication is off
     #[arg(long, global = true, value_name = "PASSWORD", hide_short_help = true)]
     #[arg(env = "REDISCLI_AUTH", hide_env_values = true)]
     redis_password: Option<String>,
+
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = quorate_command::password::from_file)]
+    #[arg(global = true, hide_short_help = true)]
+    redis_password_file: Option<String>,
 
     /// The Redis user of --redis-password
     #[arg(
@@ -130,19 +147,38 @@ pub(crate) struct RetryPacer(Instant);
 impl KafkaArgs {
     /// Connects to the first broker that answers.
     pub(crate) async fn connect(self) -> Result<Brokers, CliError> {
-        let KafkaArgs { brokers: seeds, user, password, mechanism, tls, cacert, cert, key, .. } =
-            self;
+        let KafkaArgs {
+            brokers: seeds,
+            user,
+            password,
+            password_file,
+            mechanism,
+            tls,
+            cacert,
+            cert,
+            key,
+            ..
+        } = self;
         if let Some(bad) = seeds.iter().find(|seed| host_of(seed).is_none()) {
             return Err(CliError::Misuse(format!("--brokers {}: write HOST:PORT", printable(bad))));
         }
         let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
-        let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
+        let user = user
+            .map(|user| credentials(user, || password_file.or(password), advice))
+            .transpose()?;
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         let dialer = files.dialer(tls, &[])?;
         let name = self.redis_user;
-        let of_redis = self.redis_password.map(|password| SaslLogin { name, password, hash: None });
-        let login = user.map(|user| mechanism.login(user)).or(of_redis);
+        let of_redis = self.redis_password_file.or(self.redis_password).map(|password| SaslLogin {
+            name,
+            password,
+            hash: None,
+        });
+        let login = match (user, self.oidc_token_file) {
+            (None, Some(file)) => Some(Mechanism::Plain.login(token::read(&file)?)),
+            (user, _) => user.map(|user| mechanism.login(user)).or(of_redis),
+        };
         Brokers::discover(seeds, BrokerOptions { dialer, login, is_source: false }).await
     }
 }
@@ -178,6 +214,20 @@ impl Brokers {
         }
         let broker = self.connections.keys().next().cloned().unwrap_or_default();
         self.at(&broker, version, request).await
+    }
+
+    /// Whether a broker says that authentication is off. It then refuses to begin a login on a new connection.
+    pub(crate) async fn is_authentication_off(&self) -> bool {
+        let Some(broker) = self.connections.keys().next() else { return false };
+        let options =
+            BrokerOptions { dialer: self.options.dialer.clone(), ..BrokerOptions::default() };
+        let Ok(mut connection) = BrokerConnection::open(broker, &options).await else {
+            return false;
+        };
+        let answer = connection
+            .call(1, &SaslHandshakeRequest { mechanism: ScramHash::Sha256.name().into() })
+            .await;
+        answer.is_ok_and(|it| it.error_code == ErrorCode::ILLEGAL_SASL_STATE)
     }
 
     /// Sends a request to the broker at `HOST:PORT`. After an error, the request may have happened.
@@ -473,9 +523,9 @@ pub(crate) fn no_leader(topic: &str, partition: i32) -> CliError {
 }
 
 /// Whether a node on this machine serves Kafka clients. It does once it is a broker. The request needs no login.
-pub async fn is_ready(port: u16) -> bool {
-    let opened =
-        BrokerConnection::open(&format!("127.0.0.1:{port}"), &BrokerOptions::default()).await;
+pub async fn is_ready(port: u16, dialer: Option<Dialer>) -> bool {
+    let options = BrokerOptions { dialer, ..BrokerOptions::default() };
+    let opened = BrokerConnection::open(&format!("127.0.0.1:{port}"), &options).await;
     let Ok(mut connection) = opened else { return false };
     connection.call(0, &ApiVersionsRequest::default()).await.is_ok()
 }

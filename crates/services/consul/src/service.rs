@@ -8,9 +8,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
+use quorate_access::logins::{Identity, NodeLogins, sleep_until};
 use quorate_access::quotas::NodeQuotas;
 use quorate_access::users::UserSource;
 use quorate_agent::{Agent, Authority, Networks};
+use quorate_frontend::certificate_names::CertificateNames;
 use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text};
 use quorate_frontend::spans::{self, OpenSpan};
 use quorate_kv::auth::Principal;
@@ -130,13 +132,15 @@ impl Service {
         &self,
         call: Call,
         token: Option<String>,
-        certified_user: Option<Arc<str>>,
+        certified_user: Option<Arc<CertificateNames>>,
         usage: &mut QuotaUsage,
     ) -> Result<Response<Bytes>, ConsulError> {
         let mut line = match &call {
             Call::Write(write) if self.config.audit => audit::Line::of(write),
             _ => None,
         };
+        let expiry =
+            token.as_ref().and_then(|it| self.agent.node().state::<NodeLogins>().token_expiry(it));
         let admitted = async {
             let has_credentials = token.is_some() || certified_user.is_some();
             let is_synced = self.catch_up(&call, has_credentials).await?;
@@ -158,7 +162,11 @@ impl Service {
                 let answer = members::answer(&self.agent, &self.answers.node, query).await?;
                 Ok(text(StatusCode::OK, JSON, json::encode(&answer)))
             }
-            Call::Read(query, options) => self.read(&query, options, admitted?.0).await,
+            Call::Read(query, options) => tokio::select! {
+                biased;
+                () = async { sleep_until(expiry).await }, if expiry.is_some() => Err(ConsulError::denied("the token has expired")),
+                response = self.read(&query, options, admitted?.0) => response,
+            },
             Call::Write(write) => {
                 let reply = Reply::to(&write);
                 let result = match admitted {
@@ -200,14 +208,21 @@ impl Service {
     async fn identify(
         &self,
         token: Option<String>,
-        certified_user: Option<Arc<str>>,
+        certified_user: Option<Arc<CertificateNames>>,
     ) -> Result<Option<Principal>, ConsulError> {
         let table = self.table();
         let Some(token) = token.filter(|_| table.is_enabled()) else {
             return Ok(
-                certified_user.map(|user| Principal { user: user.to_string(), checked_at: None })
+                certified_user.and_then(|names| Identity::Certificate(names).principal(&table))
             );
         };
+        if let Some(identity) = self.agent.node().state::<NodeLogins>().verify_token(&token).await?
+        {
+            if identity.principal(&table).is_none() {
+                self.agent.sync().await?;
+            }
+            return Ok(identity.principal(&self.table()));
+        }
         if let Some(known) = self.logins.known(&token, &table) {
             return Ok(Some(known));
         }

@@ -1,7 +1,7 @@
 //! Turns grants on keys and channels into selectors, and a user's selectors into a list of grants.
 //!
-//! Grants live in up to three selectors, which are known by their commands. All keys share one, because one selector must permit a
-//! whole command. Channels have no permissions of their own, so subscribers and publishers get a selector each.
+//! Grants live in up to three selectors, which are known by their commands. All keys share one, because one selector must permit
+//! a whole command. Channels have no permissions of their own, so subscribers and publishers get a selector each.
 
 use bytes::Bytes;
 use quorate_admin::users::{DIRECT, GrantEdit, ReadWrite, listed};

@@ -1,4 +1,4 @@
-//! The Redis user's part in `quorate grant`, `revoke` and `user`. All Redis clients share `default`, so these commands leave it out.
+//! The Redis user's part in `quorate grant`, `revoke` and `user`. All Redis clients share `default`, so it takes no part.
 
 use std::fmt;
 use std::sync::Arc;

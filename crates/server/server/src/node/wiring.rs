@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use quorate_access::logins::NodeLogins;
 use quorate_access::quotas::NodeQuotas;
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::address_check;
@@ -48,7 +49,8 @@ pub(super) fn start(
     started: StartedNode,
     ports: &mut Ports,
 ) -> NodeTasks {
-    let mut parts = NodeParts::default();
+    let mut parts =
+        NodeParts { security: std::mem::take(&mut ports.security), ..NodeParts::default() };
     let (node, stop) = host(config, &mut keyspaces, identity, &started, ports, &mut parts);
     let PluginHost { client, member, metrics, .. } = &node;
     quorate_duties::event_loops::start(client);
@@ -81,12 +83,13 @@ pub(super) fn start(
     let port = http_port(config, &node);
     let router = keyspaces.etcd.router(&node, &mut parts, port, backups);
 
-    let NodeParts { peer_services, pending, mut listeners, .. } = parts;
+    let NodeParts { peer_services, pending, mut listeners, security, .. } = parts;
     readiness::start(member, move || pending.iter().any(|is_pending| is_pending()));
     tasks::spawn(
         "ready message",
         service_manager::announce(member.vitals.clone(), config.listen_client.clone()),
     );
+    tasks::spawn("open ports", security.log(member.clone()));
     let manager = ServiceManager::start(member, keyspaces.redis.is_loading());
     let cluster_id = node.cluster_id;
     answer_each("peer requests", started.peer_calls, move |question| {
@@ -114,6 +117,8 @@ fn host(
 ) -> (PluginHost, watch::Sender<()>) {
     let users = AuthCache::new(started.client.local(), config.election_timeout);
     NodeQuotas::start(&started.client);
+    let takes_certificates = config.client_tls.as_ref().is_some_and(|it| it.names_users);
+    NodeLogins::start(&started.client, &config.logins, takes_certificates);
     let keeps_lease = keyspaces.needs().iter().any(|it| it.keeps_users_lease);
     let admits_alone = AdmitsAlone::default();
     let registered = admits_alone.clone();
@@ -136,7 +141,7 @@ fn host(
         users,
         admits_alone,
         stopped,
-        tls: ports.client_tls.clone(),
+        tls: ports.client_tls.clone().with_name_rules(config.logins.name_rules.clone()),
         connections_max: started
             .connections_max
             .min(started.client.memory().bytes() / BUDGET_BYTES_PER_CONNECTION),
