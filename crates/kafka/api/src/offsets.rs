@@ -17,7 +17,7 @@ use quorate_kafka_wire::messages::{
 use tokio::time::timeout_at;
 
 use crate::access::{Operation, Resource};
-use crate::configs::table::has_policy;
+use crate::configs::table::only_compacts;
 use crate::context::{Context, deadline};
 use crate::errors::{self, Refused};
 
@@ -206,9 +206,7 @@ fn deletion<'a>(
 ) -> Result<(&'a KafkaShard, Command), ErrorCode> {
     let (topic, shard) = partition(catalog, name, wanted.partition_index)?;
     match wanted.offset {
-        _ if has_policy(&topic.settings, "delete") == Some(false) => {
-            Err(ErrorCode::POLICY_VIOLATION)
-        }
+        _ if only_compacts(&topic.settings) => Err(ErrorCode::POLICY_VIOLATION),
         LATEST => Ok((shard, Command::DeleteRecords(None))),
         offset @ 0.. => Ok((shard, Command::DeleteRecords(Some(offset)))),
         _ => Err(ErrorCode::OFFSET_OUT_OF_RANGE),

@@ -3,15 +3,19 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_frontend::memory::Reservation;
 use quorate_kafka_groups::transactions::Producer;
-use quorate_kafka_keyspace::TopicCatalog;
+use quorate_kafka_keyspace::{Failure, KafkaShard, TopicCatalog};
 use quorate_kafka_log::{Command, Reply};
-use quorate_kafka_wire::batch::{self, BatchError, BatchHeader, Compression, Rules, Validated};
+use quorate_kafka_wire::batch::{
+    self, BatchError, BatchHeader, Compression, Rejected, Rules, Validated,
+};
 use quorate_kafka_wire::messages::{
     BatchIndexAndErrorMessage, InitProducerIdRequest, InitProducerIdResponse, PartitionProduceData,
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
 use quorate_kafka_wire::{ErrorCode, Message};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::{Instant, timeout_at};
 
@@ -20,7 +24,7 @@ use crate::apis::{Replying, items};
 use crate::audit::Entry;
 use crate::backpressure::Appending;
 use crate::closed;
-use crate::configs::table;
+use crate::configs::rules::{TopicRules, beyond_majority};
 use crate::context::{Context, deadline};
 use crate::errors::{self, Close, Refused};
 use crate::offsets::{has_all, partition};
@@ -30,6 +34,10 @@ use crate::transactions::{self, Tickets};
 const INLINE_BYTES_MAX: usize = 1 << 20;
 /// The first version whose clients know that consumers may lack zstd.
 const ZSTD_VERSION: i16 = 7;
+/// The value of `acks` to which `min.insync.replicas` applies.
+const ACKS_ALL: i16 = -1;
+/// About the memory that a response takes for each bad record that it names.
+const NAMED_RECORD_BYTES: usize = 256;
 
 /// One batch of a request.
 struct Append {
@@ -41,7 +49,15 @@ struct Append {
 /// Why a batch was not sent to its partition.
 enum Rejection {
     Refused(Refused),
-    Batch(BatchError),
+    Batch(Rejected),
+}
+
+/// The memory for a batch that has grown in its topic's compression. The request's own reservation covers only the sent bytes.
+struct Growth {
+    _memory: Reservation,
+    /// While the pool has no room, the batch keeps its turn to decompress. That bounds the overdraft. A wait for room could
+    /// block, because the requests that fill the pool may all need more.
+    _turn: Option<OwnedSemaphorePermit>,
 }
 
 impl<T: Into<Refused>> From<T> for Rejection {
@@ -82,7 +98,7 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
             let (index, entry) = (data.index, cx.audit("Produce", &topic.name));
             let sent = match refusal {
                 Some(code) => Err(code.into()),
-                None => send(&cx, &catalog, &topic.name, data, tickets.as_ref()).await,
+                None => send(&cx, &catalog, &topic.name, data, acks, tickets.as_ref()).await,
             };
             appends.push(Append { index, sent, entry });
         }
@@ -114,16 +130,20 @@ async fn send(
     catalog: &TopicCatalog,
     name: &str,
     data: PartitionProduceData,
+    acks: i16,
     tickets: Option<&Tickets>,
 ) -> Result<Appending, Rejection> {
     cx.check(Operation::Write, Resource::Topic(name))?;
     let (topic, shard) = partition(catalog, name, data.index)?;
     closed::check(&topic.settings)?;
     let batch = data.records.unwrap_or_default();
-    let Validated { header, bytes } = validate(cx, batch, table::rules(&topic.settings)).await?;
-    if cx.version < ZSTD_VERSION && header.compression() == Ok(Compression::Zstd) {
-        return Err(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE.into());
+    let rules = TopicRules::of(&topic.settings);
+    let replicas = shard.replicas.len().min(topic.replicas as usize);
+    let awaited = beyond_majority(rules.replicas_min, replicas).filter(|_| acks == ACKS_ALL);
+    if let Some(count) = awaited {
+        check_replicas(catalog, shard, count)?;
     }
+    let (Validated { header, bytes }, growth) = validate(cx, batch, rules.batch).await?;
     let command = match tickets {
         _ if !header.is_transactional() => Command::Append(bytes),
         None => return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.into()),
@@ -134,21 +154,76 @@ async fn send(
         },
     };
     let append = || cx.node().command_partition(shard, command);
-    Ok(cx.session.service.backpressure.admit(shard.group, header.size_bytes, append).await)
+    let backpressure = &cx.session.service.backpressure;
+    if awaited.is_none() && growth.is_none() {
+        return Ok(backpressure.admit(shard.group, header.size_bytes, append).await);
+    }
+    let append_and_wait = || {
+        let (appending, node, shard) = (append(), cx.node().clone(), shard.clone());
+        async move {
+            let reply = appending.await?;
+            drop(growth);
+            if let Some(count) = awaited.filter(|_| matches!(reply, Reply::Appended { .. })) {
+                let replicated = node.command_partition(&shard, Command::AwaitReplicas(count));
+                // The batch is committed, so no error may say that it was not written.
+                replicated.await.map_err(|_| Failure::Unknown)?;
+            }
+            Ok::<_, Failure>(reply)
+        }
+    };
+    Ok(backpressure.admit(shard.group, header.size_bytes, append_and_wait).await)
 }
 
-async fn validate(cx: &Context, batch: Bytes, rules: Rules) -> Result<Validated, Rejection> {
-    let compression = BatchHeader::parse(&batch).and_then(|header| header.compression());
-    if batch.len() <= INLINE_BYTES_MAX && !compression.is_ok_and(|it| it != Compression::None) {
-        return batch::validate(batch, rules).map_err(Rejection::Batch);
+/// Fails if fewer replicas are up than a write would wait for.
+fn check_replicas(catalog: &TopicCatalog, shard: &KafkaShard, count: usize) -> Result<(), Refused> {
+    let settled = shard.replicas.iter().filter(|node| shard.joining != Some(**node));
+    let up = settled.clone().filter(|node| !catalog.directory().is_unavailable(**node)).count();
+    if up >= count.min(settled.count()) {
+        return Ok(());
     }
-    let turn = Arc::clone(&cx.session.service.decompressions).acquire_owned().await;
+    let why = format!("min.insync.replicas asks for {count} replicas, and only {up} are up");
+    Err(Refused::new(ErrorCode::NOT_ENOUGH_REPLICAS, why))
+}
+
+/// Checks a batch, and gives it the topic's compression. A codec never runs on the connection's thread.
+async fn validate(
+    cx: &Context,
+    batch: Bytes,
+    rules: Rules,
+) -> Result<(Validated, Option<Growth>), Rejection> {
+    let sent = BatchHeader::parse(&batch).and_then(|it| it.compression()).unwrap_or_default();
+    if cx.version < ZSTD_VERSION && sent == Compression::Zstd {
+        return Err(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE.into());
+    }
+    let (sent_bytes, stored) = (batch.len(), rules.compression.unwrap_or(sent));
+    if sent_bytes <= INLINE_BYTES_MAX && sent == Compression::None && stored == sent {
+        return Ok((batch::validate(batch, rules).map_err(|it| reject(cx, it))?, None));
+    }
+    let turn = Arc::clone(&cx.session.service.decompressions).acquire_owned().await.ok();
     // The thread holds the turn, because it goes on when the client hangs up.
-    let checked = spawn_blocking(move || {
-        let _turn = turn;
-        batch::validate(batch, rules)
+    let checking = spawn_blocking(move || (batch::validate(batch, rules), turn));
+    let (checked, turn) = checking.await.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    let valid = checked.map_err(|it| reject(cx, it))?;
+    let growth = (valid.bytes.len() > sent_bytes).then(|| {
+        // The records are copied into an entry of the log.
+        let bytes = 2 * valid.bytes.len() - sent_bytes;
+        let mut memory = cx.session.service.request_memory.reservation();
+        let has_room = memory.grow_to(bytes).is_ok();
+        memory.force(bytes);
+        Growth { _memory: memory, _turn: turn.filter(|_| !has_room) }
     });
-    checked.await.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)?.map_err(Rejection::Batch)
+    Ok((valid, growth))
+}
+
+/// Reserves memory for the response to name the bad records. While memory is short, it names only the first.
+fn reject(cx: &Context, mut rejected: Rejected) -> Rejection {
+    let mut memory = cx.reply_memory();
+    let bytes = memory.bytes() + rejected.records.len() * NAMED_RECORD_BYTES;
+    if !memory.grow_if_ample(bytes) {
+        rejected.records.truncate(1);
+        rejected.records.shrink_to_fit();
+    }
+    Rejection::Batch(rejected)
 }
 
 async fn finish(cx: &Context, append: Append, deadline: Instant) -> PartitionProduceResponse {
@@ -167,12 +242,12 @@ async fn finish(cx: &Context, append: Append, deadline: Instant) -> PartitionPro
             Ok(Ok(_)) | Err(_) => Some(ErrorCode::REQUEST_TIMED_OUT.into()),
         },
         Err(Rejection::Refused(refused)) => Some(refused),
-        Err(Rejection::Batch(error)) => {
-            if let BatchError::MissingKey(batch_index) = error {
-                let batch_index_error_message = Some(error.to_string());
-                response.record_errors =
-                    vec![BatchIndexAndErrorMessage { batch_index, batch_index_error_message }];
-            }
+        Err(Rejection::Batch(Rejected { error, records })) => {
+            let named = |(batch_index, fault)| BatchIndexAndErrorMessage {
+                batch_index,
+                batch_index_error_message: Some(BatchError::Record(batch_index, fault).to_string()),
+            };
+            response.record_errors = records.into_iter().map(named).collect();
             Some(Refused::new(error.code(), error.to_string()))
         }
     };

@@ -91,7 +91,8 @@ async fn create_one(
         return Err(Refused::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));
     }
     let given = wanted.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
-    topic.settings = table::settings(given.clone().filter(|it| it.0 != FOLLOWS_CONFIG), possible)?;
+    topic.settings = table::settings(given.clone().filter(|it| it.0 != FOLLOWS_CONFIG))?;
+    configs::rules::check_level(&topic.settings, possible, &cx.node().cached_catalog())?;
     if let Some((name, origin)) = given.rev().find(|it| it.0 == FOLLOWS_CONFIG) {
         if !cx.node().cached_catalog().has_transactions() {
             let why = "a topic can follow another cluster once all members run this version";

@@ -22,6 +22,7 @@ mod partition;
 mod partitions;
 mod producers;
 mod reads;
+mod replica_waits;
 mod request;
 mod retention;
 mod routed;

@@ -23,6 +23,7 @@ use crate::entry::{Append, Change, Entry, Settle, Trim};
 use crate::feeds::{Deliver, Delivery};
 use crate::overdraft::Overdraft;
 use crate::partition::Question;
+use crate::replica_waits::ReplicaWaits;
 use crate::settings::Settings;
 use crate::waits::Waits;
 use crate::{Command, Partition, Query, Refusal, Reply, Request, Routed, Volume, retention};
@@ -42,6 +43,7 @@ pub struct Partitions {
     clients: BTreeMap<RequestId, RequestId>,
     answers: VecDeque<(RequestId, Answer)>,
     waits: Waits,
+    replica_waits: ReplicaWaits,
     /// The partitions that had an open transaction lately.
     transacting: BTreeSet<GroupId>,
     /// The trims and compactions in flight.
@@ -64,6 +66,7 @@ impl Partitions {
             clients: BTreeMap::new(),
             answers: VecDeque::new(),
             waits: Waits::default(),
+            replica_waits: ReplicaWaits::default(),
             transacting: BTreeSet::new(),
             maintenance: BTreeMap::new(),
             settings: Default::default(),
@@ -154,6 +157,9 @@ impl Partitions {
         self.now = Some(now);
         let overdue = self.waits.end_overdue(self.shards.ticks());
         self.answers.extend(overdue.into_iter().map(|id| (id, Ok(Reply::Waited))));
+        for group in self.replica_waits.groups() {
+            self.replica_waits.end_due(group, &self.shards, &mut self.answers);
+        }
         // A replica that was removed answers none of its requests.
         let lost = self.clients.extract_if(.., |id, _| self.shards.origin(*id).is_none());
         self.answers.extend(lost.map(|(_, client)| (client, Err(Failure::Unknown))));
@@ -318,6 +324,12 @@ impl Partitions {
                 self.clients.insert(id, client);
                 return Ok(None);
             }
+            Command::AwaitReplicas(count) => {
+                let committed = (group, replica.raft.commit());
+                self.replica_waits.add(client, committed, count, &self.shards);
+                self.replica_waits.end_due(group, &self.shards, &mut self.answers);
+                return Ok(None);
+            }
             Command::DeleteRecords(offset) => {
                 let id = self.propose(group, Change::Trim(Trim { offset }), now, cx);
                 self.clients.insert(id, client);
@@ -406,6 +418,7 @@ impl Partitions {
             self.answers.extend(clients.map(|client| (client, Err(Failure::Unavailable))));
         }
         self.end_waits(group);
+        self.replica_waits.end_due(group, &self.shards, &mut self.answers);
     }
 
     /// Wakes a replica whose readers have met damage, and proposes what is due in a partition that is led from here.

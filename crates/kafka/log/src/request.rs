@@ -45,6 +45,9 @@ pub enum Command {
         /// Whether a producer that is unknown here begins at sequence 0, as those of KIP-890 do.
         begins_at_zero: bool,
     },
+    /// Gives [`Reply::Waited`] once so many replicas hold all that is committed now, or all voters if they are fewer.
+    /// It fails if that takes long.
+    AwaitReplicas(usize),
     /// Lists the producers, linearizably.
     Producers,
     /// Finds the records from an offset on. It does not wait for new ones.
@@ -146,7 +149,7 @@ pub enum Reply {
     Recalled(Option<bool>),
     /// The cursor of a feed's source; none if a later feed has taken the topic.
     Cursor(Option<Bytes>),
-    /// A [`Request::Wait`] has ended.
+    /// A [`Request::Wait`] or a [`Command::AwaitReplicas`] has ended.
     Waited,
     /// The command changed nothing.
     Refused(Refusal),

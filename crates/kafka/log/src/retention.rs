@@ -21,7 +21,7 @@ fn due_trim(log: &Log, settings: &Settings, now_ms: u64) -> Option<i64> {
     let is_due = |span: &&Span| {
         left = left.saturating_sub(span.bytes);
         settings.retention_bytes.is_some_and(|bytes| left >= bytes)
-            || settings.retention_ms.is_some_and(|ms| age_ms(span, now_ms) > ms)
+            || settings.retention_ms.is_some_and(|ms| age_ms(span, now_ms, ms) > ms)
     };
     stable_spans(log).take_while(is_due).last().map(|it| it.end_offset)
 }
@@ -36,7 +36,7 @@ fn due_clean(log: &Log, rules: Compaction, segment_bytes: u64, now_ms: u64) -> O
     for span in closed {
         if span.base_offset < log.goal.upto {
             clean_bytes += span.bytes;
-        } else if age_ms(span, now_ms) >= rules.lag_ms_min {
+        } else if age_ms(span, now_ms, rules.lag_ms_min) >= rules.lag_ms_min {
             (dirty_bytes, upto) = (dirty_bytes + span.bytes, span.end_offset);
             is_overdue |= now_ms.saturating_sub(span.first_time_ms) > rules.lag_ms_max;
         } else {
@@ -63,7 +63,13 @@ fn stable_spans(log: &Log) -> impl Iterator<Item = &Span> {
     spans(log).take_while(move |it| it.end_offset <= stable_offset)
 }
 
-/// The age of a segment's newest record, by its timestamp if it has one.
-fn age_ms(span: &Span, now_ms: u64) -> u64 {
-    now_ms.saturating_sub(u64::try_from(span.max_timestamp).unwrap_or(span.last_time_ms))
+/// The age of a segment, for a comparison with `limit_ms`: the time since its highest timestamp.
+///
+/// A timestamp that is more than the limit ahead would hold up this segment and all later ones. The time of the last append
+/// then stands in, as for records without timestamps. A timestamp is compared with the present and not with that append, so
+/// records that were appended while the cluster's clock was behind do not expire when the clock is corrected.
+fn age_ms(span: &Span, now_ms: u64, limit_ms: u64) -> u64 {
+    let timestamp = u64::try_from(span.max_timestamp).ok();
+    let credible = timestamp.filter(|it| *it <= now_ms.saturating_add(limit_ms));
+    now_ms.saturating_sub(credible.unwrap_or(span.last_time_ms))
 }

@@ -350,8 +350,9 @@ fn compaction_keeps_the_last_record_of_each_key_whichever_passes_ran_before() {
 #[test]
 fn retention_drops_whole_segments_by_age_and_by_size() {
     let replica = filled(&MemoryVfs::new());
-    let (log, mut topic) =
-        (replica.state.volume.log(), quorate_multiraft::directory::Keyspace::default());
+    let mut log = replica.state.volume.log().clone();
+    log.segments.iter_mut().for_each(|it| it.span.last_time_ms = it.span.max_timestamp as u64);
+    let (log, mut topic) = (&log, quorate_multiraft::directory::Keyspace::default());
     let mut due = |name: &str, value: &str, now_ms: i64| {
         topic.record_mut().settings.insert(name.into(), value.into());
         match retention::due(log, &Settings::of(&topic), now_ms as u64)? {
@@ -368,4 +369,22 @@ fn retention_drops_whole_segments_by_age_and_by_size() {
     assert_eq!(due("retention.bytes", &third.bytes.to_string(), 0), Some(second.end_offset));
     assert_eq!(due("cleanup.policy", "compact", 1_000), Some(-1));
     assert_eq!(due("min.compaction.lag.ms", "1000", 1_000), None);
+}
+
+#[test]
+fn a_segment_with_a_record_from_the_future_ages_from_its_last_append() {
+    let replica = filled(&MemoryVfs::new());
+    let mut log = replica.state.volume.log().clone();
+    for (policy, limit) in [("delete", "retention.ms"), ("compact", "min.compaction.lag.ms")] {
+        let mut topic = quorate_multiraft::directory::Keyspace::default();
+        topic.record_mut().settings.insert("cleanup.policy".into(), policy.into());
+        topic.record_mut().settings.insert(limit.into(), "1000".into());
+        let mut is_due = |timestamp: i64, now_ms: u64| {
+            log.segments[0].span.max_timestamp = timestamp;
+            retention::due(&log, &Settings::of(&topic), now_ms).is_some()
+        };
+        assert!(!is_due(i64::MAX, 999) && is_due(i64::MAX, 1_001));
+        // Here the timestamp is right, and the clock was behind at the append.
+        assert!(!is_due(50_000, 49_900) && !is_due(50_000, 50_999) && is_due(50_000, 51_001));
+    }
 }

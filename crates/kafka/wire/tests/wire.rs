@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quorate_kafka_wire::batch::{
-    self, BatchError, Builder, Compression, HEADER_BYTES, INFLATED_BYTES_MAX, Marker, Records,
-    Rules,
+    self, BatchError, Builder, Compression, HEADER_BYTES, INFLATED_BYTES_MAX, Marker, RecordFault,
+    Records, Rules,
 };
 use quorate_kafka_wire::messages::*;
 use quorate_kafka_wire::{
@@ -11,7 +11,7 @@ use quorate_kafka_wire::{
     STRING_BYTES_MAX,
 };
 
-const ANY: Rules = Rules { batch_bytes_max: usize::MAX, keys_required: false };
+const ANY: Rules = Rules::NONE;
 
 fn decoded<M: Message>(body: &[u8], version: i16) -> Result<M, DecodeError> {
     M::decode(Bytes::copy_from_slice(body), version)
@@ -49,7 +49,7 @@ fn with_payload(compression: Compression, payload: &[u8]) -> Vec<u8> {
 }
 
 fn refusal(batch: Vec<u8>) -> Option<BatchError> {
-    batch::validate(batch.into(), ANY).err()
+    batch::validate(batch.into(), ANY).err().map(|it| it.error)
 }
 
 fn offsets_and_times(batch: &[u8]) -> Vec<(i64, i64)> {
@@ -160,10 +160,38 @@ fn a_batch_that_lies_is_refused() {
         (0..good.len())
             .all(|length| refusal(good[..length].to_vec()) == Some(BatchError::Truncated))
     );
-    let under = |rules| batch::validate(good.clone().into(), rules).err();
-    assert_eq!(under(Rules { keys_required: true, ..ANY }), Some(BatchError::MissingKey(2)));
+    let under = |rules| batch::validate(good.clone().into(), rules).err().map(|it| it.error);
+    assert_eq!(
+        under(Rules { keys_required: true, ..ANY }),
+        Some(BatchError::Record(2, RecordFault::MissingKey))
+    );
     assert_eq!(under(Rules { batch_bytes_max: good.len() - 1, ..ANY }), Some(BatchError::TooLarge));
     assert_eq!(under(Rules { batch_bytes_max: good.len(), ..ANY }), None);
+}
+
+#[test]
+fn every_bad_record_is_named() {
+    use RecordFault::{MissingKey, TooEarly, TooLate};
+    let under = |rules| batch::validate(three(Compression::Lz4).into(), rules);
+    assert!(under(Rules { timestamp_min: 50, timestamp_max: 70, ..ANY }).is_ok());
+    let narrow = Rules { timestamp_min: 51, timestamp_max: 69, keys_required: true, ..ANY };
+    let rejected = under(narrow).unwrap_err();
+    assert_eq!(rejected.records, [(0, TooEarly), (1, TooLate), (2, MissingKey)]);
+    assert_eq!(rejected.error.code(), ErrorCode::INVALID_TIMESTAMP);
+}
+
+#[test]
+fn a_batch_gets_the_compression_of_its_topic_and_keeps_all_else() {
+    for sent in Compression::ALL {
+        for wanted in Compression::ALL {
+            let rules = Rules { compression: Some(wanted), ..ANY };
+            let valid = batch::validate(three(sent).into(), rules).unwrap();
+            assert_eq!(
+                (valid.header.compression(), valid.bytes.to_vec()),
+                (Ok(wanted), three(wanted))
+            );
+        }
+    }
 }
 
 #[test]

@@ -52,8 +52,7 @@ pub(crate) fn batch(bytes: &[u8]) {
         bytes[8..12].copy_from_slice(&length.to_be_bytes());
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     }
-    let rules = Rules { batch_bytes_max: usize::MAX, keys_required: false };
-    let Ok(valid) = batch::validate(bytes.into(), rules) else { return };
+    let Ok(valid) = batch::validate(bytes.into(), Rules::NONE) else { return };
     let thin = batch::retain(&valid.bytes, |record| record.key.is_some()).expect("it was valid");
     let all = Records::of(&valid.bytes).expect("it was valid");
     let kept = Records::of(&thin).expect("it was just written");

@@ -61,8 +61,8 @@ fn page() -> String {
         writeln!(page, "| {feature} | {} |", names.replace(' ', ", ")).unwrap();
     }
     page += "\n## Topic configs\n\n\
-        Another name or value is refused with `INVALID_CONFIG`. Every batch is synced, whatever `flush.*` says.\n\
-        A config with only one value has no effect, and is there for tools that read it. A broker's configs are read-only.\n\n\
+        These are the topic configs of Kafka 4.4. Another name or value is refused with `INVALID_CONFIG`.\n\
+        [Topic configs](configs.md) says what they do, and which are stored without effect.\n\n\
         | config | default | values |\n|---|---|---|\n";
     for spec in SPECS {
         writeln!(page, "| `{}` | {} | {} |", spec.name, spec.default, spec.rule()).unwrap();

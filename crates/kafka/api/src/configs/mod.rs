@@ -1,11 +1,12 @@
 //! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs. Only the configs of topics can be changed.
 
+pub(crate) mod rules;
 pub(crate) mod table;
 
 use std::sync::Arc;
 
 use quorate_kafka_catalog::{TOPIC_REPLICAS, is_topic_name};
-use quorate_kafka_keyspace::{CatalogTopic, TopicCatalog};
+use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, CreatableTopicConfigs,
@@ -19,7 +20,7 @@ use crate::closed;
 use crate::context::{Context, deadline};
 use crate::errors::Refused;
 use crate::topics::{attempt, check_once, current_catalog, named, repeated, replicas};
-use table::{SPECS, Settings, Spec, Type, Values, invalid};
+use table::{SPECS, Settings, Spec, Type, invalid};
 
 /// As how many items of a request a topic counts whose configs are in the response.
 pub(crate) const WEIGHT: usize = 8;
@@ -106,9 +107,11 @@ fn of_topic(settings: &Settings) -> Vec<Described> {
         let is_set = settings.contains_key(spec.name);
         let source = if is_set { FROM_TOPIC } else { FROM_DEFAULT };
         let mut config = described(spec.name, spec.value(settings), spec.kind(), source);
-        config.read_only = matches!(spec.values, Values::Fixed(_));
+        config.read_only = false;
         config.synonyms.truncate(is_set.into());
-        config.synonyms.push(synonym(spec.broker_name, spec.default, FROM_DEFAULT));
+        if !spec.broker_name.is_empty() {
+            config.synonyms.push(synonym(spec.broker_name, spec.default, FROM_DEFAULT));
+        }
         config
     };
     let closing = |name| Some(described(name, settings.get(name)?, Type::String, FROM_TOPIC));
@@ -136,7 +139,10 @@ fn of_broker(cx: &Context, name: &str) -> Result<Vec<Described>, Refused> {
     configs
         .extend(broker.zone.iter().map(|it| described("broker.rack", it, Type::String, FROM_FLAG)));
     configs.extend(
-        SPECS.iter().map(|it| described(it.broker_name, it.default, it.kind(), FROM_DEFAULT)),
+        SPECS
+            .iter()
+            .filter(|it| !it.broker_name.is_empty())
+            .map(|it| described(it.broker_name, it.default, it.kind(), FROM_DEFAULT)),
     );
     Ok(configs)
 }
@@ -167,14 +173,14 @@ pub(crate) async fn replace(cx: &Context, request: AlterConfigsRequest) -> Alter
         let resource = (wanted.resource_type, &wanted.resource_name);
         let (is_repeated, validate_only) = (repeated.contains(&resource), *validate_only);
         let target = Target { method: "AlterConfigs", resource, is_repeated, validate_only };
-        let replace = |topic: &CatalogTopic, settings: &mut Settings| {
+        let replace = |settings: &mut Settings| {
             let given = wanted.configs.iter().filter(|config| config.value.is_some());
             let given = given.map(|config| (&*config.name, config.value.as_deref()));
             // Tools send back the configs that they were shown.
             let given = given.filter(|(name, value)| {
                 !closed::CONFIGS.contains(name) || settings.get(*name).map(String::as_str) != *value
             });
-            let mut new = table::settings(given, replicas(topic))?;
+            let mut new = table::settings(given)?;
             closed::keep(settings, &mut new);
             *settings = new;
             Ok(())
@@ -199,8 +205,8 @@ pub(crate) async fn change(
         let is_repeated = repeated_resources.contains(&resource)
             || !repeated(wanted.configs.iter().map(|config| &config.name)).is_empty();
         let (method, validate_only) = ("IncrementalAlterConfigs", *validate_only);
-        let change = |topic: &CatalogTopic, settings: &mut Settings| {
-            wanted.configs.iter().try_for_each(|it| apply(it, settings, replicas(topic)))?;
+        let change = |settings: &mut Settings| {
+            wanted.configs.iter().try_for_each(|it| apply(it, settings))?;
             table::check_together(settings)
         };
         let target = Target { method, resource, is_repeated, validate_only };
@@ -213,7 +219,7 @@ async fn alter(
     cx: &Context,
     catalog: &Result<Arc<TopicCatalog>, Refused>,
     Target { method, resource: (resource_type, name), is_repeated, validate_only }: Target<'_>,
-    change: impl Fn(&CatalogTopic, &mut Settings) -> Result<(), Refused>,
+    change: impl Fn(&mut Settings) -> Result<(), Refused>,
 ) -> AlterConfigsResourceResponse {
     let audit = (!validate_only).then_some((method, name.as_str()));
     let outcome = attempt(cx, audit, deadline(TIMEOUT_MS), async {
@@ -224,18 +230,18 @@ async fn alter(
             return Err(Refused::new(ErrorCode::INVALID_REQUEST, why));
         }
         let topic = named(catalog, name)?;
-        cx.node().change_topic_settings(topic.id, validate_only, |it| change(&topic, it)).await?
+        let checked_change = |settings: &mut Settings| {
+            change(settings)?;
+            rules::check_level(settings, replicas(&topic), &cx.node().cached_catalog())
+        };
+        cx.node().change_topic_settings(topic.id, validate_only, checked_change).await?
     });
     let (error_code, error_message) = cx.report(outcome.await.err());
     let resource_name = name.clone();
     AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
 }
 
-fn apply(
-    change: &IncrementalAlterableConfig,
-    settings: &mut Settings,
-    replicas: usize,
-) -> Result<(), Refused> {
+fn apply(change: &IncrementalAlterableConfig, settings: &mut Settings) -> Result<(), Refused> {
     if change.name == FOLLOWS_CONFIG && change.config_operation == DELETE {
         settings.remove(FOLLOWS_CONFIG);
         return Ok(());
@@ -250,6 +256,7 @@ fn apply(
         (APPEND | SUBTRACT, _) if spec.kind() != Type::List => {
             return Err(invalid(format!("{} is no list", spec.name)));
         }
+        (APPEND, Some(value)) if spec.value(settings).is_empty() => value.to_owned(),
         (APPEND, Some(value)) => format!("{},{value}", spec.value(settings)),
         (SUBTRACT, Some(value)) => {
             let is_kept = |item: &&str| value.split(',').all(|gone| gone.trim() != *item);
@@ -260,7 +267,7 @@ fn apply(
             return Err(Refused::new(ErrorCode::INVALID_REQUEST, why));
         }
     };
-    settings.insert(spec.name.into(), spec.check(&value, replicas)?);
+    settings.insert(spec.name.into(), spec.check(&value)?);
     Ok(())
 }
 
@@ -269,17 +276,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_changed_from_its_default_and_never_becomes_empty() {
+    fn a_list_is_changed_from_its_default_and_may_become_empty() {
         let mut settings = Settings::new();
         let mut policy = |config_operation, value: &str| {
             let (name, value) = ("cleanup.policy".into(), Some(value.into()));
             let change = IncrementalAlterableConfig { name, config_operation, value };
-            apply(&change, &mut settings, 3).ok()?;
+            apply(&change, &mut settings).ok()?;
             settings.get("cleanup.policy").cloned()
         };
         assert_eq!(policy(APPEND, "compact").unwrap(), "delete,compact");
         assert_eq!(policy(SUBTRACT, "delete").unwrap(), "compact");
-        assert_eq!(policy(SUBTRACT, "compact"), None);
+        assert_eq!(policy(SUBTRACT, "compact").unwrap(), "");
         assert_eq!(policy(APPEND, "compact").unwrap(), "compact");
     }
 }

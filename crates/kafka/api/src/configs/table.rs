@@ -1,9 +1,8 @@
-//! The configs of a topic, by Kafka's names. A value that the cluster would not honour is refused.
+//! The configs of a topic, with the names, types and ranges of Kafka 4.4.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_kafka_wire::ErrorCode;
-use quorate_kafka_wire::batch::Rules;
 
 use crate::closed;
 use crate::errors::Refused;
@@ -11,16 +10,18 @@ use crate::errors::Refused;
 /// The configs that were set for a topic.
 pub(crate) type Settings = BTreeMap<String, String>;
 
-/// The highest `max.message.bytes`. A batch is one entry of a Raft log.
+/// The largest batch, whatever `max.message.bytes` says. A batch is one entry of a Raft log.
 pub(crate) const BATCH_BYTES_MAX: i64 = 16 << 20;
-const BATCH_BYTES_DEFAULT: usize = 1_048_588;
+const INT_MAX: i64 = i32::MAX as i64;
 const UNLIMITED: &str = "9223372036854775807";
 const WEEK_MS: &str = "604800000";
+/// The values of `compression.type`. The index of a codec is its number in a batch.
+pub(super) const CODECS: &[&str] = &["uncompressed", "gzip", "snappy", "lz4", "zstd", "producer"];
 
 /// One config of topics.
 pub(crate) struct Spec {
     pub(crate) name: &'static str,
-    /// The name of the broker's config that Kafka takes the default from.
+    /// The name of the broker's config that Kafka takes the default from; empty if there is none.
     pub(crate) broker_name: &'static str,
     pub(crate) default: &'static str,
     pub(crate) values: Values,
@@ -36,12 +37,15 @@ pub(crate) enum Values {
     /// From 0 to 1.
     Ratio,
     OneOf(&'static [&'static str]),
-    /// At least one of these, with commas between them.
+    /// Any of these, with commas between them.
     ListOf(&'static [&'static str]),
-    /// From 1 to a majority of the topic's replicas, which is what an acknowledgement waits for.
-    UpToMajority,
-    /// Only the default.
-    Fixed(Type),
+    Boolean,
+    /// From 1 to 9, or -1 for the library's default.
+    GzipLevel,
+    /// `*`, or a list of `PARTITION:BROKER`.
+    Replicas,
+    /// Only `false`, because the feature is missing.
+    Off,
 }
 
 /// Kafka's number for the type of a config.
@@ -66,33 +70,46 @@ const fn spec(
 
 #[rustfmt::skip]
 pub(crate) const SPECS: &[Spec] = {
-    use Values::{Fixed, Int, ListOf, Long, OneOf, Ratio, UpToMajority};
+    use Values::{Boolean, GzipLevel, Int, ListOf, Long, Off, OneOf, Ratio, Replicas};
     &[
         spec("cleanup.policy", "log.cleanup.policy", "delete", ListOf(&["delete", "compact"])),
-        spec("compression.type", "compression.type", "producer", Fixed(Type::String)),
+        spec("compression.gzip.level", "compression.gzip.level", "-1", GzipLevel),
+        spec("compression.lz4.level", "compression.lz4.level", "9", Int(1, 17)),
+        spec("compression.type", "compression.type", "producer", OneOf(CODECS)),
+        spec("compression.zstd.level", "compression.zstd.level", "3", Int(-131_072, 22)),
         spec("delete.retention.ms", "log.cleaner.delete.retention.ms", "86400000", Long(0)),
-        spec("file.delete.delay.ms", "log.segment.delete.delay.ms", "60000", Fixed(Type::Long)),
-        // Every batch is synced, which keeps any bound that these two set.
+        spec("errors.deadletterqueue.group.enable", "", "false", Boolean),
+        spec("file.delete.delay.ms", "log.segment.delete.delay.ms", "60000", Long(0)),
         spec("flush.messages", "log.flush.interval.messages", UNLIMITED, Long(1)),
         spec("flush.ms", "log.flush.interval.ms", UNLIMITED, Long(0)),
-        spec("index.interval.bytes", "log.index.interval.bytes", "4096", Fixed(Type::Int)),
+        spec("follower.replication.throttled.replicas", "", "", Replicas),
+        spec("index.interval.bytes", "log.index.interval.bytes", "4096", Int(0, INT_MAX)),
+        spec("leader.replication.throttled.replicas", "", "", Replicas),
+        spec("local.retention.bytes", "log.local.retention.bytes", "-2", Long(-2)),
+        spec("local.retention.ms", "log.local.retention.ms", "-2", Long(-2)),
         spec("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", UNLIMITED, Long(1)),
-        spec("max.message.bytes", "message.max.bytes", "1048588", Int(0, BATCH_BYTES_MAX)),
-        spec("message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms", UNLIMITED, Fixed(Type::Long)),
-        spec("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms", UNLIMITED, Fixed(Type::Long)),
+        spec("max.decompressed.message.bytes", "max.decompressed.message.bytes", "2147483639", Int(1, INT_MAX - 8)),
+        spec("max.message.bytes", "message.max.bytes", "1048588", Int(0, INT_MAX)),
+        // The default is Kafka 3's. The hour of Kafka 4 would refuse records of existing applications after an upgrade.
+        spec("message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms", UNLIMITED, Long(0)),
+        spec("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms", UNLIMITED, Long(0)),
         spec("message.timestamp.type", "log.message.timestamp.type", "CreateTime", OneOf(&["CreateTime", "LogAppendTime"])),
         spec("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", "0.5", Ratio),
         spec("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", "0", Long(0)),
-        spec("min.insync.replicas", "min.insync.replicas", "1", UpToMajority),
-        spec("preallocate", "log.preallocate", "false", Fixed(Type::Boolean)),
-        spec("remote.storage.enable", "remote.log.storage.system.enable", "false", Fixed(Type::Boolean)),
-        spec("retention.bytes", "log.retention.bytes", "-1", Long(-1)),
+        spec("min.insync.replicas", "min.insync.replicas", "1", Int(1, INT_MAX)),
+        spec("preallocate", "log.preallocate", "false", Boolean),
+        spec("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", "-1", Long(-1)),
+        spec("remote.copy.lag.ms", "log.remote.copy.lag.ms", "0", Long(-1)),
+        spec("remote.log.copy.disable", "", "false", Boolean),
+        spec("remote.log.delete.on.disable", "", "false", Boolean),
+        spec("remote.storage.enable", "remote.log.storage.system.enable", "false", Off),
+        spec("retention.bytes", "log.retention.bytes", "-1", Long(i64::MIN)),
         spec("retention.ms", "log.retention.ms", WEEK_MS, Long(-1)),
-        spec("segment.bytes", "log.segment.bytes", "1073741824", Int(1 << 20, i32::MAX as i64)),
-        spec("segment.index.bytes", "log.index.size.max.bytes", "10485760", Fixed(Type::Int)),
-        spec("segment.jitter.ms", "log.roll.jitter.ms", "0", Fixed(Type::Long)),
+        spec("segment.bytes", "log.segment.bytes", "1073741824", Int(1 << 20, INT_MAX)),
+        spec("segment.index.bytes", "log.index.size.max.bytes", "10485760", Int(4, INT_MAX)),
+        spec("segment.jitter.ms", "log.roll.jitter.ms", "0", Long(0)),
         spec("segment.ms", "log.roll.ms", WEEK_MS, Long(1)),
-        spec("unclean.leader.election.enable", "unclean.leader.election.enable", "false", Fixed(Type::Boolean)),
+        spec("unclean.leader.election.enable", "unclean.leader.election.enable", "false", Boolean),
     ]
 };
 
@@ -107,12 +124,12 @@ impl Spec {
 
     pub(crate) fn kind(&self) -> Type {
         match self.values {
-            Values::Int(..) | Values::UpToMajority => Type::Int,
+            Values::Int(..) | Values::GzipLevel => Type::Int,
             Values::Long(_) => Type::Long,
             Values::Ratio => Type::Double,
             Values::OneOf(_) => Type::String,
-            Values::ListOf(_) => Type::List,
-            Values::Fixed(kind) => kind,
+            Values::ListOf(_) | Values::Replicas => Type::List,
+            Values::Boolean | Values::Off => Type::Boolean,
         }
     }
 
@@ -120,17 +137,20 @@ impl Spec {
     pub(crate) fn rule(&self) -> String {
         match self.values {
             Values::Int(least, most) => format!("{least} to {most}"),
+            Values::Long(i64::MIN) => "any integer".into(),
             Values::Long(least) => format!("{least} or more"),
             Values::Ratio => "0 to 1".into(),
             Values::OneOf(words) => words.join(" or "),
-            Values::ListOf(words) => format!("{} or both", words.join(", ")),
-            Values::UpToMajority => "1 to a majority of the replicas".into(),
-            Values::Fixed(_) => format!("only {}", self.default),
+            Values::ListOf(words) => format!("{}, both or neither", words.join(", ")),
+            Values::Boolean => "true or false".into(),
+            Values::GzipLevel => "1 to 9, or -1".into(),
+            Values::Replicas => "* or a list of PARTITION:BROKER".into(),
+            Values::Off => "only false".into(),
         }
     }
 
-    /// The value in the form that is stored, for a topic with so many replicas.
-    pub(crate) fn check(&self, value: &str, replicas: usize) -> Result<String, Refused> {
+    /// The value in the form that is stored.
+    pub(crate) fn check(&self, value: &str) -> Result<String, Refused> {
         let value = value.trim();
         let within = |least, most| {
             let number = value.parse::<i64>().ok().filter(|it| (least..=most).contains(it));
@@ -139,22 +159,19 @@ impl Spec {
         let checked = match self.values {
             Values::Int(least, most) => within(least, most),
             Values::Long(least) => within(least, i64::MAX),
-            Values::UpToMajority => within(1, replicas as i64 / 2 + 1),
+            Values::GzipLevel => within(1, 9).or_else(|| within(-1, -1)),
             Values::Ratio => {
                 value.parse().is_ok_and(|it: f64| (0.0..=1.0).contains(&it)).then(|| value.into())
             }
             Values::OneOf(words) => words.contains(&value).then(|| value.into()),
-            Values::ListOf(words) => {
-                let mut items = Vec::new();
-                let are_known = value.split(',').map(str::trim).all(|item| {
-                    items.extend((!items.contains(&item)).then_some(item));
-                    words.contains(&item)
-                });
-                are_known.then(|| items.join(","))
+            Values::ListOf(words) => list(value, &|item| words.contains(&item)),
+            Values::Replicas => {
+                list(value, &|item| value == "*" || item.is_empty() || is_replica(item))
             }
-            Values::Fixed(_) => {
-                value.eq_ignore_ascii_case(self.default).then(|| self.default.into())
+            Values::Boolean => {
+                value.to_ascii_lowercase().parse::<bool>().ok().map(|it| it.to_string())
             }
+            Values::Off => value.eq_ignore_ascii_case("false").then(|| "false".into()),
         };
         let (name, rule) = (self.name, self.rule());
         checked.ok_or_else(|| invalid(format!("{name} cannot be {value:.100}; it takes {rule}")))
@@ -166,16 +183,15 @@ impl Spec {
     }
 }
 
-/// Checks all configs of a topic with so many replicas.
+/// Checks all configs of a topic.
 pub(crate) fn settings<'a>(
     given: impl Iterator<Item = (&'a str, Option<&'a str>)>,
-    replicas: usize,
 ) -> Result<Settings, Refused> {
     let mut settings = Settings::new();
     for (name, value) in given {
         let spec = Spec::find(name)?;
         let value = value.ok_or_else(|| invalid(format!("{name} has no value")))?;
-        if settings.insert(name.into(), spec.check(value, replicas)?).is_some() {
+        if settings.insert(name.into(), spec.check(value)?).is_some() {
             return Err(Refused::new(ErrorCode::INVALID_REQUEST, format!("{name} is given twice")));
         }
     }
@@ -193,22 +209,29 @@ pub(crate) fn check_together(settings: &Settings) -> Result<(), Refused> {
     }
 }
 
-/// What a topic demands of a batch.
-pub(crate) fn rules(settings: &Settings) -> Rules {
-    let bytes_max = settings.get("max.message.bytes").and_then(|value| value.parse().ok());
-    Rules {
-        batch_bytes_max: bytes_max.unwrap_or(BATCH_BYTES_DEFAULT),
-        keys_required: has_policy(settings, "compact").unwrap_or(false),
-    }
-}
-
-/// Whether `cleanup.policy` has a word; none if it is not set.
-pub(crate) fn has_policy(settings: &Settings, word: &str) -> Option<bool> {
-    settings.get("cleanup.policy").map(|policy| policy.split(',').any(|it| it == word))
+/// Whether `cleanup.policy` has `compact` without `delete`.
+pub(crate) fn only_compacts(settings: &Settings) -> bool {
+    settings.get("cleanup.policy").is_some_and(|policy| policy == "compact")
 }
 
 pub(crate) fn invalid(message: String) -> Refused {
     Refused::new(ErrorCode::INVALID_CONFIG, message)
+}
+
+/// A list without spaces and repetitions; none if an item is not valid.
+fn list(value: &str, is_valid: &dyn Fn(&str) -> bool) -> Option<String> {
+    let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
+    let are_valid = value.split(',').map(str::trim).all(|item| {
+        items.extend(seen.insert(item).then_some(item));
+        is_valid(item)
+    });
+    (are_valid || value.is_empty()).then(|| items.join(","))
+}
+
+fn is_replica(item: &str) -> bool {
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
+    item.split_once(':')
+        .is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
 }
 
 #[cfg(test)]
@@ -216,13 +239,14 @@ mod tests {
     use super::*;
 
     fn stored(name: &str, value: &str) -> Option<String> {
-        settings([(name, Some(value))].into_iter(), 3).ok()?.remove(name)
+        settings([(name, Some(value))].into_iter()).ok()?.remove(name)
     }
 
     #[test]
     fn every_default_is_a_valid_value() {
-        let all = settings(SPECS.iter().map(|it| (it.name, Some(it.default))), 1).unwrap();
-        assert_eq!(rules(&all), rules(&Settings::new()));
+        for spec in SPECS {
+            assert_eq!(stored(spec.name, spec.default).as_deref(), Some(spec.default));
+        }
     }
 
     #[test]
@@ -233,15 +257,17 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_would_not_be_honoured_is_refused() {
+    fn a_value_outside_its_range_is_refused() {
         for (name, value) in [
-            ("min.insync.replicas", "3"),
-            ("unclean.leader.election.enable", "true"),
-            ("compression.type", "zstd"),
-            ("cleanup.policy", ""),
+            ("min.insync.replicas", "0"),
+            ("remote.storage.enable", "true"),
+            ("compression.type", "none"),
+            ("compression.gzip.level", "0"),
+            ("cleanup.policy", "delete,"),
+            ("leader.replication.throttled.replicas", "0:1,*"),
             ("retention.ms", "-2"),
             ("min.cleanable.dirty.ratio", "NaN"),
-            ("max.message.bytes", "100000000"),
+            ("max.message.bytes", "2147483648"),
             ("no.such.config", "1"),
         ] {
             assert_eq!(stored(name, value), None, "{name}={value}");

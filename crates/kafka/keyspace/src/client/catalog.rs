@@ -171,6 +171,11 @@ impl TopicCatalog {
         self.cluster.level >= quorate_root::levels::KAFKA_TRANSACTIONS.0
     }
 
+    /// Whether the cluster's feature level allows the settings and records that level 17 does not know.
+    pub fn has_extensions(&self) -> bool {
+        self.cluster.level >= quorate_root::levels::KAFKA_EXTENSIONS.0
+    }
+
     /// Whether it lets the participants of transactions store their verdicts.
     pub(crate) fn stores_verdicts(&self) -> bool {
         self.cluster.level >= quorate_root::levels::KAFKA_VERDICTS.0

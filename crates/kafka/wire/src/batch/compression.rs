@@ -5,9 +5,10 @@
 
 use std::borrow::Cow;
 use std::io::{self, Read, Write};
+use std::panic::catch_unwind;
 
 use lz4_flex::frame::{BlockSize, FrameInfo};
-use ruzstd::decoding::BlockDecodingStrategy;
+use ruzstd::decoding::{BlockDecodingStrategy, StreamingDecoder};
 use ruzstd::encoding::CompressionLevel;
 
 use super::BatchError;
@@ -16,6 +17,9 @@ use super::BatchError;
 ///
 /// Stored batches are read under this limit too, so it may rise but never fall.
 pub const INFLATED_BYTES_MAX: usize = 32 << 20;
+
+/// The level of gzip, unless a topic sets another.
+pub(super) const GZIP_LEVEL: u32 = 6;
 
 const UNREADABLE: BatchError = BatchError::Invalid("its records cannot be decompressed");
 
@@ -58,12 +62,17 @@ impl Compression {
     }
 
     /// Appends the compressed `input` to `output`.
-    pub(super) fn compress(self, input: &[u8], output: &mut Vec<u8>) -> io::Result<()> {
+    pub(super) fn compress(
+        self,
+        input: &[u8],
+        gzip_level: u32,
+        output: &mut Vec<u8>,
+    ) -> io::Result<()> {
         match self {
             Self::None => output.extend_from_slice(input),
             Self::Gzip => {
                 let mut encoder =
-                    flate2::write::GzEncoder::new(output, flate2::Compression::default());
+                    flate2::write::GzEncoder::new(output, flate2::Compression::new(gzip_level));
                 encoder.write_all(input)?;
                 encoder.finish()?;
             }
@@ -74,10 +83,27 @@ impl Compression {
                 encoder.write_all(input)?;
                 encoder.finish()?;
             }
-            Self::Zstd => ruzstd::encoding::compress(input, output, CompressionLevel::Fastest),
+            Self::Zstd => output.extend(zstd_frame(input).ok_or(io::ErrorKind::InvalidData)?),
         }
         Ok(())
     }
+}
+
+/// A zstd frame that is known to hold `input`.
+///
+/// The library's encoder panics if all literals of a block are equal. After a block that it has stored raw, it may also refer
+/// to a Huffman table that is not in the frame. Neither may cost a record, so the frame is read back.
+fn zstd_frame(input: &[u8]) -> Option<Vec<u8>> {
+    let encode = || ruzstd::encoding::compress_to_vec(input, CompressionLevel::Fastest);
+    let frame = catch_unwind(encode).ok()?;
+    let (mut decoder, mut buffer) = (StreamingDecoder::new(&frame[..]).ok()?, [0; 8 << 10]);
+    let begins_alike = input.chunks(buffer.len()).all(|expected| {
+        let found = &mut buffer[..expected.len()];
+        decoder.read_exact(found).is_ok() && *found == *expected
+    });
+    let is_equal = begins_alike && decoder.read(&mut buffer).is_ok_and(|count| count == 0);
+    drop(decoder);
+    is_equal.then_some(frame)
 }
 
 fn read_limited(decoder: impl Read) -> Result<Vec<u8>, BatchError> {

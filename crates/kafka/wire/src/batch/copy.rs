@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use super::compression::GZIP_LEVEL;
 use super::header::{DELETE_HORIZON, TRANSACTIONAL};
 use super::writing::{assemble, put_bytes, put_signed};
 use super::{BatchError, BatchHeader, Marker, Records, split, verify};
@@ -97,7 +98,7 @@ fn adopt(batch: &[u8], from: i64, inflated: &mut usize) -> Result<Option<Vec<u8>
     }
     Ok(match header.record_count {
         0 => None,
-        _ if is_cut => Some(assemble(header, &kept, old.compression()?)),
+        _ if is_cut => Some(assemble(header, &kept, old.compression()?, GZIP_LEVEL)),
         _ => {
             let mut whole = batch.to_vec();
             header.seal(&mut whole);

@@ -31,7 +31,7 @@ pub use header::{BatchHeader, HEADER_BYTES, assign, set_log_append_time, split, 
 pub use marker::Marker;
 pub use partitioner::partition_of_key;
 pub use records::{Headers, Record, Records};
-pub use validation::{Rules, Validated, validate};
+pub use validation::{RecordFault, Rejected, Rules, Validated, validate};
 pub use writing::{Builder, retain};
 
 use crate::ErrorCode;
@@ -48,9 +48,9 @@ pub enum BatchError {
     /// The batch is intact, but breaks a rule.
     #[error("the record batch is invalid: {0}")]
     Invalid(&'static str),
-    /// The record with this index has no key: see [`Rules::keys_required`].
-    #[error("record {0} has no key, which a compacted topic requires")]
-    MissingKey(i32),
+    /// The record with this index breaks a rule of its topic.
+    #[error("record {0} {1}")]
+    Record(i32, RecordFault),
     /// See [`Rules::batch_bytes_max`].
     #[error("the record batch is larger than max.message.bytes")]
     TooLarge,
@@ -64,7 +64,12 @@ impl BatchError {
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::Corrupt(_) => ErrorCode::CORRUPT_MESSAGE,
-            Self::Truncated | Self::Invalid(_) | Self::MissingKey(_) => ErrorCode::INVALID_RECORD,
+            Self::Record(_, RecordFault::TooEarly | RecordFault::TooLate) => {
+                ErrorCode::INVALID_TIMESTAMP
+            }
+            Self::Truncated | Self::Invalid(_) | Self::Record(_, RecordFault::MissingKey) => {
+                ErrorCode::INVALID_RECORD
+            }
             Self::TooLarge | Self::InflatesTooFar => ErrorCode::MESSAGE_TOO_LARGE,
         }
     }

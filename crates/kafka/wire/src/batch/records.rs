@@ -9,7 +9,7 @@ use crate::codec::take_varint;
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     header: BatchHeader,
-    bytes: Cow<'a, [u8]>,
+    pub(super) bytes: Cow<'a, [u8]>,
 }
 
 /// One record.
@@ -67,6 +67,12 @@ impl<'a> Record<'a> {
     /// The record's headers.
     pub const fn headers(&self) -> Headers<'a> {
         Headers(self.headers)
+    }
+
+    /// The size of the record without the length before it.
+    pub(super) fn body_bytes(&self) -> usize {
+        let mut encoded = self.encoded;
+        take_bytes(&mut encoded).flatten().map_or(0, <[u8]>::len)
     }
 }
 

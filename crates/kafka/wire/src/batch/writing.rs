@@ -1,5 +1,6 @@
 //! Writing batches: new ones for a producer, and thinner ones for compaction.
 
+use super::compression::GZIP_LEVEL;
 use super::header::{COMPRESSION, TRANSACTIONAL};
 use super::{BatchError, BatchHeader, Compression, HEADER_BYTES, Record, Records, verify};
 use crate::codec::put_varint;
@@ -73,7 +74,7 @@ impl Builder {
 
     /// The batch with the records added so far.
     pub fn finish(&self, compression: Compression) -> Vec<u8> {
-        assemble(self.header, &self.records, compression)
+        assemble(self.header, &self.records, compression, GZIP_LEVEL)
     }
 }
 
@@ -107,17 +108,18 @@ pub fn retain(
         max_timestamp: max_timestamp.unwrap_or(old.max_timestamp),
         ..old
     };
-    Ok(assemble(header, &kept, old.compression()?))
+    Ok(assemble(header, &kept, old.compression()?, GZIP_LEVEL))
 }
 
 pub(super) fn assemble(
     mut header: BatchHeader,
     records: &[u8],
     mut compression: Compression,
+    gzip_level: u32,
 ) -> Vec<u8> {
     let mut batch = vec![0; HEADER_BYTES];
-    // Clients expect an empty batch to be uncompressed. An encoder that writes to memory fails only on gigabytes of input.
-    if records.is_empty() || compression.compress(records, &mut batch).is_err() {
+    // Clients expect an empty batch to be uncompressed. Records on which the encoder fails stay uncompressed too.
+    if records.is_empty() || compression.compress(records, gzip_level, &mut batch).is_err() {
         compression = Compression::None;
         batch.truncate(HEADER_BYTES);
         batch.extend_from_slice(records);
