@@ -10,6 +10,7 @@ use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Query, Response, Revision};
 use quorate_kv::store::AuthTable;
+use quorate_registry::rights::Rights;
 use quorate_registry::topic::{Changed, Topic};
 use quorate_registry::view::View;
 use quorate_registry::write::{Outcome, Refusal, Step, Write, Writer};
@@ -41,12 +42,12 @@ pub struct Agent {
 }
 
 /// The right by which a write is made.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub enum Authority {
     /// None. The write is refused with `UserEmpty` if authentication is enabled.
     Anonymous,
-    /// The caller has checked the user's permissions after an [`Agent::sync`].
-    Checked,
+    /// The rights of a client, as they were after an [`Agent::sync`].
+    Client(Rights),
     /// The node's own.
     Node,
 }
@@ -108,6 +109,11 @@ impl Agent {
         self.users.subscribe()
     }
 
+    /// The [users](Agent::users) now.
+    pub fn table(&self) -> Arc<AuthTable> {
+        self.users.borrow().clone()
+    }
+
     /// Root's leader, as this node has lately seen it.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
@@ -150,9 +156,13 @@ impl Agent {
     /// See [`WriteError`].
     pub async fn write(&self, write: Write, authority: Authority) -> Result<Outcome, WriteError> {
         self.loaded().await?;
-        let node = if authority == Authority::Anonymous { &self.anonymous } else { &self.root };
+        let is_anonymous = matches!(authority, Authority::Anonymous);
+        let node = if is_anonymous { &self.anonymous } else { &self.root };
         let random = RandomState::new().hash_one(self.me);
-        let mut writer = Writer::new(write, random, authority == Authority::Checked);
+        let mut writer = match authority {
+            Authority::Client(rights) => Writer::new(write, random, true).with_rights(rights),
+            Authority::Anonymous | Authority::Node => Writer::new(write, random, false),
+        };
         loop {
             match self.read(|view| writer.step(view)) {
                 Step::Command(command) => match node.command(command).await {
@@ -163,7 +173,7 @@ impl Agent {
                 },
                 Step::Sync => {
                     self.sync().await?;
-                    if authority == Authority::Anonymous && self.users.borrow().is_enabled() {
+                    if is_anonymous && self.users.borrow().is_enabled() {
                         return Err(WriteError::Refused(Refusal::Store(StoreError::UserEmpty)));
                     }
                 }

@@ -1,32 +1,33 @@
-//! Tokens and permissions.
+//! Finds the sender of a request.
 //!
-//! A token is `user:password`. A call needs permissions on the etcd keys of the records that it names. The keys under `internal/`
-//! need none: the node writes them for the user.
+//! A request's token is the secret of one of Consul's tokens, `user:password`, or a token of the OpenID provider. Without a token,
+//! a client certificate counts.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use http::header::AUTHORIZATION;
 use http::request::Parts;
+use quorate_access::logins::{Identity, NodeLogins};
 use quorate_access::users::UserSource;
-use quorate_kv::auth::{Access, Principal};
-use quorate_kv::request::KeyRange;
+use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
-use quorate_registry::layout::{self, Section};
-use quorate_registry::topic::Topic;
-use quorate_registry::write::{KeyOperation, Verb, Write};
 use sha2::{Digest, Sha256};
 use tokio::sync::OnceCell;
 
 use crate::answers::lock;
-use crate::call::Call;
+use crate::caller::Caller;
 use crate::failure::ConsulError;
+use crate::service::Service;
 
 /// How many checked tokens are remembered.
 const LOGINS_MAX: usize = 16_384;
 
-/// A permission that a call needs.
-pub(crate) type Demand = (Access, KeyRange);
+/// What a request has shown to log in.
+pub(crate) struct Credentials {
+    pub(crate) token: Option<String>,
+    pub(crate) certificate: Option<Identity>,
+}
 
 /// The check of one token. All requests that bring the token meanwhile wait for it.
 type Check = Arc<OnceCell<Option<Principal>>>;
@@ -45,7 +46,7 @@ impl Logins {
     }
 
     /// The user of a token, if it was checked and its login is still valid.
-    pub(crate) fn known(&self, token: &str, table: &AuthTable) -> Option<Principal> {
+    fn known(&self, token: &str, table: &AuthTable) -> Option<Principal> {
         let (mut checks, hash) = (lock(&self.checks), self.hash(token));
         let principal = checks.get(&hash)?.get()?.clone().filter(|it| table.is_valid(it));
         if principal.is_none() {
@@ -55,7 +56,7 @@ impl Logins {
     }
 
     /// Checks the password in a token.
-    pub(crate) async fn log_in(&self, token: &str) -> Result<Principal, ConsulError> {
+    async fn log_in(&self, token: &str) -> Result<Principal, ConsulError> {
         let (user, password) = token.split_once(':').ok_or_else(ConsulError::no_token)?;
         let check = self.check(token);
         let checking = check.get_or_try_init(|| async {
@@ -87,6 +88,64 @@ impl Logins {
     }
 }
 
+impl Credentials {
+    /// The user that a failed login has named. Any other text might be part of a secret.
+    pub(crate) fn claimed_user(&self, table: &AuthTable) -> String {
+        let pair = self.token.as_ref().and_then(|token| token.split_once(':'));
+        pair.map(|(user, _)| user).filter(|user| table.has_user(user)).unwrap_or_default().into()
+    }
+}
+
+impl Service {
+    /// Credentials are ignored while users are not enabled, except that the audit log names a certificate's user.
+    pub(crate) async fn identify(&self, credentials: &Credentials) -> Result<Caller, ConsulError> {
+        let table = self.agent.table();
+        let Some(token) = credentials.token.as_ref().filter(|_| table.is_enabled()) else {
+            return Ok(Caller::of_user(
+                credentials.certificate.as_ref().and_then(|it| it.principal(&table)),
+            ));
+        };
+        let known = match token.contains(':') {
+            true => self.logins.known(token, &table).map(|user| Caller::of_user(Some(user))),
+            false => Caller::of_secret(&table, token),
+        };
+        match known {
+            Some(caller) => Ok(caller),
+            None => Box::pin(self.log_in(token)).await,
+        }
+    }
+
+    async fn log_in(&self, token: &str) -> Result<Caller, ConsulError> {
+        let logins = self.agent.node().state::<NodeLogins>();
+        let (name, secret) = token.split_once(':').unwrap_or(("", token));
+        let identity = logins.verify_token(secret).await?;
+        if identity.is_none() && token.contains(':') {
+            let user = self.logins.log_in(token).await?;
+            // The user may be newer than this node's copy.
+            self.agent.sync().await?;
+            return Ok(Caller::of_user(Some(user)));
+        }
+        let find = || match &identity {
+            None => Caller::of_secret(&self.agent.table(), secret),
+            Some(identity) => {
+                let user = identity
+                    .principal(&self.agent.table())
+                    .filter(|it| identity.goes_with(name, &it.user))?;
+                Some(Caller::User { user, expiry: identity.expiry() })
+            }
+        };
+        let has_leader = self.agent.leadership().borrow().leader.is_some();
+        if has_leader && find().is_none() {
+            self.agent.sync().await?;
+        }
+        if let Some(caller) = find() {
+            return Ok(caller);
+        }
+        logins.failures.delay(name.as_bytes(), secret.as_bytes()).await;
+        Err(ConsulError::acl_not_found())
+    }
+}
+
 /// A request's token, from the first of Consul's three places that has one.
 pub(crate) fn token(head: &Parts) -> Option<String> {
     let header = |name: &str| std::str::from_utf8(head.headers.get(name)?.as_bytes()).ok();
@@ -97,96 +156,4 @@ pub(crate) fn token(head: &Parts) -> Option<String> {
     let places =
         [param.as_deref(), header("x-consul-token"), bearer.map(|(_, token)| token.trim())];
     places.into_iter().flatten().find(|token| !token.is_empty()).map(String::from)
-}
-
-/// Refuses a call that its user may not make.
-pub(crate) fn authorize(
-    table: &AuthTable,
-    user: Option<&Principal>,
-    demands: impl FnOnce() -> Vec<Demand>,
-) -> Result<(), ConsulError> {
-    if !table.is_enabled() {
-        return Ok(());
-    }
-    if !table.is_valid(user.ok_or_else(ConsulError::no_token)?) {
-        return Err(ConsulError::denied("the user is unknown, or its password has changed"));
-    }
-    for (access, range) in demands() {
-        let mut from = range.start.clone();
-        while let Some(denied) =
-            table.first_denied(user, access, &from).filter(|it| range.holds(it))
-        {
-            if denied == from {
-                let verb = if access == Access::Read { "read" } else { "write" };
-                let key = String::from_utf8_lossy(&range.start);
-                return Err(ConsulError::denied(&format!(
-                    "no role of the user may {verb} {key:?}"
-                )));
-            }
-            from = denied;
-        }
-    }
-    Ok(())
-}
-
-/// The permissions that a call needs, beside a valid user.
-pub(crate) fn demands(call: &Call) -> Vec<Demand> {
-    match call {
-        Call::Cluster(_) => Vec::new(),
-        Call::Read(query, _) => of_read(&query.topic()),
-        Call::Write(write) => of_write(write),
-    }
-}
-
-pub(crate) fn of_read(topic: &Topic) -> Vec<Demand> {
-    let range = match topic {
-        Topic::Constant => return Vec::new(),
-        Topic::Instance(id) => only(Section::Instance, id),
-        Topic::Key(key) => only(Section::Value, key),
-        Topic::Prefix(prefix) => Section::Value.tree(prefix),
-        Topic::Session(id) => only(Section::Session, id),
-        Topic::Sessions => Section::Session.tree(""),
-        Topic::Instances | Topic::Catalog(_) | Topic::Health(_) | Topic::Checks => {
-            layout::catalog()
-        }
-        Topic::Probes => layout::everything(),
-    };
-    vec![(Access::Read, range)]
-}
-
-fn of_write(write: &Write) -> Vec<Demand> {
-    let ranges = match write {
-        Write::Register { id, checks, .. } => {
-            let checks = checks.iter().map(|(id, _)| only(Section::Check, id));
-            checks.chain([only(Section::Instance, id)]).collect()
-        }
-        Write::Deregister(id) | Write::Maintenance(id, _) => vec![only(Section::Instance, id)],
-        // A check of the node counts for all instances.
-        Write::RegisterCheck(_, check) if check.instance.is_empty() => vec![layout::catalog()],
-        Write::RegisterCheck(id, check) => {
-            vec![only(Section::Check, id), only(Section::Instance, &check.instance)]
-        }
-        Write::DeregisterCheck(id) | Write::UpdateCheck { id, .. } => {
-            vec![only(Section::Check, id)]
-        }
-        Write::Key(operation) => return vec![of_operation(operation)],
-        Write::Transaction(operations) => return operations.iter().map(of_operation).collect(),
-        Write::CreateSession(id, _) | Write::RenewSession(id) | Write::DestroySession(id) => {
-            vec![only(Section::Session, id)]
-        }
-        _ => vec![layout::everything()],
-    };
-    ranges.into_iter().map(|range| (Access::Write, range)).collect()
-}
-
-fn of_operation(KeyOperation { verb, key, .. }: &KeyOperation) -> Demand {
-    let range = match verb {
-        Verb::GetTree | Verb::DeleteTree => Section::Value.tree(key),
-        _ => only(Section::Value, key),
-    };
-    (if verb.writes() { Access::Write } else { Access::Read }, range)
-}
-
-fn only(section: Section, name: &str) -> KeyRange {
-    KeyRange::only(&section.key(name))
 }

@@ -1,5 +1,5 @@
 //! Shares the work of a query between all requests that have it at the same time: its index is computed once for each revision,
-//! and its answer is encoded once for each index.
+//! and its answer is encoded once for each index. A filtered answer is shared only between the requests of one caller.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -14,6 +14,7 @@ use quorate_registry::topic::Topic;
 use quorate_registry::view::View;
 
 use crate::call::Query;
+use crate::caller::Caller;
 use crate::failure::ConsulError;
 use crate::json::Node;
 use crate::select::{Selection, select};
@@ -23,13 +24,16 @@ const SHORT_BYTES: usize = 512 << 10;
 /// How often a large cached answer checks whether clients need its memory.
 const CHECK_MEMORY_EVERY: Duration = Duration::from_secs(1);
 
+/// A query, with its caller if the answer is filtered.
+type Question = (Query, Option<Caller>);
+
 /// The queries in flight.
 #[derive(Debug)]
 pub(crate) struct Answers {
     agent: Arc<Agent>,
     pub(crate) node: Arc<Node>,
     /// Each with the number of its requests.
-    queries: Mutex<HashMap<Query, (Arc<Cache>, usize)>>,
+    queries: Mutex<HashMap<Question, (Arc<Cache>, usize)>>,
     replies: Arc<MemoryPool>,
     /// How many answers were encoded.
     pub(crate) encoded: AtomicU64,
@@ -45,7 +49,7 @@ struct Cache {
 /// One request's share in a query.
 pub(crate) struct Share<'a> {
     answers: &'a Answers,
-    query: &'a Query,
+    question: Question,
     pub(crate) topic: Topic,
     cache: Arc<Cache>,
 }
@@ -55,6 +59,8 @@ pub(crate) struct Answer {
     pub(crate) index: u64,
     /// None for 404.
     pub(crate) body: Option<Bytes>,
+    /// The version of the users that have filtered it.
+    filtered_at: Option<u64>,
 }
 
 impl Answers {
@@ -68,14 +74,19 @@ impl Answers {
         }
     }
 
-    pub(crate) fn share<'a>(&'a self, query: &'a Query) -> Share<'a> {
+    /// With a caller, the answer has only what that caller may read.
+    pub(crate) fn share(&self, query: &Query, caller: Option<&Caller>) -> Share<'_> {
+        let question = (query.clone(), caller.cloned());
         let mut queries = lock(&self.queries);
-        let (cache, requests) = queries.entry(query.clone()).or_default();
+        let (cache, requests) = queries.entry(question.clone()).or_default();
         *requests += 1;
-        Share { answers: self, query, topic: query.topic(), cache: cache.clone() }
+        Share { answers: self, question, topic: query.topic(), cache: cache.clone() }
     }
 
-    async fn encode(&self, Selection { bytes, encode }: Selection) -> Result<Bytes, ConsulError> {
+    pub(crate) async fn encode(
+        &self,
+        Selection { bytes, encode }: Selection,
+    ) -> Result<Bytes, ConsulError> {
         let (mut reservation, node) = (self.replies.reservation(), self.node.clone());
         if bytes > SMALL_BYTES {
             reservation.wait_for(bytes, MEMORY_WITHIN).await?;
@@ -105,13 +116,20 @@ impl Share<'_> {
     pub(crate) async fn answer(&self) -> Result<Answer, ConsulError> {
         let needed = self.index();
         let mut cached = self.cache.answer.lock().await;
-        if let Some(answer) = cached.as_ref().filter(|answer| answer.index >= needed) {
+        let (agent, (query, caller)) = (&self.answers.agent, &self.question);
+        let version = caller.as_ref().map(|_| agent.table().version());
+        if let Some(answer) =
+            cached.as_ref().filter(|it| it.index >= needed && it.filtered_at == version)
+        {
             return Ok(answer.clone());
         }
         // The new answer may need the memory of the old one.
         *cached = None;
-        let agent = &self.answers.agent;
-        let (index, selection) = agent.read(|view| (self.index_in(view), select(view, self.query)));
+        let (index, selection) = agent.read(|view| {
+            // The users are at least as new as the view, so the answer has nothing that was written after a revocation.
+            let rights = caller.as_ref().map(|it| it.rights(&agent.table())).transpose()?;
+            Ok::<_, ConsulError>((self.index_in(view), select(view, query, rights.as_ref())))
+        })?;
         let body = match selection {
             Some(selection) => Some(self.answers.encode(selection).await?),
             None => None,
@@ -120,7 +138,7 @@ impl Share<'_> {
             let (cache, replies) = (Arc::downgrade(&self.cache), self.answers.replies.clone());
             tokio::spawn(evict_in_shortage(cache, index, replies));
         }
-        Ok(cached.insert(Answer { index, body }).clone())
+        Ok(cached.insert(Answer { index, body, filtered_at: version }).clone())
     }
 
     fn index_in(&self, view: &View) -> u64 {
@@ -135,10 +153,10 @@ impl Share<'_> {
 impl Drop for Share<'_> {
     fn drop(&mut self) {
         let mut queries = lock(&self.answers.queries);
-        if let Some((_, requests)) = queries.get_mut(self.query) {
+        if let Some((_, requests)) = queries.get_mut(&self.question) {
             *requests -= 1;
             if *requests == 0 {
-                queries.remove(self.query);
+                queries.remove(&self.question);
             }
         }
     }

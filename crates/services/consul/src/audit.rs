@@ -1,22 +1,47 @@
 //! Writes changes to the [audit log](quorate_admin::audit).
 
 use quorate_admin::audit::{self, Change, part};
-use quorate_registry::write::{KeyOperation, Outcome, Verb, Write};
+use quorate_registry::write::{KeyOperation, Verb, Write};
 
+use crate::call::{AclWrite, Call};
 use crate::failure::ConsulError;
 
 /// The line of one write. If it is dropped before the outcome is known, because the client has left, the line says so.
 pub(crate) struct Line {
     method: &'static str,
     subject: String,
-    pub(crate) user: String,
+    user: String,
     is_logged: bool,
 }
 
 impl Line {
     /// None for a call that changes no record.
-    pub(crate) fn of(write: &Write) -> Option<Self> {
+    pub(crate) fn of(call: &Call, user: String) -> Option<Self> {
+        let (method, subject) = match call {
+            Call::Write(write) => Self::of_write(write)?,
+            Call::AclWrite(write) => Self::of_acl(write),
+            _ => return None,
+        };
+        Some(Line { method, subject, user, is_logged: false })
+    }
+
+    fn of_acl(write: &AclWrite) -> (&'static str, String) {
         let (method, subject) = match write {
+            AclWrite::Bootstrap(new) => ("AclBootstrap", &new.token.accessor),
+            AclWrite::CreateToken(new) | AclWrite::CloneToken(_, new) => {
+                ("TokenCreate", &new.token.accessor)
+            }
+            AclWrite::UpdateToken(new) => ("TokenUpdate", &new.token.accessor),
+            AclWrite::DeleteToken(accessor) => ("TokenDelete", accessor),
+            AclWrite::CreatePolicy(policy) => ("PolicyCreate", &policy.name),
+            AclWrite::UpdatePolicy(policy) => ("PolicyUpdate", &policy.name),
+            AclWrite::DeletePolicy(id) => ("PolicyDelete", id),
+        };
+        (method, part(subject))
+    }
+
+    fn of_write(write: &Write) -> Option<(&'static str, String)> {
+        Some(match write {
             Write::Register { id, .. } => ("ServiceRegister", part(id)),
             Write::Deregister(id) => ("ServiceDeregister", part(id)),
             Write::Maintenance(id, _) => ("ServiceMaintenance", part(id)),
@@ -33,15 +58,15 @@ impl Line {
             Write::CreateSession(id, _) => ("SessionCreate", part(id)),
             Write::DestroySession(id) => ("SessionDestroy", part(id)),
             _ => return None,
-        };
-        Some(Line { method, subject, user: String::new(), is_logged: false })
+        })
     }
 
-    pub(crate) fn log(mut self, result: &Result<Outcome, ConsulError>) {
+    /// `result` says whether the write's conditions held.
+    pub(crate) fn log(mut self, result: Result<bool, &ConsulError>) {
         self.is_logged = true;
         match result {
-            Ok(outcome) => {
-                let succeeded = matches!(outcome, Outcome::Failed(_)).then_some(false);
+            Ok(has_succeeded) => {
+                let succeeded = (!has_succeeded).then_some(false);
                 self.change().log_executed(audit::Outcome { succeeded, lease: None });
             }
             Err(failure) => self.change().log_refused(failure.status.as_str(), &failure.text),

@@ -3,12 +3,17 @@
 //! Like a stale query, it reads this node's view, so it needs no majority.
 
 use quorate_admin::console::{self, Answering, DataView, PAGE_ITEMS, Refusal, ViewRequest};
-use quorate_registry::topic::Topic;
-use quorate_registry::view::View;
+use quorate_kv::auth::Access;
+use quorate_registry::records::Instance;
+use quorate_registry::rights::Rights;
+use quorate_registry::view::{Stored, View};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::access;
+use crate::call::Query;
+use crate::caller::Caller;
+use crate::failure::ConsulError;
+use crate::permissions;
 use crate::service::Service;
 
 /// Of how many instances of a service the list counts the health.
@@ -38,14 +43,21 @@ impl DataView for Service {
             }
             let ListRequest { service, from } = console::parse(&request.body)?;
             self.agent.loaded().await.map_err(|error| Refusal::Unavailable(error.to_string()))?;
-            let mut items = self.agent.read(|view| match &service {
-                None => services(view, &from),
-                Some(service) => instances(view, service, &from),
+            let caller = Caller::of_user(request.user.clone());
+            let listed = self.agent.read(|view| {
+                // The users are at least as new as the view, so the list has nothing that was written after a revocation.
+                let rights = caller.rights(&self.agent.table())?;
+                permissions::authorize_read(&rights, view, &Query::Services)?;
+                let filter = (!permissions::sees_all(&rights, &Query::Services)).then_some(&rights);
+                Ok::<_, ConsulError>(match &service {
+                    None => services(view, &from, filter),
+                    Some(service) => instances(view, service, &from, filter),
+                })
             });
-            // The users are at least as new as the answer, so it has nothing that was written after a revocation.
-            let demands = || access::of_read(&Topic::Instances);
-            access::authorize(&self.table(), request.user.as_ref(), demands)
-                .map_err(|failure| Refusal::Denied(failure.text))?;
+            let mut items = listed.map_err(|failure| {
+                failure.log_if_denied(&caller.name(), "services");
+                Refusal::Denied(failure.text)
+            })?;
             let next = items.get(PAGE_ITEMS).map(|item| item["name"].clone());
             items.truncate(PAGE_ITEMS);
             let is_stale = self.agent.leadership().borrow().leader.is_none();
@@ -54,21 +66,34 @@ impl DataView for Service {
     }
 }
 
-fn services(view: &View, from: &str) -> Vec<Value> {
+fn is_shown(instance: &Stored<Instance>, filter: Option<&Rights>) -> bool {
+    filter.is_none_or(|rights| {
+        rights.may_instance(Access::Read, &instance.id, Some(&instance.service))
+    })
+}
+
+fn services(view: &View, from: &str, filter: Option<&Rights>) -> Vec<Value> {
     let service = |(name, instances): (&str, usize)| {
+        let shown = || view.instances_of(name).filter(|it| is_shown(it, filter));
+        let instances = if filter.is_some() { shown().count() } else { instances };
         let mut counts = [0; 3];
-        for instance in view.instances_of(name).take(COUNTED_MAX) {
+        for instance in shown().take(COUNTED_MAX) {
             counts[view.status_of(&instance.id) as usize] += 1;
         }
         let [passing, warning, critical] = counts;
         json!({ "name": name, "instances": instances, "passing": passing, "warning": warning, "critical": critical })
     };
-    view.services_from(from).take(PAGE_ITEMS + 1).map(service).collect()
+    view.services_from(from)
+        .map(service)
+        .filter(|it| it["instances"] != 0)
+        .take(PAGE_ITEMS + 1)
+        .collect()
 }
 
 /// A check's definition is left out, as in the API: the headers of a probe may hold secrets.
-fn instances(view: &View, service: &str, from: &str) -> Vec<Value> {
-    let instances = view.instances_from(service, from).take(PAGE_ITEMS + 1).map(|instance| {
+fn instances(view: &View, service: &str, from: &str, filter: Option<&Rights>) -> Vec<Value> {
+    let shown = view.instances_from(service, from).filter(|it| is_shown(it, filter));
+    let instances = shown.take(PAGE_ITEMS + 1).map(|instance| {
         let checks = view.checks_of(&instance.id).chain(view.checks_of("")).map(|check| {
             let record = &check.record;
             json!({ "name": record.name, "status": record.status().word(), "output": record.output })

@@ -1,7 +1,9 @@
 //! A decoded request.
 
+use std::fmt;
 use std::time::Duration;
 
+use quorate_kv::auth::policy::{Policy, Token};
 use quorate_registry::records::Status;
 use quorate_registry::topic::Topic;
 use quorate_registry::write::Write;
@@ -15,6 +17,60 @@ pub enum Call {
     Cluster(ClusterQuery),
     /// A write.
     Write(Write),
+    /// A read of policies or tokens.
+    AclRead(AclQuery, ReadOptions),
+    /// A change of a policy or a token.
+    AclWrite(Box<AclWrite>),
+}
+
+/// A read of policies or tokens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AclQuery {
+    /// `acl/token/self`
+    OwnToken,
+    /// `acl/token/ACCESSOR`
+    Token(String),
+    /// `acl/tokens`, only those with this policy unless the id is empty
+    Tokens(String),
+    /// `acl/policy/ID`
+    Policy(String),
+    /// `acl/policy/name/NAME`
+    PolicyNamed(String),
+    /// `acl/policies`
+    Policies,
+}
+
+/// A change of a policy or a token. New records have their ids already.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AclWrite {
+    /// `PUT acl/bootstrap`
+    Bootstrap(TokenRequest),
+    /// `PUT acl/token`
+    CreateToken(TokenRequest),
+    /// `PUT acl/token/ACCESSOR`
+    UpdateToken(TokenRequest),
+    /// `PUT acl/token/ACCESSOR/clone`
+    CloneToken(String, TokenRequest),
+    /// `DELETE acl/token/ACCESSOR`
+    DeleteToken(String),
+    /// `PUT acl/policy`
+    CreatePolicy(Policy),
+    /// `PUT acl/policy/ID`
+    UpdatePolicy(Policy),
+    /// `DELETE acl/policy/ID`
+    DeletePolicy(String),
+}
+
+/// A token as its client describes it.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct TokenRequest {
+    /// The fields that are stored as they are.
+    pub(crate) token: Token,
+    pub(crate) secret: String,
+    /// The id and the name of each policy. The name counts if the id is empty.
+    pub(crate) policies: Vec<(String, String)>,
+    /// 0 for none.
+    pub(crate) ttl_ms: u64,
 }
 
 /// A read of the registry. Equal queries have equal answers. Names of services are [folded](quorate_registry::topic::fold).
@@ -119,6 +175,12 @@ pub enum Seen {
     Index(u64),
     /// It waits for another content hash. The hash of an instance is its index.
     Hash(u64),
+}
+
+impl fmt::Debug for TokenRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.token, f)
+    }
 }
 
 impl Query {

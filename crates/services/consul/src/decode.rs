@@ -1,9 +1,11 @@
 //! Turns a request into a [`Call`]. An option that would change the meaning and is not supported is refused by name.
 
+mod acl;
 mod catalog;
 mod fields;
 mod keys;
 mod params;
+mod rules;
 mod sessions;
 
 use std::net::IpAddr;
@@ -36,7 +38,7 @@ pub struct Request<'a> {
     pub body: &'a [u8],
     /// The address of an instance that is registered without one.
     pub caller: IpAddr,
-    /// Gives the id of a new session.
+    /// Gives the ids of new sessions, policies and tokens.
     pub random: fn() -> Result<u128, ConsulError>,
 }
 
@@ -62,6 +64,7 @@ pub fn decode(request: Request<'_>) -> Result<Call, ConsulError> {
     let params = Params::of(request.uri)?;
     let (area, rest) = split(&path);
     let call = match area {
+        "acl" => acl::call(request, rest, &params)?,
         "agent" => agent(request, rest, &params)?,
         "catalog" | "health" | "status" => read(area, rest, &params)?,
         "kv" => return keys::call(request, limited(rest)?, &params),
@@ -73,7 +76,11 @@ pub fn decode(request: Request<'_>) -> Result<Call, ConsulError> {
         let text = format!("/v1/{} is not supported by Quorate's registry", path.escape_debug());
         return Err(ConsulError::new(StatusCode::NOT_FOUND, text));
     };
-    let expected = if matches!(call, Call::Write(_)) { Method::PUT } else { Method::GET };
+    let expected = match call {
+        Call::AclWrite(_) => return Ok(call),
+        Call::Write(_) => Method::PUT,
+        _ => Method::GET,
+    };
     if *request.method == expected {
         Ok(call)
     } else {

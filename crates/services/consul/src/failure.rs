@@ -2,10 +2,14 @@
 
 use std::fmt;
 
-use http::StatusCode;
+use bytes::Bytes;
+use http::{Response, StatusCode};
 use quorate_agent::WriteError;
+use quorate_frontend::denials::log_denial;
 use quorate_frontend::memory::MemoryRefusal;
+use quorate_frontend::plain_http::{TEXT, text};
 use quorate_kv::error::Error as StoreError;
+use quorate_registry::rights::MissingRight;
 use quorate_registry::write::Refusal;
 use quorate_root::error::Certainty;
 use quorate_root::error::Error;
@@ -17,11 +21,12 @@ pub struct ConsulError {
     pub status: StatusCode,
     /// Its body.
     pub text: String,
+    missing: Option<MissingRight>,
 }
 
 impl ConsulError {
     pub(crate) fn new(status: StatusCode, text: impl Into<String>) -> Self {
-        ConsulError { status, text: text.into() }
+        ConsulError { status, text: text.into(), missing: None }
     }
 
     pub(crate) fn invalid(text: impl Into<String>) -> Self {
@@ -42,7 +47,36 @@ impl ConsulError {
     }
 
     pub(crate) fn no_token() -> Self {
-        ConsulError::denied("users are enabled; send user:password as the token")
+        ConsulError::denied(
+            "users are enabled; send a token's secret, or user:password as the token",
+        )
+    }
+
+    /// Clients compare the whole text.
+    pub(crate) fn acl_not_found() -> Self {
+        ConsulError::new(StatusCode::FORBIDDEN, "ACL not found")
+    }
+
+    /// Logs a denial with the right that was missing, or else with what was `requested`.
+    pub(crate) fn log_if_denied(&self, user: &str, requested: &str) {
+        match &self.missing {
+            Some(missing) => log_denial("consul", user, missing.action, &missing.resource),
+            None if self.status == StatusCode::FORBIDDEN => {
+                log_denial("consul", user, "request", requested)
+            }
+            None => {}
+        }
+    }
+
+    pub(crate) fn into_response(self) -> Response<Bytes> {
+        text(self.status, TEXT, self.text)
+    }
+}
+
+impl From<MissingRight> for ConsulError {
+    fn from(missing: MissingRight) -> Self {
+        let denied = ConsulError::denied(&missing.to_string());
+        ConsulError { missing: Some(missing), ..denied }
     }
 }
 
@@ -78,6 +112,7 @@ impl From<WriteError> for ConsulError {
         let refusal = match error {
             WriteError::Node(error) => return error.into(),
             WriteError::Refused(Refusal::Store(error)) => return Error::from(error).into(),
+            WriteError::Refused(Refusal::Denied(missing)) => return missing.into(),
             WriteError::Refused(refusal) => refusal,
         };
         let status = match refusal {

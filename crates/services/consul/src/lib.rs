@@ -6,7 +6,9 @@
 //! | [`decode`] | turns a request into a [`Call`](call::Call), without I/O |
 //! | `service` | checks access, executes the call, and builds the response |
 //! | `browse` | lists services and instances for the console |
-//! | `access` | turns a token into a user, and a call into the permissions that it needs |
+//! | `access`, `caller` | find the user or the token that has sent a request |
+//! | `permissions` | names the rights that a call needs |
+//! | `acl` | reads and changes policies and tokens |
 //! | `answers` | shares one encoded answer between the requests with the same query |
 //! | `select`, `json`, `members` | take a query's records from the view, and encode them |
 //!
@@ -16,15 +18,18 @@
 //! Open first: `decode.rs`, `service.rs`, `select.rs`.
 
 mod access;
+mod acl;
 mod answers;
 mod audit;
 mod browse;
 pub mod call;
+mod caller;
 pub mod decode;
 mod failure;
 mod json;
 mod members;
 mod metrics;
+mod permissions;
 pub mod plugin;
 mod quota;
 mod reply;

@@ -3,6 +3,9 @@
 use http::Uri;
 use quorate_agent::Agent;
 use quorate_duties::service::Member;
+use quorate_kv::auth::Access;
+use quorate_kv::auth::policy::Resource;
+use quorate_registry::rights::Rights;
 use quorate_registry::{DATACENTER, NODE};
 use serde_json::{Value, json};
 
@@ -15,10 +18,12 @@ const CONSUL_VERSION: &str = "1.7.3";
 /// The status of a member that has not left.
 const ALIVE: u8 = 1;
 
+/// `rights` filter the list of members.
 pub(crate) async fn answer(
     agent: &Agent,
     node: &Node,
     query: ClusterQuery,
+    rights: Option<&Rights>,
 ) -> Result<Value, ConsulError> {
     let members = agent.node().members(false).await?.members;
     let address =
@@ -33,7 +38,15 @@ pub(crate) async fn answer(
         ClusterQuery::Peers => {
             members.iter().filter(|member| !member.is_learner).filter_map(address).collect()
         }
-        ClusterQuery::Members => members.iter().map(|it| member(&it.info.name, Some(it))).collect(),
+        ClusterQuery::Members => {
+            let sees =
+                |name: &str| rights.is_none_or(|it| it.may(Access::Read, Resource::Node, name));
+            members
+                .iter()
+                .filter(|it| sees(&it.info.name))
+                .map(|it| member(&it.info.name, Some(it)))
+                .collect()
+        }
         ClusterQuery::Agent => json!({
             "Config": {
                 "Datacenter": DATACENTER,

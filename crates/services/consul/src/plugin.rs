@@ -82,7 +82,13 @@ impl KeyspacePlugin for RegistryPlugin {
             audit: node.audit,
             probe_networks: networks,
         };
-        let service = Arc::new(Service::new(agent, node.logins(), config, node.stopped.clone()));
+        let service = Arc::new(Service::new(
+            agent,
+            node.member.clone(),
+            node.logins(),
+            config,
+            node.stopped.clone(),
+        ));
         parts.mounts.apis.push(service.clone());
         parts.mounts.metrics.insert(0, service.clone());
         parts.mounts.views.push(service);

@@ -8,6 +8,7 @@ use quorate_kv::auth::Principal;
 use quorate_registry::write::Write;
 
 use crate::call::Call;
+use crate::caller::Caller;
 use crate::failure::ConsulError;
 use crate::service::Service;
 
@@ -28,7 +29,7 @@ impl QuotaUsage {
         &mut self,
         service: &Service,
         call: &Call,
-        user: Option<&Principal>,
+        caller: &Caller,
     ) -> Result<(), ConsulError> {
         let is_free = matches!(
             call,
@@ -37,7 +38,9 @@ impl QuotaUsage {
         if is_free || !service.quotas.is_active() {
             return Ok(());
         }
-        let meter = self.meter.insert(QuotaMeter::of_user(&service.quotas, user));
+        let user = (*caller != Caller::Anonymous)
+            .then(|| Principal { user: caller.name(), checked_at: None });
+        let meter = self.meter.insert(QuotaMeter::of_user(&service.quotas, user.as_ref()));
         let mut stopped = service.stopped.clone();
         let admitted = tokio::select! {
             biased;

@@ -4,14 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use prost::Message;
-use quorate_registry::records::{Check, Instance, Status};
-use quorate_registry::view::{Stored, View};
+use quorate_kv::auth::Access::Read;
+use quorate_kv::auth::policy::Resource;
+use quorate_registry::records::{Check, Instance, Session, Status};
+use quorate_registry::rights::Rights;
+use quorate_registry::view::{Entry, Stored, View};
 
 use crate::call::Query;
 use crate::json::{self, AgentService, CatalogService, Node, NodeService};
+use crate::permissions;
 
 /// About the JSON of one record, without its own texts, in bytes.
-const RECORD_BYTES: usize = 512;
+pub(crate) const RECORD_BYTES: usize = 512;
 
 type Shared<T> = Arc<Stored<T>>;
 
@@ -26,7 +30,10 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    fn new(bytes: usize, encode: impl FnOnce(&Node) -> Vec<u8> + Send + 'static) -> Self {
+    pub(crate) fn new(
+        bytes: usize,
+        encode: impl FnOnce(&Node) -> Vec<u8> + Send + 'static,
+    ) -> Self {
         Selection { bytes, encode: Box::new(encode) }
     }
 
@@ -39,14 +46,24 @@ impl Selection {
     }
 }
 
-/// None if the answer is 404.
-pub(crate) fn select(view: &View, query: &Query) -> Option<Selection> {
+/// None if the answer is 404. With `rights`, it has only the records that these may read.
+pub(crate) fn select(view: &View, query: &Query, rights: Option<&Rights>) -> Option<Selection> {
+    let sees = |it: &&Shared<Instance>| {
+        rights.is_none_or(|rights| rights.may_instance(Read, &it.id, Some(&it.service)))
+    };
+    let sees_check =
+        |it: &&Shared<Check>| rights.is_none_or(|rights| rights.sees_check(&it.id, &it.record));
+    let sees_key =
+        |it: &Entry| rights.is_none_or(|rights| rights.may(Read, Resource::Key, &it.value.id));
+    let sees_session =
+        |it: &&Shared<Session>| rights.is_none_or(|rights| rights.may_session(Read, &it.id));
+    let query = if rights.is_none_or(permissions::sees_node) { query } else { without_node(query) };
     Some(match query {
-        Query::AgentServices => Selection::of(view.instances(), |_, all| {
+        Query::AgentServices => Selection::of(view.instances().filter(sees), |_, all| {
             json::map(all.iter().map(|it| (&*it.id, AgentService::of(it))))
         }),
         Query::AgentService(id) => {
-            let instance = view.instance(id)?.clone();
+            let instance = view.instance(id).filter(sees)?.clone();
             Selection::new(size(&instance), move |_| {
                 let mut service = AgentService::of(&instance);
                 service.content_hash = Some(format!("{:x}", instance.modified.0));
@@ -54,30 +71,30 @@ pub(crate) fn select(view: &View, query: &Query) -> Option<Selection> {
             })
         }
         Query::Nodes => Selection::new(0, |node| json::encode(&[node])),
-        Query::Node => Selection::of(view.instances(), |node, all| {
+        Query::Node => Selection::of(view.instances().filter(sees), |node, all| {
             let services = all.iter().map(|it| (&*it.id, NodeService::of(it))).collect();
             json::encode(&json::NodeServices { node, services })
         }),
-        Query::Services => services(view),
+        Query::Services => services(view.instances().filter(sees).cloned().collect()),
         Query::Catalog { service, tags } => {
-            Selection::of(tagged(view, service, tags), |node, all| {
+            Selection::of(tagged(view, service, tags).filter(sees), |node, all| {
                 json::list(all.iter().map(|it| CatalogService::of(node, it)))
             })
         }
         Query::Health { service, tags, is_passing } => {
             let is_wanted = |id: &str| !is_passing || view.status_of(id) == Status::Passing;
-            health(view, tagged(view, service, tags).filter(|it| is_wanted(&it.id)))
+            health(view, tagged(view, service, tags).filter(|it| sees(it) && is_wanted(&it.id)))
         }
-        Query::AgentChecks => checks(view, view.checks(), Form::Map),
+        Query::AgentChecks => checks(view, view.checks().filter(sees_check), Form::Map),
         Query::ServiceChecks(service) => checks(
             view,
-            view.instances_of(service).flat_map(|it| view.checks_of(&it.id)),
+            view.instances_of(service).flat_map(|it| view.checks_of(&it.id)).filter(sees_check),
             Form::List,
         ),
         Query::Checks(status) => {
             let has = |actual| status.is_none_or(|wanted| wanted == actual);
             let form = if has(Status::Passing) { Form::ListWithNode } else { Form::List };
-            checks(view, view.checks().filter(|it| has(it.status())), form)
+            checks(view, view.checks().filter(|it| sees_check(it) && has(it.status())), form)
         }
         Query::Key(key) => {
             let entry = view.entry(key)?;
@@ -88,16 +105,20 @@ pub(crate) fn select(view: &View, query: &Query) -> Option<Selection> {
             Selection::new(size(&value), move |_| value.data.to_vec())
         }
         Query::Tree(prefix) => {
-            let entries =
-                Some(view.entries(prefix).collect::<Vec<_>>()).filter(|all| !all.is_empty())?;
+            let entries = Some(view.entries(prefix).filter(sees_key).collect::<Vec<_>>())
+                .filter(|all| !all.is_empty())?;
             let bytes = entries.iter().map(|it| size(&it.value)).sum::<usize>() / 3 * 4;
             Selection::new(bytes, move |_| json::list(entries.iter().map(json::Key::of)))
         }
-        Query::Keys { prefix, separator } => keys(view, prefix, separator.clone())?,
-        Query::Session(id) => Selection::of(view.session(id).into_iter(), |_, all| {
-            json::list(all.iter().map(|it| json::Session::of(it)))
-        }),
-        Query::Sessions => Selection::of(view.sessions(), |_, all| {
+        Query::Keys { prefix, separator } => {
+            keys(view.entries(prefix).filter(sees_key), prefix, separator.clone())?
+        }
+        Query::Session(id) => {
+            Selection::of(view.session(id).into_iter().filter(sees_session), |_, all| {
+                json::list(all.iter().map(|it| json::Session::of(it)))
+            })
+        }
+        Query::Sessions => Selection::of(view.sessions().filter(sees_session), |_, all| {
             json::list(all.iter().map(|it| json::Session::of(it)))
         }),
         &Query::NoNode(text) => Selection::new(0, move |_| text.into()),
@@ -111,6 +132,21 @@ enum Form {
     List,
     /// The node's own check comes first.
     ListWithNode,
+}
+
+/// The query that is answered for a caller that may not read the node.
+fn without_node(query: &Query) -> &Query {
+    static NULL: Query = Query::NoNode("null");
+    static EMPTY: Query = Query::NoNode("[]");
+    match query {
+        Query::Node => &NULL,
+        Query::Nodes
+        | Query::Catalog { .. }
+        | Query::Health { .. }
+        | Query::ServiceChecks(_)
+        | Query::Checks(_) => &EMPTY,
+        other => other,
+    }
 }
 
 fn size<T: Message>(stored: &Shared<T>) -> usize {
@@ -131,8 +167,7 @@ fn tagged<'a>(
     })
 }
 
-fn services(view: &View) -> Selection {
-    let instances: Vec<_> = view.instances().cloned().collect();
+fn services(instances: Vec<Shared<Instance>>) -> Selection {
     let bytes = instances.iter().map(|it| it.service.len() + tags_size(it)).sum();
     Selection::new(bytes, move |_| {
         let mut services = BTreeMap::<&str, BTreeSet<&String>>::new();
@@ -183,8 +218,12 @@ fn checks<'a>(
     })
 }
 
-fn keys(view: &View, prefix: &str, separator: String) -> Option<Selection> {
-    let keys: Vec<_> = view.entries(prefix).map(|entry| entry.value.id.clone()).collect();
+fn keys(
+    entries: impl Iterator<Item = Entry>,
+    prefix: &str,
+    separator: String,
+) -> Option<Selection> {
+    let keys: Vec<_> = entries.map(|entry| entry.value.id.clone()).collect();
     if keys.is_empty() && !prefix.is_empty() {
         return None;
     }

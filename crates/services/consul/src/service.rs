@@ -8,30 +8,35 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
+use quorate_access::logins::{Identity, sleep_until};
 use quorate_access::quotas::NodeQuotas;
 use quorate_access::users::UserSource;
 use quorate_agent::{Agent, Authority, Networks};
 use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text};
 use quorate_frontend::spans::{self, OpenSpan};
-use quorate_kv::auth::Principal;
-use quorate_kv::store::AuthTable;
+use quorate_members::LocalMember;
+use quorate_registry::rights::Rights;
+use quorate_registry::write::{Outcome, Write};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::access::{self, Logins};
+use crate::access::{self, Credentials, Logins};
 use crate::answers::{Answer, Answers, Share};
-use crate::call::{Call, Consistency, Query, ReadOptions, Seen};
+use crate::call::{Call, ClusterQuery, Consistency, Query, ReadOptions, Seen};
+use crate::caller::Caller;
 use crate::decode::{self, PREFIX, Request};
 use crate::failure::ConsulError;
 use crate::metrics::Stats;
 use crate::quota::QuotaUsage;
 use crate::reply::{JSON, Reply};
-use crate::{audit, json, members, span};
+use crate::{audit, json, members, permissions, span};
 
 /// The longest body of a request, and so the longest value of a configuration key, as in Consul.
 pub const BODY_BYTES_MAX: usize = 512 << 10;
 /// A longer answer is not indented.
 const PRETTY_BYTES_MAX: usize = 256 << 10;
+/// How much of a path is kept for the log of denials.
+const LOGGED_PATH_BYTES: usize = 256;
 
 /// The settings of the API on one node.
 #[derive(Clone, Debug)]
@@ -54,8 +59,8 @@ pub struct Service {
     pub(crate) answers: Answers,
     pub(crate) stats: Stats,
     config: Config,
-    logins: Logins,
-    users: watch::Receiver<Arc<AuthTable>>,
+    pub(crate) logins: Logins,
+    pub(crate) member: LocalMember,
     pub(crate) quotas: Arc<NodeQuotas>,
     pub(crate) stopped: watch::Receiver<()>,
 }
@@ -64,6 +69,7 @@ impl Service {
     /// Blocking queries answer when `stopped` changes or its sender is gone.
     pub fn new(
         agent: Arc<Agent>,
+        member: LocalMember,
         users: Arc<dyn UserSource>,
         config: Config,
         stopped: watch::Receiver<()>,
@@ -74,7 +80,7 @@ impl Service {
             stats: Stats::new(),
             config,
             logins: Logins::new(users, random().unwrap_or_default()),
-            users: agent.users(),
+            member,
             quotas: agent.node().state(),
             agent,
             stopped,
@@ -83,10 +89,14 @@ impl Service {
 
     async fn answer(&self, request: HttpRequest) -> Result<Response<Bytes>, ConsulError> {
         let HttpRequest { head, body, caller, certified_user, is_from_page } = request;
+        let path = head.uri.path();
+        let path = path[..path.floor_char_boundary(LOGGED_PATH_BYTES)].to_owned();
         if is_from_page && !head.method.is_safe() {
-            return Err(ConsulError::denied(
+            let denial = ConsulError::denied(
                 "a web page has sent this request, and --cors does not name its origin",
-            ));
+            );
+            denial.log_if_denied("", &path);
+            return Err(denial);
         }
         let caller = match caller.ip().to_canonical() {
             // The client of a Unix socket.
@@ -100,21 +110,24 @@ impl Service {
             caller,
             random,
         })?;
-        let token = access::token(&head);
+        let credentials = Credentials {
+            token: access::token(&head),
+            certificate: certified_user.map(Identity::Certificate),
+        };
         let span = self.agent.node().spans().and_then(|spans| span::begin(spans, &head));
         let mut usage = QuotaUsage::new(head.uri.path().len() + body.len());
         // A blocking query must not keep them for minutes. The body of a write carries its reservation.
         drop(head);
-        let _body = matches!(call, Call::Write(_)).then_some(body);
-        let is_blocking = matches!(call, Call::Read(_, ReadOptions { seen: Some(_), .. }));
+        let _body = matches!(call, Call::Write(_) | Call::AclWrite(_)).then_some(body);
+        let is_blocking = matches!(call, Call::Read(_, options) | Call::AclRead(_, options) if options.seen.is_some());
         let began = Instant::now();
         let response = match span {
-            None => self.execute(call, token, certified_user, &mut usage).await,
+            None => self.serve(call, &credentials, &path, &mut usage).await,
             // Boxed, so that the future of an unsampled request stays small.
             Some(span) => {
                 Box::pin(traced(
                     span.may_wait(is_blocking),
-                    self.execute(call, token, certified_user, &mut usage),
+                    self.serve(call, &credentials, &path, &mut usage),
                 ))
                 .await
             }
@@ -126,55 +139,80 @@ impl Service {
         response
     }
 
-    async fn execute(
+    /// Admits and executes a call. A write goes to the audit log, and a denial to the node's log.
+    async fn serve(
         &self,
         call: Call,
-        token: Option<String>,
-        certified_user: Option<Arc<str>>,
+        credentials: &Credentials,
+        path: &str,
         usage: &mut QuotaUsage,
     ) -> Result<Response<Bytes>, ConsulError> {
-        let mut line = match &call {
-            Call::Write(write) if self.config.audit => audit::Line::of(write),
-            _ => None,
+        // Load balancers and start scripts ask for the leader without a token.
+        if matches!(call, Call::Cluster(ClusterQuery::Leader)) {
+            return self.describe(ClusterQuery::Leader, None).await;
+        }
+        let has_credentials = credentials.token.is_some() || credentials.certificate.is_some();
+        let login = match self.catch_up(&call, has_credentials).await {
+            Ok(is_synced) => self.identify(credentials).await.map(|caller| (caller, is_synced)),
+            Err(failure) => Err(failure),
         };
-        let admitted = async {
-            let has_credentials = token.is_some() || certified_user.is_some();
-            let is_synced = self.catch_up(&call, has_credentials).await?;
-            let user = self.identify(token, certified_user).await?;
-            if let Some((line, user)) = line.as_mut().zip(user.as_ref()) {
-                line.user.clone_from(&user.user);
-            }
-            usage.admit(self, &call, user.as_ref()).await?;
-            access::authorize(&self.table(), user.as_ref(), || access::demands(&call))?;
-            if let Call::Write(write) = &call {
-                self.config.probe_networks.admit(write).map_err(ConsulError::invalid)?;
-            }
-            Ok::<_, ConsulError>((user, is_synced))
+        let user = match &login {
+            Ok((caller, _)) => caller.name(),
+            Err(_) => credentials.claimed_user(&self.agent.table()),
         };
-        let admitted = admitted.await;
-        match call {
-            Call::Cluster(query) => {
-                admitted?;
-                let answer = members::answer(&self.agent, &self.answers.node, query).await?;
-                Ok(text(StatusCode::OK, JSON, json::encode(&answer)))
-            }
-            Call::Read(query, options) => self.read(&query, options, admitted?.0).await,
-            Call::Write(write) => {
-                let reply = Reply::to(&write);
-                let result = match admitted {
-                    Ok((_, is_synced)) => {
-                        let authority =
-                            if is_synced { Authority::Checked } else { Authority::Anonymous };
-                        self.agent.write(write, authority).await.map_err(ConsulError::from)
-                    }
-                    Err(failure) => Err(failure),
-                };
-                if let Some(line) = line {
-                    line.log(&result);
+        let line = if self.config.audit { audit::Line::of(&call, user.clone()) } else { None };
+        let mut has_succeeded = true;
+        let response: Result<Response<Bytes>, ConsulError> = async {
+            let (caller, is_synced) = login?;
+            usage.admit(self, &call, &caller).await?;
+            match call {
+                Call::Cluster(query) => {
+                    self.describe(query, Some(caller.rights(&self.agent.table())?)).await
                 }
-                Ok(reply.with(result?))
+                Call::Read(query, options) => self.read(&query, options, &caller).await,
+                Call::Write(write) => {
+                    let reply = Reply::to(&write);
+                    let outcome = self.write(write, &caller, is_synced).await?;
+                    has_succeeded = !matches!(outcome, Outcome::Failed(_));
+                    Ok(reply.with(outcome))
+                }
+                Call::AclRead(query, options) => {
+                    let secret = credentials.token.as_deref().unwrap_or_default();
+                    Box::pin(self.read_acl(query, options, &caller, secret)).await
+                }
+                Call::AclWrite(write) => Box::pin(self.write_acl(&write, &caller)).await,
             }
         }
+        .await;
+        if let Some(line) = line {
+            line.log(response.as_ref().map(|_| has_succeeded));
+        }
+        response.inspect_err(|failure| failure.log_if_denied(&user, path))
+    }
+
+    async fn describe(
+        &self,
+        query: ClusterQuery,
+        rights: Option<Rights>,
+    ) -> Result<Response<Bytes>, ConsulError> {
+        rights.as_ref().map_or(Ok(()), |rights| permissions::authorize_cluster(rights, query))?;
+        let answer =
+            members::answer(&self.agent, &self.answers.node, query, rights.as_ref()).await?;
+        Ok(text(StatusCode::OK, JSON, json::encode(&answer)))
+    }
+
+    async fn write(
+        &self,
+        write: Write,
+        caller: &Caller,
+        is_synced: bool,
+    ) -> Result<Outcome, ConsulError> {
+        let rights = caller.rights(&self.agent.table())?;
+        // Each plan is checked again. This check keeps the allowed networks from callers without rights.
+        self.agent.read(|view| rights.authorize(view, &write))?;
+        self.config.probe_networks.admit(&write).map_err(ConsulError::invalid)?;
+        let authority = if is_synced { Authority::Client(rights) } else { Authority::Anonymous };
+        Ok(self.agent.write(write, authority).await?)
     }
 
     /// Brings the view and the users as far as the call needs them. Returns whether they have all that is committed.
@@ -182,13 +220,14 @@ impl Service {
         self.agent.loaded().await?;
         let needs_sync = match call {
             Call::Cluster(_) => false,
-            Call::Read(_, options) => match options.consistency {
+            Call::AclWrite(_) => true,
+            Call::Read(_, options) | Call::AclRead(_, options) => match options.consistency {
                 Consistency::Linearizable => true,
                 Consistency::Bounded => self.agent.leadership().borrow().leader.is_none(),
                 Consistency::Stale => false,
             },
             // The store itself refuses an anonymous write if users have been enabled meanwhile.
-            Call::Write(_) => has_credentials || self.table().is_enabled(),
+            Call::Write(_) => has_credentials || self.agent.table().is_enabled(),
         };
         if needs_sync {
             self.agent.sync().await?;
@@ -196,42 +235,34 @@ impl Service {
         Ok(needs_sync)
     }
 
-    /// The request's user. A token is ignored while users are not enabled.
-    async fn identify(
-        &self,
-        token: Option<String>,
-        certified_user: Option<Arc<str>>,
-    ) -> Result<Option<Principal>, ConsulError> {
-        let table = self.table();
-        let Some(token) = token.filter(|_| table.is_enabled()) else {
-            return Ok(
-                certified_user.map(|user| Principal { user: user.to_string(), checked_at: None })
-            );
-        };
-        if let Some(known) = self.logins.known(&token, &table) {
-            return Ok(Some(known));
-        }
-        let user = self.logins.log_in(&token).await?;
-        // The user may be newer than this node's copy.
-        self.agent.sync().await?;
-        Ok(Some(user))
-    }
-
     async fn read(
         &self,
         query: &Query,
         options: ReadOptions,
-        user: Option<Principal>,
+        caller: &Caller,
     ) -> Result<Response<Bytes>, ConsulError> {
-        let share = self.answers.share(query);
-        let authorize =
-            || access::authorize(&self.table(), user.as_ref(), || access::of_read(&share.topic));
+        // Returns whether the answer must be filtered.
+        let authorize = || -> Result<bool, ConsulError> {
+            let rights = caller.rights(&self.agent.table())?;
+            self.agent.read(|view| permissions::authorize_read(&rights, view, query))?;
+            Ok(!permissions::sees_all(&rights, query))
+        };
+        let is_filtered = authorize()?;
+        let share = self.answers.share(query, is_filtered.then_some(caller));
         if let Some(seen) = options.seen {
-            self.block(&share, seen, options, &authorize).await?;
+            let end = sleep_until(caller.expiry(&self.agent.table()));
+            tokio::select! {
+                blocked = self.block(&share, seen, options, &authorize) => blocked?,
+                () = end => {}
+            }
         }
-        let Answer { index, body } = share.answer().await?;
+        let mut answer = share.answer().await?;
         // The users are at least as new as the answer, so it has nothing that was written after a revocation.
-        authorize()?;
+        if authorize()? && !is_filtered {
+            drop((answer, share));
+            answer = Box::pin(self.answers.share(query, Some(caller)).answer()).await?;
+        }
+        let Answer { index, body, .. } = answer;
         let mut response = match (body, query) {
             (None, Query::AgentService(id)) => {
                 text(StatusCode::NOT_FOUND, TEXT, format!("unknown service ID: {id:?}"))
@@ -241,6 +272,19 @@ impl Service {
             (Some(body), _) if options.is_pretty => text(StatusCode::OK, JSON, pretty(body)),
             (Some(body), _) => text(StatusCode::OK, JSON, body),
         };
+        self.add_read_headers(&mut response, index, options);
+        if let (Query::AgentService(_), Ok(hash)) = (query, format!("{index:x}").try_into()) {
+            response.headers_mut().insert("x-consul-contenthash", hash);
+        }
+        Ok(response)
+    }
+
+    pub(crate) fn add_read_headers(
+        &self,
+        response: &mut Response<Bytes>,
+        index: u64,
+        options: ReadOptions,
+    ) {
         let is_confirmed =
             options.consistency == Consistency::Linearizable && options.seen.is_none();
         let lost_at = self.agent.leadership().borrow().lost_at.filter(|_| !is_confirmed);
@@ -252,10 +296,6 @@ impl Service {
             "x-consul-lastcontact",
             lost_at.map_or(0, |at| at.elapsed().as_millis() as u64).into(),
         );
-        if let (Query::AgentService(_), Ok(hash)) = (query, format!("{index:x}").try_into()) {
-            headers.insert("x-consul-contenthash", hash);
-        }
-        Ok(response)
     }
 
     /// Waits until the query has news, its time is over, or the node stops.
@@ -264,7 +304,7 @@ impl Service {
         share: &Share<'_>,
         seen: Seen,
         options: ReadOptions,
-        authorize: &(impl Fn() -> Result<(), ConsulError> + Sync),
+        authorize: &(impl Fn() -> Result<bool, ConsulError> + Sync),
     ) -> Result<(), ConsulError> {
         let (mut waiter, mut users) = (self.agent.waiter(share.topic.clone()), self.agent.users());
         let (mut stopped, mut time_is_over) = (self.stopped.clone(), pin!(sleep(options.wait)));
@@ -298,10 +338,6 @@ impl Service {
             let _ = leadership.changed().await;
         }
     }
-
-    pub(crate) fn table(&self) -> Arc<AuthTable> {
-        self.users.borrow().clone()
-    }
 }
 
 impl HttpApi for Service {
@@ -319,7 +355,7 @@ impl HttpApi for Service {
                 Ok(request) => self.answer(request).await,
                 Err((status, why)) => Err(ConsulError::new(status, why)),
             };
-            let mut response = answered.unwrap_or_else(|it| text(it.status, TEXT, it.text));
+            let mut response = answered.unwrap_or_else(ConsulError::into_response);
             // Values and names come from users, so a browser must not take them for a page.
             response
                 .headers_mut()
@@ -353,7 +389,7 @@ fn random() -> Result<u128, ConsulError> {
     Ok(u128::from_le_bytes(bytes))
 }
 
-fn pretty(body: Bytes) -> Bytes {
+pub(crate) fn pretty(body: Bytes) -> Bytes {
     let short = Some(&body).filter(|body| body.len() <= PRETTY_BYTES_MAX);
     let value = short.and_then(|body| serde_json::from_slice::<serde_json::Value>(body).ok());
     value.map_or(body, |value| format!("{value:#}\n").into())

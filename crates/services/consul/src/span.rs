@@ -9,7 +9,8 @@ use quorate_frontend::spans::{OpenSpan, Operation, Spans, TRACEPARENT};
 use crate::decode::PREFIX;
 
 /// The services of spans. A path's first part chooses one; the rest of a path has keys and names, which no span may hold.
-const SERVICES: [&str; 7] = [
+const SERVICES: [&str; 8] = [
+    "consul.acl",
     "consul.agent",
     "consul.catalog",
     "consul.health",

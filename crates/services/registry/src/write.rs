@@ -13,6 +13,7 @@ use quorate_kv::request::{Command, LeaseId, Response, Revision};
 use crate::layout::Section;
 use crate::plan::{self, Leases, Plan};
 use crate::records::{Check, Instance, Session, Status, Value};
+use crate::rights::{MissingRight, Rights};
 use crate::view::{Entry, Name, Stored, View};
 
 /// The most checks of one instance, of the node, or of one session. Their number bounds that of a transaction's operations.
@@ -169,6 +170,9 @@ pub enum Refusal {
     /// Other writes have kept changing what this one reads.
     #[error("the request has kept meeting other writes; try again")]
     Contended,
+    /// The caller lacks a right.
+    #[error(transparent)]
+    Denied(MissingRight),
     /// The store has refused a command.
     #[error(transparent)]
     Store(StoreError),
@@ -191,6 +195,7 @@ pub enum Step {
 #[derive(Debug)]
 pub struct Writer {
     write: Write,
+    rights: Option<Rights>,
     leases: Leases,
     steps: VecDeque<Step>,
     /// The lease of the renewal in flight.
@@ -220,6 +225,7 @@ impl Writer {
         let (leases, steps) = (Leases::new(random), VecDeque::new());
         Writer {
             write,
+            rights: None,
             leases,
             steps,
             renewing: None,
@@ -230,6 +236,11 @@ impl Writer {
             has_space: true,
             conflicts: 0,
         }
+    }
+
+    /// Checks each plan against a caller's rights. Another service may take an id between two plans.
+    pub fn with_rights(self, rights: Rights) -> Self {
+        Writer { rights: Some(rights), ..self }
     }
 
     /// The next step. The previous one must be complete.
@@ -302,6 +313,9 @@ impl Writer {
         self.is_committed = false;
         if self.conflicts > CONFLICTS_MAX {
             return self.steps.push_back(Step::Done(Err(Refusal::Contended)));
+        }
+        if let Some(Err(missing)) = self.rights.as_ref().map(|it| it.authorize(view, &self.write)) {
+            return self.steps.push_back(Step::Done(Err(Refusal::Denied(missing))));
         }
         let outcome = match plan::plan(view, &self.write, &mut self.leases, self.has_space) {
             Ok(Plan { commands, outcome }) if !commands.is_empty() => {

@@ -13,7 +13,7 @@ use quorate_registry::view::View;
 use quorate_registry::write::{Step, Write, Writer};
 
 /// A method, a space, a URL, a newline and a body.
-const REQUESTS: [&str; 10] = [
+const REQUESTS: [&str; 12] = [
     r#"PUT /v1/agent/service/register?replace-existing-checks
     {"ID":"web1","name":"web","Tags":["a"],"Port":80,"Meta":{"k":"v"},"Weights":{"Passing":2,"Warning":1},
     "TaggedAddresses":{"lan":{"Address":"::1","Port":1}},"Check":{"TTL":"10s","DeregisterCriticalServiceAfter":"1m"},
@@ -26,6 +26,10 @@ const REQUESTS: [&str; 10] = [
     r#"PUT /v1/txn
     [{"KV":{"Verb":"set","Key":"a/1","Value":"eA=="}},{"KV":{"Verb":"delete-tree","Key":"a"}},
     {"KV":{"Verb":"set","Key":"a/2"}}]"#,
+    r#"PUT /v1/acl/policy
+    {"Name":"p","Rules":"acl = \"read\" #\n/* c */ key_prefix \"a\" { policy = \"deny\" } node = [{a: {policy: \"read\"}}]"}"#,
+    r#"PUT /v1/acl/token
+    {"Policies":[{"Name":"p"}],"ServiceIdentities":[{"ServiceName":"web"}],"ExpirationTime":"2032-02-29T12:00:00.5+01:00"}"#,
     "DELETE /v1/kv/a?recurse\n",
     "GET /v1/kv/a?keys&separator=/&index=7&wait=1m30s&stale=\n",
     "GET /v1/health/service/web?passing=1&tag=a&node-meta=k:v&dc=dc1\n",
@@ -80,7 +84,7 @@ fn write_of(bytes: &[u8]) -> Option<Write> {
     let caller = Ipv4Addr::LOCALHOST.into();
     match decode(Request { method: &method, uri: &uri, body, caller, random: || Ok(1) }).ok()? {
         Call::Write(write) => Some(write),
-        Call::Read(..) | Call::Cluster(_) => None,
+        Call::Read(..) | Call::Cluster(_) | Call::AclRead(..) | Call::AclWrite(_) => None,
     }
 }
 

@@ -93,7 +93,7 @@ impl Fields {
         }
     }
 
-    fn remove(&mut self, name: &str) -> Option<Value> {
+    pub(super) fn remove(&mut self, name: &str) -> Option<Value> {
         let wanted = || name.bytes().map(|byte| byte.to_ascii_lowercase());
         let mut found = None;
         self.0.retain(|given, value| {

@@ -16,7 +16,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 const PARAMS_MAX: usize = 128;
 
 /// As in Consul, a call ignores those that are meant for other calls. `near` and `wan` change nothing with one node.
-const KNOWN: [&str; 29] = [
+const KNOWN: [&str; 30] = [
     "acquire",
     "cached",
     "cas",
@@ -33,6 +33,7 @@ const KNOWN: [&str; 29] = [
     "node-meta",
     "note",
     "passing",
+    "policy",
     "pretty",
     "raw",
     "reason",
@@ -111,6 +112,11 @@ impl Params {
     }
 
     pub(super) fn read(&self, query: Query) -> Result<Call, ConsulError> {
+        let options = self.options(&query)?;
+        Ok(Call::Read(query, options))
+    }
+
+    pub(super) fn options(&self, query: &Query) -> Result<ReadOptions, ConsulError> {
         // A blocking query keeps them in memory.
         if self.all("tag").chain(self.all("separator")).map(str::len).sum::<usize>()
             > NAME_BYTES_MAX
@@ -129,7 +135,7 @@ impl Params {
             (true, false) => Consistency::Stale,
             (false, _) => Consistency::Linearizable,
         };
-        let seen = match (&query, self.get("index")) {
+        let seen = match (query, self.get("index")) {
             (Query::AgentService(_), _) => {
                 self.get("hash").and_then(|hash| u64::from_str_radix(hash, 16).ok()).map(Seen::Hash)
             }
@@ -137,10 +143,7 @@ impl Params {
             _ => self.number("index")?.map(Seen::Index),
         };
         let wait = self.duration("wait")?.map_or(WAIT_DEFAULT, |wait| wait.min(WAIT_MAX));
-        Ok(Call::Read(
-            query,
-            ReadOptions { consistency, seen, wait, is_pretty: self.has("pretty") },
-        ))
+        Ok(ReadOptions { consistency, seen, wait, is_pretty: self.has("pretty") })
     }
 
     /// None if it is absent, empty or zero.

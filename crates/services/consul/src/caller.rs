@@ -1,0 +1,106 @@
+//! The sender of a request. Its rights are looked up again for each decision, so a revocation also ends a blocking query.
+
+use std::sync::Arc;
+
+use quorate_access::logins::has_passed;
+use quorate_core::UnixMillis;
+use quorate_kv::auth::Principal;
+use quorate_kv::store::AuthTable;
+use quorate_registry::rights::{Rights, builtin};
+use sha2::{Digest, Sha256};
+
+use crate::failure::ConsulError;
+
+/// The secret that stands for the anonymous token.
+pub(crate) const ANONYMOUS_SECRET: &str = "anonymous";
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Caller {
+    /// A client without a login. It has the rights of the anonymous token.
+    Anonymous,
+    /// One of the cluster's users. A login by an OpenID token expires.
+    User { user: Principal, expiry: Option<UnixMillis> },
+    /// One of Consul's tokens. The index tells it from a later token with the same accessor.
+    Token { accessor: String, create_index: u64 },
+}
+
+impl Caller {
+    pub(crate) fn of_user(user: Option<Principal>) -> Self {
+        user.map_or(Caller::Anonymous, |user| Caller::User { user, expiry: None })
+    }
+
+    /// None if no token has this secret.
+    pub(crate) fn of_secret(table: &AuthTable, secret: &str) -> Option<Self> {
+        if secret == ANONYMOUS_SECRET {
+            return Some(Caller::Anonymous);
+        }
+        let token = table.policies().token_with_secret(&hash_secret(secret))?;
+        Some(Caller::Token { accessor: token.accessor.clone(), create_index: token.create_index })
+    }
+
+    /// The name for logs and quotas; empty without a login.
+    pub(crate) fn name(&self) -> String {
+        match self {
+            Caller::Anonymous => String::new(),
+            Caller::User { user, .. } => user.user.clone(),
+            Caller::Token { accessor, .. } => format!("token:{accessor}"),
+        }
+    }
+
+    /// The accessor of the caller's token; none for a user.
+    pub(crate) fn accessor(&self) -> Option<&str> {
+        match self {
+            Caller::Anonymous => Some(builtin::ANONYMOUS),
+            Caller::User { .. } => None,
+            Caller::Token { accessor, .. } => Some(accessor),
+        }
+    }
+
+    /// The time at which the login ends by itself.
+    pub(crate) fn expiry(&self, table: &AuthTable) -> Option<UnixMillis> {
+        match self {
+            Caller::Anonymous => None,
+            Caller::User { expiry, .. } => *expiry,
+            Caller::Token { accessor, .. } => {
+                table.policies().tokens.get(accessor)?.expires_at_ms.map(UnixMillis)
+            }
+        }
+    }
+
+    /// Fails if the login has ended.
+    pub(crate) fn rights(&self, table: &Arc<AuthTable>) -> Result<Rights, ConsulError> {
+        let token = match self {
+            Caller::User { user, expiry } if table.is_enabled() => {
+                if !table.is_valid(user) || expiry.is_some_and(has_passed) {
+                    return Err(ConsulError::denied(
+                        "the user is unknown, its password has changed, or its token has expired",
+                    ));
+                }
+                return Ok(Rights::of_user(table.clone(), user));
+            }
+            Caller::Token { accessor, create_index } if table.is_enabled() => {
+                let token = table
+                    .policies()
+                    .tokens
+                    .get(accessor)
+                    .filter(|it| it.create_index == *create_index);
+                token
+                    .filter(|it| !it.expires_at_ms.map(UnixMillis).is_some_and(has_passed))
+                    .ok_or_else(ConsulError::acl_not_found)?
+            }
+            _ => builtin::anonymous(table.policies()),
+        };
+        let is_empty = token.policies.is_empty()
+            && token.service_identities.is_empty()
+            && token.node_identities.is_empty();
+        if table.is_enabled() && *self == Caller::Anonymous && is_empty {
+            return Err(ConsulError::no_token());
+        }
+        Ok(Rights::of_token(table.clone(), token))
+    }
+}
+
+/// A secret is a random UUID, so a fast hash without a salt protects it.
+pub(crate) fn hash_secret(secret: &str) -> [u8; 32] {
+    Sha256::digest(secret).into()
+}

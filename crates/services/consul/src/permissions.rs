@@ -1,0 +1,80 @@
+//! The rights that a call needs. [`Rights::authorize`] has those of the registry's writes.
+//!
+//! A read of one key or instance needs the right to read it. A list needs any right of its kind, and `select` filters it.
+
+use quorate_kv::auth::Access::{self, Read};
+use quorate_kv::auth::policy::Resource;
+use quorate_registry::NODE;
+use quorate_registry::rights::{Decision, MissingRight, Rights};
+use quorate_registry::view::View;
+
+use crate::call::{ClusterQuery, Query};
+
+pub(crate) fn authorize_cluster(rights: &Rights, query: ClusterQuery) -> Result<(), MissingRight> {
+    MissingRight::unless(
+        query != ClusterQuery::Agent || rights.may(Read, Resource::Agent, NODE),
+        Read,
+        "agent",
+        NODE,
+    )
+}
+
+pub(crate) fn authorize_acl(rights: &Rights, access: Access) -> Result<(), MissingRight> {
+    MissingRight::unless(rights.may(access, Resource::Acl, ""), access, "policies and tokens", "")
+}
+
+pub(crate) fn authorize_read(
+    rights: &Rights,
+    view: &View,
+    query: &Query,
+) -> Result<(), MissingRight> {
+    let (is_allowed, kind, name) = match query {
+        Query::Nodes | Query::NoNode(_) => return Ok(()),
+        Query::AgentService(id) => {
+            let service = view.instance(id).map(|it| it.service.as_str());
+            (rights.may_instance(Read, id, service), "instance", id.as_str())
+        }
+        Query::Key(key) | Query::RawKey(key) => {
+            (rights.may(Read, Resource::Key, key), "key", key.as_str())
+        }
+        Query::Tree(prefix) | Query::Keys { prefix, .. } => {
+            (rights.has_any(Resource::Key), "keys", prefix.as_str())
+        }
+        Query::Session(_) | Query::Sessions => (rights.has_any(Resource::Session), "sessions", ""),
+        Query::Catalog { service, .. }
+        | Query::Health { service, .. }
+        | Query::ServiceChecks(service) => {
+            (rights.has_any(Resource::Service), "service", service.as_str())
+        }
+        Query::AgentServices | Query::Services => {
+            (rights.has_any(Resource::Service), "services", "")
+        }
+        Query::Node | Query::AgentChecks | Query::Checks(_) => {
+            (rights.has_any(Resource::Service) || rights.has_any(Resource::Node), "node", NODE)
+        }
+    };
+    MissingRight::unless(is_allowed, Read, kind, name)
+}
+
+/// Whether no filter could change the answer. All callers for which this holds share one answer.
+pub(crate) fn sees_all(rights: &Rights, query: &Query) -> bool {
+    let all = |resource, prefix: &str| rights.may_all(Read, resource, prefix);
+    match query {
+        Query::NoNode(_) | Query::Key(_) | Query::RawKey(_) => true,
+        Query::Tree(prefix) | Query::Keys { prefix, .. } => all(Resource::Key, prefix),
+        Query::Session(_) | Query::Sessions => all(Resource::Session, ""),
+        _ if !sees_node(rights) => false,
+        Query::Catalog { service, .. }
+        | Query::Health { service, .. }
+        | Query::ServiceChecks(service) => {
+            matches!(rights.decide(Read, Resource::Service, service), Decision::Rule(_))
+                || all(Resource::Service, "")
+        }
+        _ => all(Resource::Service, ""),
+    }
+}
+
+/// As in Consul, the catalog shows instances and checks only to a caller that may read their node.
+pub(crate) fn sees_node(rights: &Rights) -> bool {
+    rights.may(Read, Resource::Node, NODE)
+}
