@@ -35,6 +35,7 @@ mod provider;
 mod revoked;
 pub mod self_signed;
 mod stream;
+mod subject;
 mod verify;
 mod watched;
 mod x509;

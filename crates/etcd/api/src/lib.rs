@@ -36,6 +36,7 @@ mod face;
 mod gateway;
 mod grpc;
 mod health;
+mod identities;
 mod inbound;
 mod kv;
 mod leader;
