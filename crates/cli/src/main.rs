@@ -33,6 +33,7 @@ mod limits;
 mod lock;
 mod member;
 mod mirror;
+mod process_title;
 mod recover;
 mod role;
 mod serve;
@@ -136,6 +137,8 @@ enum Command {
     Service(Box<service::ServiceArgs>),
     Auth(Box<auth::AuthArgs>),
     User(Box<user::UserArgs>),
+    Grant(Box<user::grants::GrantArgs>),
+    Revoke(Box<user::grants::RevokeArgs>),
     Role(Box<role::RoleArgs>),
     Cert(Box<cert::CertArgs>),
     Bench(Box<bench::BenchArgs>),
@@ -150,9 +153,11 @@ enum Command {
 
 fn main() -> ExitCode {
     version::set_commit(quorate_version::COMMIT);
+    let args: Vec<OsString> = std::env::args_os().collect();
+    process_title::hide_secrets(&args);
     let outcome = match serve::redis_server::called_as() {
-        Some(name) => serve::redis_server::run(name, std::env::args_os().skip(1).collect()),
-        None => parse(std::env::args_os().collect()).and_then(carry_out),
+        Some(name) => serve::redis_server::run(name, args.into_iter().skip(1).collect()),
+        None => parse(args).and_then(carry_out),
     };
     match outcome {
         Ok(code) => code,
@@ -206,6 +211,8 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Service(args) => service::run(*args),
         Command::Auth(args) => auth::run(*args),
         Command::User(args) => user::run(*args),
+        Command::Grant(args) => user::grants::grant(*args),
+        Command::Revoke(args) => user::grants::revoke(*args),
         Command::Role(args) => role::run(*args),
         Command::Cert(args) => cert::run(*args),
         Command::Bench(args) => bench::run(*args),

@@ -36,6 +36,9 @@ const GUARDED: &[&str] = &[
     "Recover",
     "CreateFeed",
     "SetQuota",
+    "ChangeUser",
+    "DescribeUser",
+    "CheckUser",
 ];
 
 /// The name of a Redis user, a space and its password.

@@ -34,6 +34,7 @@ mod election;
 mod error;
 mod face;
 mod gateway;
+mod grants;
 mod grpc;
 mod health;
 mod identities;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::audit::{self, part};
 use quorate_admin::metrics::requests::RequestMetrics;
+use quorate_admin::security::OpenWhile;
 use quorate_feed::RedisCheck;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::ports::{BoundPort, NodeSockets, PortError, listen};
@@ -17,8 +18,10 @@ use quorate_kv::store::AuthTable;
 use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds, RedisAccess};
 use quorate_root::levels;
 
+use crate::access::grants::KafkaGrants;
 use crate::admin::{KafkaAdmin, KafkaView, TransactionMetrics};
 use crate::audit::Audited;
+pub use crate::properties::PropertyError;
 use crate::{Config, Service, Syncing, UserTable};
 pub use flags::{KafkaConfig, KafkaFlagError, KafkaFlags, KafkaKeyspaceConfig};
 
@@ -81,6 +84,13 @@ impl KafkaPlugin {
                 crate::serve(listener, service, stopped).await
             });
         }
+        for at in &api.listen {
+            parts.security.add_client_port(
+                *at,
+                node.tls.demands_certificate,
+                OpenWhile::AuthenticationIsOff,
+            );
+        }
         parts.needs_scram = true;
         let metrics = &mut parts.mounts.metrics;
         metrics.insert(0, Arc::new(TransactionMetrics(node.client.state())));
@@ -124,6 +134,7 @@ impl KeyspacePlugin for KafkaPlugin {
         });
         let feeds = quorate_feed::start(&node.client, may_read);
         parts.admins.push(Arc::new(KafkaAdmin { feeds }));
+        parts.grant_languages.push(Arc::new(KafkaGrants));
         self.serve(node, parts);
     }
 }

@@ -26,6 +26,10 @@ pub(crate) struct LoginArgs {
     #[arg(long, env = "QUORATE_PASSWORD", hide_env_values = true)]
     password: Option<String>,
 
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = quorate_command::password::from_file)]
+    password_file: Option<String>,
+
     /// Use TLS, and trust the authorities of this machine
     #[arg(long)]
     tls: bool,
@@ -62,9 +66,10 @@ impl LoginArgs {
         self,
         is_https: bool,
     ) -> Result<(Option<Credentials>, Option<Dialer>), CliError> {
-        let LoginArgs { user, oidc_token_file, password, tls, cacert, cert, key } = self;
+        let LoginArgs { user, oidc_token_file, password, password_file, tls, cacert, cert, key } =
+            self;
         let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
-        let user = user.map(|user| credentials(user, || password, advice));
+        let user = user.map(|user| credentials(user, || password_file.or(password), advice));
         let user = user.or_else(|| oidc_token_file.as_deref().map(token::read)).transpose()?;
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };

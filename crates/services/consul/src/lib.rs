@@ -26,6 +26,7 @@ pub mod call;
 mod caller;
 pub mod decode;
 mod failure;
+mod grants;
 mod json;
 mod members;
 mod metrics;

@@ -5,6 +5,7 @@
 
 pub(crate) mod acls;
 pub(crate) mod credentials;
+pub(crate) mod grants;
 pub(crate) mod quotas;
 mod redis_guard;
 pub(crate) mod sasl;

@@ -4,6 +4,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `grants.rs`, `grant_rules.rs` | show and edit the rules as the grants of `quorate grant` |
 //! | `cluster_store.rs` | keeps the users in root, and stores the configured users at the start |
 //! | `changes.rs`, `logins.rs` | change the stored users; decide who may log in, and whose login still holds |
 //! | `revoked.rs` | keeps an old ACL file from restoring the logins that were taken away |
@@ -17,6 +18,8 @@ mod changes;
 pub mod cluster_store;
 mod command_set;
 mod configured;
+mod grant_rules;
+mod grants;
 pub(crate) mod log;
 mod logins;
 mod revoked;
@@ -28,6 +31,7 @@ pub(crate) mod user;
 
 pub use accounts::{Acl, ChangeError, Changing, UserStore};
 pub use configured::Configured;
+pub(crate) use grants::RedisGrants;
 pub use logins::{Purpose, Reader};
 
 /// The user of a connection that has not logged in, and of `AUTH` without a name.
