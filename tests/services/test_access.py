@@ -50,7 +50,8 @@ def test_no_call_is_served_without_a_token_or_without_a_role(anonymous):
         for token in (None, "root"):
             for option in ("", "?stale") if method == "GET" else ("",):
                 reply = anonymous._replace(token=token).call(method, target + option, BODIES.get(path))
-                assert reply.status == 403 and b"secret" not in reply.body, (token, method, target + option, reply)
+                status = 200 if path == "status/leader" else 403
+                assert reply.status == status and b"secret" not in reply.body, (token, method, target + option, reply)
         reply = as_user(anonymous, "nobody").call(method, target, BODIES.get(path))
         # Each user may ask about the cluster itself.
         assert reply.status == 403 or (method == "GET" and b"secret" not in reply.body), (method, target, reply)
@@ -69,9 +70,9 @@ def test_a_token_is_taken_in_each_of_consuls_ways(anonymous):
 
 def test_a_role_permits_its_keys_only_and_until_it_is_revoked(anonymous, cluster):
     reader, root = as_user(anonymous, "reader"), as_user(anonymous, "root")
-    assert reader.get("kv/app/?keys") == ["app/setting"]
+    assert reader.get("kv/app/?keys") == reader.get("kv/?keys") == ["app/setting"]
     for method, path, body in (
-        *(("GET", path, None) for path in ("kv/secret", "kv/?recurse", "kv/?keys", "catalog/services", "session/list")),
+        *(("GET", path, None) for path in ("kv/secret", "catalog/services", "session/list")),
         *((method, "kv/app/setting", None) for method in ("PUT", "DELETE")),
         *(("PUT", "txn", [{"KV": {"Verb": verb, "Key": "secret"}}]) for verb in ("get", "get-tree", "check-not-exists")),
         ("PUT", "txn", [{"KV": {"Verb": "set", "Key": "app/setting"}}]),

@@ -8,6 +8,7 @@ from functools import partial
 
 import pytest
 from clusters import Cluster
+from consul_acl_cases import management, rights, start_guarded_consul
 from consul_cases import CASES, an_expired_session, random_operations
 from consul_differences import DIFFERENCES, reconcile
 from consul_transcript import Transcript
@@ -94,6 +95,16 @@ def test_replies_are_the_same_with_shards(cluster, consul):
     systems = consul, *start_quorate(cluster, 1, (*LOOPBACK_PROBES, "--shards", "3"))
     for case in (*CASES.values(), partial(random_operations, seed=4, steps=300)):
         compare(run_on_both(systems, case))
+
+
+def test_policies_and_tokens_work_as_in_consul(cluster):
+    consul, (quorate,) = start_guarded_consul(cluster), start_quorate(cluster, 1, ("--bcrypt-cost", "4"))
+    for words in ("user add root:secret", "user grant-role root root", "auth enable"):
+        assert cluster.nodes[0].command(*words.split()) is not None, words
+    quorate = quorate._replace(token=quorate._replace(token="root:secret").put("acl/bootstrap")["SecretID"])
+    for case in (management, partial(rights, cluster)):
+        pairs = enumerate(zip(case(consul), case(quorate), strict=True))
+        assert [(number, theirs, ours) for number, (theirs, ours) in pairs if theirs != ours] == []
 
 
 def test_what_is_not_built_is_refused_by_name(systems):

@@ -4,6 +4,7 @@ mod checks;
 mod cluster;
 mod examples;
 mod probes;
+mod rights;
 mod workload;
 
 use quorate_core::Mutants;

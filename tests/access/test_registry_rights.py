@@ -1,0 +1,158 @@
+"""Consul's tokens and the users' grants in the registry, and that etcd's API is no way round them."""
+
+import base64
+import json
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPConnection
+
+import pytest
+from deployments import consul_command
+from nodes import WITHIN_S
+from registries import LOOPBACK_PROBES, PASSING, PREFIX, after, await_registry, start_quorate
+from restoring import b64
+
+ROOT = "root:secret"
+CATALOG = f"{PREFIX}catalog/"
+
+
+def administer(cluster, *lines):
+    for line in lines:
+        assert cluster.nodes[0].command(*line.split(), "--user", ROOT) is not None, line
+
+
+def start(cluster, count=1, *flags):
+    """Agents with root's login. The user `web` has no right yet."""
+    agents = start_quorate(cluster, count, (*LOOPBACK_PROBES, "--bcrypt-cost", "4", *flags))
+    assert agents[0].call("PUT", "acl/bootstrap").status == 401
+    for line in (f"user add {ROOT}", "user add web:secret", "user grant-role root root", "auth enable"):
+        assert cluster.nodes[0].command(*line.split()) is not None, line
+    return [agent._replace(token=ROOT) for agent in agents]
+
+
+def permit(cluster, access, *prefixes):
+    grants = (f"role grant-permission web {access} {prefix} --prefix" for prefix in prefixes)
+    administer(cluster, "role add web", *grants, "user grant-role web web")
+
+
+def etcd(agent, path, body, token=None):
+    """The first line of the answer of etcd's gateway."""
+    with closing(HTTPConnection("127.0.0.1", agent.port, timeout=WITHIN_S)) as connection:
+        connection.request("POST", f"/v3/{path}", json.dumps(body), {"Authorization": token} if token else {})
+        return json.loads(connection.getresponse().readline())
+
+
+def etcd_token(agent, user):
+    return etcd(agent, "auth/authenticate", {"name": user, "password": "secret"})["token"]
+
+
+def field(output, name):
+    return next(line.split()[1] for line in output.splitlines() if line.startswith(f"{name}:"))
+
+
+def test_the_consul_command_manages_policies_and_tokens(cluster):
+    (root,) = start(cluster)
+    for token in (None, "web:secret"):
+        assert root._replace(token=token).call("PUT", "acl/bootstrap").status == 403
+    admin = root._replace(token=field(consul_command(root, "acl", "bootstrap"), "SecretID"))
+    assert b"no longer allowed" in root.call("PUT", "acl/bootstrap").body
+    consul_command(admin, "acl", "policy", "create", "-name", "app", "-rules", 'key_prefix "app/" { policy = "write" }')
+    made = consul_command(admin, "acl", "token", "create", "-policy-name", "app", "-expires-ttl", "1h")
+    app, accessor = root._replace(token=field(made, "SecretID")), field(made, "AccessorID")
+    consul_command(admin, "acl", "token", "update", "-id", accessor, "-merge-policies", "-service-identity", "web")
+    assert app.put("kv/app/a", b"1") and app.call("PUT", "kv/b").status == 403
+    app.register("web", "web-1")
+    assert "header" not in etcd(root, "kv/range", {"key": b64(f"{PREFIX}kv/app/a")}, admin.token)
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(app.call, "GET", after("kv/app/a", app.call("GET", "kv/app/a")))
+        assert admin.call("DELETE", f"acl/token/{accessor}").json()
+        assert (waiting.result().status, waiting.result().body) == (403, b"ACL not found")
+
+    def log():
+        return "".join(path.read_text() for path in cluster.directory.glob("*.log"))
+
+    cluster.until("the denial is logged", lambda: f"token:{accessor}" in log())
+    assert app.token not in log()
+
+
+def test_bad_rules_are_refused_and_tokens_end_with_their_time_or_their_user(cluster):
+    (root,) = start(cluster)
+    for rules in ('servce "a" { policy = "deny" }', 'key "a" {}', 'key "a" { policy = read }', 'key "a" {', "a=" + "[" * 9999):
+        assert root.call("PUT", "acl/policy", {"Name": "bad", "Rules": rules}).status == 400, rules
+    assert root.put("acl/token", {"ExpirationTime": "2096-03-01T00:30:00.5+01:00"})["ExpirationTime"] == "2096-02-29T23:30:00.5Z"
+    for time in ("2100-02-29T00:00:00Z", "2001-01-01T00:00:00Z", "soon"):
+        assert root.call("PUT", "acl/token", {"ExpirationTime": time}).status == 400, time
+    everything = {"Policies": [{"Name": "global-management"}]}
+    brief = root._replace(token=root.put("acl/token", everything | {"ExpirationTTL": "200ms"})["SecretID"])
+    assert brief.call("GET", "kv/a?index=999999").status == 403
+    administer(cluster, "user grant-role web root")
+    child = root._replace(token=root._replace(token="web:secret").put("acl/token", everything)["SecretID"])
+    grandchild = root._replace(token=child.put("acl/token", everything)["SecretID"])
+    administer(cluster, "user delete web")
+    assert child.call("GET", "kv/a").status == grandchild.call("GET", "kv/a").status == 403
+
+
+@pytest.mark.parametrize("by", ["grant", "role"])
+def test_a_user_cannot_pass_for_another_service(cluster, by):
+    (root,) = start(cluster)
+    web = root._replace(token="web:secret")
+    root.register("payment", "web-pay", Check=PASSING)
+    assert web.call("GET", "catalog/services").status == 403
+    if by == "grant":
+        administer(cluster, "grant web --service web")
+    else:
+        permit(cluster, "readwrite", f"{CATALOG}instance/web", f"{CATALOG}check/service:web")
+    web.register("web", "web-1", Check=PASSING)
+    web.put("agent/check/pass/service:web-1")
+    for path, body in (
+        ("service/register", {"Name": "payment", "ID": "web-2"}),
+        ("service/register", {"Name": "web", "ID": "web-pay"}),
+        ("service/register", {"Name": "web", "ID": "web-1", "Check": {"CheckID": "service:web-pay", **PASSING}}),
+        ("check/register", {"Name": "service:web-3", "ServiceID": "web-pay", **PASSING}),
+        ("check/register", {"Name": "_service_maintenance:web-pay", "ServiceID": "web-1", **PASSING}),
+        ("check/register", {"Name": "service:web-3", **PASSING}),
+        *((path, None) for path in ("service/deregister/web-pay", "service/maintenance/web-pay?enable=true")),
+        *((f"check/{verb}/service:web-pay", None) for verb in ("fail", "deregister")),
+    ):
+        assert web.call("PUT", f"agent/{path}", body).status == 403, (path, body)
+    key, token = {"key": b64(f"{CATALOG}instance/web-pay")}, etcd_token(root, "web")
+    for path, body in (("kv/put", key), ("kv/deleterange", key), ("kv/txn", {"success": [{"request_put": key}]})):
+        assert "permission denied" in str(etcd(root, path, body, token)), path
+    assert (web.get("catalog/services"), list(web.get("agent/checks"))) == ({"web": []}, ["service:web-1"])
+    assert (web.passing("web"), web.passing("payment"), root.passing("payment")) == ({"web-1"}, set(), {"web-pay"})
+
+
+@pytest.mark.parametrize("flags", [(), pytest.param(("--shards", "3"), marks=pytest.mark.full)])
+def test_no_etcd_request_shows_the_headers_of_a_check(cluster, flags):
+    (root,) = start(cluster, 1, *flags)
+    probe = {"HTTP": f"http://{root.address}/livez", "Interval": "1h", "Header": {"X-Key": ["header-sample"]}}
+    root.register("payment", "payment", Check=probe)
+    permit(cluster, "readwrite", CATALOG)
+    key, token = {"key": b64(f"{CATALOG}check/service:payment")}, etcd_token(root, "web")
+    for login, is_shown in ((token, False), (etcd_token(root, "root"), True)):
+        value = base64.b64decode(etcd(root, "kv/range", key, login)["kvs"][0]["value"])
+        assert b"payment" in value and (b"header-sample" in value) == is_shown
+    assert "service:payment" in cluster.nodes[0].command("service", "list", "--json", "--user", "web:secret")
+    compare, write = [key | {"target": "VALUE", "result": "LESS", "value": b64("x")}], [{"request_put": key}]
+    for path, body in (
+        ("kv/range", key | {"sort_target": "VALUE", "sort_order": "DESCEND"}),
+        ("watch", {"create_request": key | {"start_revision": 1}}),
+        *((path, key | {"prev_kv": True}) for path in ("kv/put", "kv/deleterange")),
+        *(("kv/txn", {"compare": compare, "failure": it}) for it in ([], write)),
+        *(("kv/txn", {"success": [{"request_range": key}], "failure": it}) for it in ([], write)),
+    ):
+        assert "permission denied" in str(etcd(root, path, body, token)), (path, body)
+
+
+@pytest.mark.full
+def test_a_token_counts_on_all_nodes_and_outlasts_a_power_cut(cluster):
+    agents = start(cluster, 3)
+    token = agents[2].put("acl/token", {"ServiceIdentities": [{"ServiceName": "web"}]})
+    holders = [agent._replace(token=token["SecretID"]) for agent in agents]
+    for node in cluster.nodes:
+        node.kill()
+    for node in cluster.nodes:
+        node.start()
+    await_registry(cluster, holders)
+    assert agents[0].call("DELETE", f"acl/token/{token['AccessorID']}").json()
+    assert [holder.call("GET", "catalog/services").status for holder in holders] == [403] * 3
