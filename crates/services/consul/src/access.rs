@@ -1,7 +1,7 @@
 //! Finds the sender of a request.
 //!
-//! A request's token is the secret of one of Consul's tokens, `user:password`, or a token of the OpenID provider. Without a token,
-//! a client certificate counts.
+//! A request's token is the secret of one of Consul's tokens, `user:password`, or a token of the OpenID provider. Without a
+//! token, a client certificate counts.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};

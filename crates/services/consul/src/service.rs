@@ -122,12 +122,12 @@ impl Service {
         let is_blocking = matches!(call, Call::Read(_, options) | Call::AclRead(_, options) if options.seen.is_some());
         let began = Instant::now();
         let response = match span {
-            None => self.serve(call, &credentials, &path, &mut usage).await,
+            None => self.serve(call, credentials, &path, &mut usage).await,
             // Boxed, so that the future of an unsampled request stays small.
             Some(span) => {
                 Box::pin(traced(
                     span.may_wait(is_blocking),
-                    self.serve(call, &credentials, &path, &mut usage),
+                    self.serve(call, credentials, &path, &mut usage),
                 ))
                 .await
             }
@@ -143,7 +143,7 @@ impl Service {
     async fn serve(
         &self,
         call: Call,
-        credentials: &Credentials,
+        credentials: Credentials,
         path: &str,
         usage: &mut QuotaUsage,
     ) -> Result<Response<Bytes>, ConsulError> {
@@ -153,7 +153,7 @@ impl Service {
         }
         let has_credentials = credentials.token.is_some() || credentials.certificate.is_some();
         let login = match self.catch_up(&call, has_credentials).await {
-            Ok(is_synced) => self.identify(credentials).await.map(|caller| (caller, is_synced)),
+            Ok(is_synced) => self.identify(&credentials).await.map(|caller| (caller, is_synced)),
             Err(failure) => Err(failure),
         };
         let user = match &login {
@@ -161,6 +161,8 @@ impl Service {
             Err(_) => credentials.claimed_user(&self.agent.table()),
         };
         let line = if self.config.audit { audit::Line::of(&call, user.clone()) } else { None };
+        // A blocking query must not keep a password in memory.
+        let secret = credentials.token.filter(|_| matches!(call, Call::AclRead(..)));
         let mut has_succeeded = true;
         let response: Result<Response<Bytes>, ConsulError> = async {
             let (caller, is_synced) = login?;
@@ -177,7 +179,7 @@ impl Service {
                     Ok(reply.with(outcome))
                 }
                 Call::AclRead(query, options) => {
-                    let secret = credentials.token.as_deref().unwrap_or_default();
+                    let secret = secret.as_deref().unwrap_or_default();
                     Box::pin(self.read_acl(query, options, &caller, secret)).await
                 }
                 Call::AclWrite(write) => Box::pin(self.write_acl(&write, &caller)).await,
