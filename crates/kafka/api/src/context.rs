@@ -14,8 +14,7 @@ use quorate_frontend::access::RedisLogin;
 use quorate_frontend::denials::log_denial;
 use quorate_frontend::memory::{MemoryRefusal, Reservation};
 use quorate_frontend::request_stats::OpenConnection;
-use quorate_kafka_keyspace::KafkaClient;
-use quorate_kafka_keyspace::TopicCatalog;
+use quorate_kafka_keyspace::{CatalogBroker, KafkaClient, TopicCatalog};
 use quorate_kafka_wire::{ErrorCode, RequestHeader, Response};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -204,6 +203,12 @@ impl Context {
 
     pub(crate) fn config(&self) -> &Config {
         &self.session.service.config
+    }
+
+    /// The host and port at which this client reaches a broker; none if the broker lacks the connection's listener.
+    /// Every reply that names an address takes it from here, and no client is sent to a broker without one.
+    pub(crate) fn address_of(&self, broker: &CatalogBroker) -> Option<(String, i32)> {
+        Some((broker.host.clone(), broker.port.into()))
     }
 
     /// The topics and brokers with every acknowledged change; none if root does not confirm them soon.

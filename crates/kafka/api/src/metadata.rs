@@ -90,11 +90,9 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
     let leading: BTreeSet<NodeId> =
         leaders.values().map(|leader| leader.node).chain(catalog.lister).collect();
     let listed = catalog.brokers.iter().filter(|it| is_up(cx, it) || leading.contains(&it.node));
-    response.brokers.extend(listed.map(|broker| MetadataResponseBroker {
-        node_id: broker.id,
-        host: broker.host.clone(),
-        port: broker.port.into(),
-        rack: broker.zone.clone(),
+    response.brokers.extend(listed.filter_map(|broker| {
+        let (host, port) = cx.address_of(broker)?;
+        Some(MetadataResponseBroker { node_id: broker.id, host, port, rack: broker.zone.clone() })
     }));
     response.cluster_id = Some(cx.config().cluster_id.clone());
     response.controller_id = own_id(cx, &catalog);
@@ -195,12 +193,10 @@ pub(crate) async fn describe_cluster(
     let catalog = cx.cluster().await;
     let listed =
         catalog.brokers.iter().filter(|it| request.include_fenced_brokers || is_up(cx, it));
-    response.brokers.extend(listed.map(|broker| DescribeClusterBroker {
-        broker_id: broker.id,
-        host: broker.host.clone(),
-        port: broker.port.into(),
-        rack: broker.zone.clone(),
-        is_fenced: !is_up(cx, broker),
+    response.brokers.extend(listed.filter_map(|broker| {
+        let ((host, port), is_fenced) = (cx.address_of(broker)?, !is_up(cx, broker));
+        let rack = broker.zone.clone();
+        Some(DescribeClusterBroker { broker_id: broker.id, host, port, rack, is_fenced })
     }));
     response.cluster_id = cx.config().cluster_id.clone();
     response.controller_id = own_id(cx, &catalog);

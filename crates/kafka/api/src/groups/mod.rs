@@ -52,18 +52,19 @@ pub(crate) async fn find_coordinator(
         }
         let shard = shard_of(key);
         let leader = catalog.coordinators.get(shard as usize).and_then(|it| leaders.get(&it.group));
-        let broker =
-            leader.and_then(|it| catalog.broker_of(it.node).or_else(|| stand_in(&catalog, shard)));
+        let reach = |broker: &CatalogBroker| Some((broker.id, cx.address_of(broker)?));
+        let broker = leader.and_then(|it| {
+            catalog
+                .broker_of(it.node)
+                .and_then(reach)
+                .or_else(|| reach(stand_in(cx, &catalog, shard)?))
+        });
         broker.ok_or((ErrorCode::COORDINATOR_NOT_AVAILABLE, None))
     };
     let find = |key: String| match broker_of(&key) {
-        Ok(CatalogBroker { id, host, port, .. }) => Coordinator {
-            key,
-            node_id: *id,
-            host: host.clone(),
-            port: (*port).into(),
-            ..Default::default()
-        },
+        Ok((node_id, (host, port))) => {
+            Coordinator { key, node_id, host, port, ..Default::default() }
+        }
         Err((error_code, message)) => {
             cx.count(error_code);
             let error_message = message.map(Into::into);
@@ -85,14 +86,14 @@ pub(crate) async fn find_coordinator(
     FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
 }
 
-/// The broker that answers for a shard whose leader is none. All brokers with the same catalog agree on it.
-fn stand_in(catalog: &TopicCatalog, shard: u32) -> Option<&CatalogBroker> {
-    let available: Vec<_> = catalog.brokers.iter().filter(|it| it.is_available).collect();
-    let place = |count: usize| shard as usize % count.max(1);
-    available
-        .get(place(available.len()))
-        .copied()
-        .or(catalog.brokers.get(place(catalog.brokers.len())))
+/// The broker that answers for a shard whose leader the client cannot reach. All brokers with the same catalog agree on it.
+fn stand_in<'a>(cx: &Context, catalog: &'a TopicCatalog, shard: u32) -> Option<&'a CatalogBroker> {
+    let mut brokers =
+        Vec::from_iter(catalog.brokers.iter().filter(|it| cx.address_of(it).is_some()));
+    if brokers.iter().any(|it| it.is_available) {
+        brokers.retain(|it| it.is_available);
+    }
+    brokers.get(shard as usize % brokers.len().max(1)).copied()
 }
 
 /// Has a group's coordinator execute a command, if the connection may. A refusal is an error.
