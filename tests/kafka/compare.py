@@ -23,6 +23,7 @@ from typing import Any
 sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness", "tests/redis")]
 
 import oracle_access
+import oracle_configs  # noqa: F401 (it adds its cases to CASES)
 import oracle_transactions  # noqa: F401 (it adds its cases to CASES)
 from clusters import Cluster
 from kafka_connection import SECRET, Connection
@@ -33,6 +34,11 @@ from oracle_cases import CASES, Case
 
 # Patterns for "CASE/LABEL/PATH: Kafka VALUE, Quorate VALUE", each with its reason.
 KNOWN = {
+    r"^every_config/.*after.max.ms/.*Value: Kafka '3600000', Quorate '92": "Existing applications may write any timestamp.",
+    r"^every_config/.*/min.insync.replicas/(Synonyms|ConfigSource)": "Kafka's controller sets the default for the cluster.",
+    r"^every_config/\w+/(flush.ms|retention.ms|segment.(jitter.)?ms|remote.storage.enable)/Synonyms": "Kafka omits this default.",
+    r"^every_value/(min.cleanable.dirty.ratio=.*|.*=(delete,delete|0:1,0:1))/0:": "Both spellings mean the same value.",
+    r"^every_value/internal.segment.bytes=.*Quorate 40": "This config is for Kafka's own tests.",
     r"^(produce|idempotence|txn_produce).*/LogStartOffset: Kafka 0, Quorate -1": "A refused batch gets no offsets at all.",
     r"^(idempotence|txn_produce)/.*/LogAppendTimeMs: Kafka \d+, Quorate -1": "Kafka calls a duplicate's own time the broker's.",
     r"^(fetch/unknown|as_user_Fetch).*/AbortedTransactions: Kafka \[\], Quorate None": "Both mean that there are none.",

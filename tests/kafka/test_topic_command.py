@@ -58,7 +58,7 @@ def test_a_topic_is_created_used_changed_and_deleted_through_any_node(cluster):
     assert described["configs"] == {"segment.ms": "3600000"} and [len(it["replicas"]) for it in described["partitions"]] == [3] * 4
     assert json.loads(topic(third, "list", "--json")) == [{"topic": "prices", "partitions": 4, "replicas": 3}]
 
-    assert "majority" in topic(first, "alter", "prices", "--config", "min.insync.replicas=3", code=1)
+    assert "it takes 1 to" in topic(first, "alter", "prices", "--config", "min.insync.replicas=0", code=1)
     assert "can only grow" in topic(first, "alter", "prices", "--partitions", "2", "--config", "flush.ms=1", code=1)
     assert "flush.ms" not in topic(first, "describe", "prices")
     assert "more nodes" in topic(first, "create", "wide", "--replicas", "5", code=1)

@@ -1,0 +1,78 @@
+"""The effects of topic configs. `oracle_configs.py` compares their names, defaults and ranges with Apache Kafka's."""
+
+from contextlib import closing
+
+import pytest
+from kafka_connection import EARLIEST, LATEST, Connection
+from kafka_protocol import TIME, batch
+from oracle_configs import DAY_MS, change, codecs, described, outcome
+from running_programs import addresses, committed_records
+from tracked_topic import Topic
+
+TIMED_OUT, TOO_LARGE, NOT_ENOUGH_REPLICAS, INVALID_TIMESTAMP, INVALID_CONFIG, INVALID_RECORD = 7, 10, 19, 32, 40, 87
+CODECS = ("uncompressed", "gzip", "snappy", "lz4", "zstd")
+
+
+@pytest.fixture
+def broker(cluster):
+    (node,) = cluster.start_kafka(1)
+    with closing(Connection(node.kafka_port)) as connection:
+        yield connection
+
+
+def test_a_topic_stores_batches_in_its_codec_and_librdkafka_reads_them(cluster, broker):
+    long = " ".join(map(str, range(30_000)))
+    batches = batch(b"a", long.encode()), batch(b"b" * 5000, attributes=1)
+    for number, codec in enumerate(CODECS):
+        broker.create_topic(codec, configs={"compression.type": codec, "compression.gzip.level": "1"})
+        assert [broker.produce(codec, it)["BaseOffset"] for it in batches] == [0, 2]
+        assert codecs(broker, codec) == [number] * 2
+    assert [it.value for it in committed_records(addresses(cluster.nodes), *CODECS)] == ["a", long, "b" * 5000] * len(CODECS)
+    assert broker.produce("uncompressed", batch(bytes(2 << 20), attributes=1))["ErrorCode"] == TOO_LARGE
+
+
+def test_a_production_topic_works_on_one_node_and_names_each_bad_record(broker):
+    configs = {f"message.timestamp.{side}.max.ms": str(3 * DAY_MS) for side in ("before", "after")}
+    configs |= {"cleanup.policy": "compact", "min.insync.replicas": "2", "preallocate": "true", "segment.index.bytes": "1000"}
+    broker.create_topic("orders", configs=configs)
+    shown = described(broker, "orders")
+    assert {key: shown[key]["Value"] for key in configs} == configs
+    assert change(broker, "orders", "remote.storage.enable", "true") == INVALID_CONFIG
+
+    untimely = batch(b"a", b"b", b"c", times=[-9 * DAY_MS, 0, 9 * DAY_MS])
+    assert outcome(broker.produce("orders", untimely)) == (INVALID_TIMESTAMP, [0, 2])
+    assert outcome(broker.produce("orders", batch(b"a", b"b", key=None))) == (INVALID_RECORD, [0, 1])
+    assert broker.produce("orders", batch(b"without a time", times=[-1 - TIME]))["BaseOffset"] == 0
+    broker.create_topic("stamped", configs=configs | {"message.timestamp.type": "LogAppendTime"})
+    assert outcome(broker.produce("stamped", untimely)) == (0, [])
+
+
+def test_a_stored_record_with_a_timestamp_in_microseconds_expires(cluster, broker):
+    broker.create_topic("orders")
+    for time in (TIME * 1000, 0):
+        assert broker.produce("orders", batch(b"a", times=[time]))["ErrorCode"] == 0
+    assert change(broker, "orders", "retention.ms", "100") == 0
+    cluster.until("the records are deleted", lambda: broker.offset("orders", EARLIEST)["Offset"] == 2)
+
+
+@pytest.mark.full
+def test_three_in_sync_replicas_are_demanded_only_with_acks_all(cluster):
+    *_, last = cluster.start_kafka(3)
+    topic = Topic(cluster, "orders", configs={"min.insync.replicas": "3"})
+    topic.write()
+    last.kill()
+
+    def is_refused():
+        code = topic.at_leader(0, lambda it: it.produce("orders", batch(b"a")), TIMED_OUT, NOT_ENOUGH_REPLICAS)["ErrorCode"]
+        assert code != 0
+        return code == NOT_ENOUGH_REPLICAS
+
+    def end():
+        return topic.at_leader(0, lambda it: it.offset("orders", LATEST))["Offset"]
+
+    cluster.until("the node counts as down", is_refused)
+    before = end()
+    assert not is_refused() or end() == before
+    topic.at_leader(0, lambda it: it.produce("orders", batch(b"b"), acks=1))
+    last.start()
+    topic.at_leader(0, lambda it: it.produce("orders", batch(b"c")))
