@@ -18,6 +18,7 @@
 //!
 //! Open first: `lib.rs`, `kind.rs`, `topics.rs`.
 
+pub mod broker_settings;
 pub mod eventual;
 pub mod feeds;
 mod kind;

@@ -4,6 +4,7 @@
 
 use quorate_core::NodeId;
 
+use crate::broker_settings::SettingsRecord;
 use crate::{ClusterRecord, KeyspaceRecord, Kind};
 
 /// What the keyspace of a topic has before the topic's name.
@@ -51,6 +52,9 @@ pub struct BrokerRegistry {
     /// See [`ClusterRecord::own_replicas`]; 0 below level 15.
     #[prost(uint32, tag = "25")]
     own_replicas: u32,
+    /// The settings that all brokers share. Since level 18.
+    #[prost(message, optional, tag = "40")]
+    pub settings: Option<SettingsRecord>,
 }
 
 /// A member that serves Kafka clients, or has done so.
@@ -91,6 +95,7 @@ impl BrokerRegistry {
             // The directory is of a later moment than etcd's keys, which may not have that revision.
             deferred_compaction: 0,
             own_replicas: self.own_replicas,
+            settings: self.settings.as_ref().map(SettingsRecord::restored),
             ..BrokerRegistry::default()
         }
     }

@@ -15,6 +15,7 @@ use quorate_kafka_wire::messages::{
 use quorate_kafka_wire::{ErrorCode, Uuid};
 
 use crate::access::{Operation, Resource};
+use crate::configs::cluster::CREATES_TOPICS;
 use crate::context::Context;
 use crate::topics;
 
@@ -33,7 +34,9 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
     if let Some(named) = &mut named {
         let mut seen = BTreeSet::new();
         named.retain(|topic| seen.insert((topic.name.clone(), topic.topic_id)));
-        if is_confirmed && request.allow_auto_topic_creation && cx.config().creates_topics {
+        let creates_topics =
+            catalog.settings.get(CREATES_TOPICS).unwrap_or(cx.config().creates_topics);
+        if is_confirmed && request.allow_auto_topic_creation && creates_topics {
             let names = named.iter().filter(|it| it.topic_id == Uuid::ZERO);
             let names = names.filter_map(|it| it.name.as_deref());
             let names = names.filter(|name| is_visible(cx, name));

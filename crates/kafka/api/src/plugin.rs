@@ -12,6 +12,7 @@ use quorate_admin::security::OpenWhile;
 use quorate_feed::RedisCheck;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::ports::{BoundPort, NodeSockets, PortError, listen};
+use quorate_kafka_catalog::SettingValues;
 use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
 use quorate_kafka_keyspace::{KafkaClient, verdicts};
 use quorate_kv::store::AuthTable;
@@ -21,6 +22,7 @@ use quorate_root::levels;
 use crate::access::grants::KafkaGrants;
 use crate::admin::{KafkaAdmin, KafkaView, TransactionMetrics};
 use crate::audit::Audited;
+use crate::configs::startup;
 pub use crate::properties::PropertyError;
 use crate::{Config, Service, Syncing, UserTable};
 pub use flags::{KafkaConfig, KafkaFlagError, KafkaFlags, KafkaKeyspaceConfig};
@@ -46,8 +48,15 @@ impl KafkaPlugin {
         KafkaPlugin { config, ports: Vec::new() }
     }
 
+    /// The settings for the cluster that the node was started with.
+    pub fn settings(&self) -> SettingValues {
+        self.config.api.as_ref().map(|api| api.settings.clone()).unwrap_or_default()
+    }
+
     fn serve(&mut self, node: &PluginHost, parts: &mut NodeParts) {
         let Some(api) = &self.config.api else { return };
+        let differences = startup::log_differences(KafkaClient::new(&node.client), self.settings());
+        node.client.spawn("Kafka settings", differences);
         let (me, timeout) = (node.client.me(), node.keep_alive_timeout);
         let config = Config {
             me,
@@ -68,11 +77,14 @@ impl KafkaPlugin {
         for listener in self.ports.drain(..).map(|port| node.tls.listener(port)) {
             let (client, users) = (KafkaClient::new(&node.client), node.users.clone());
             let (service, mut stopped) = (service.clone(), node.stopped.clone());
+            let own = api.settings.clone();
             parts.listeners.spawn(async move {
                 // Clients wait in the backlog until it is known whether they must log in, and Metadata can name this node.
                 let is_ready = async {
                     users.changed(0).await;
-                    while client.cached_catalog().broker_of(me).is_none() {
+                    while client.cached_catalog().broker_of(me).is_none()
+                        || client.cached_catalog().awaits_settings(me, Some(&own))
+                    {
                         tokio::time::sleep(CHECK_EVERY).await;
                     }
                     client.loops_started().await;
@@ -126,6 +138,7 @@ impl KeyspacePlugin for KafkaPlugin {
             port: api.advertised.port,
             event_loops: node.event_loops,
             has_zone: node.has_zone,
+            for_cluster: api.settings.clone(),
         });
         parts.pending.push(Box::new(brokers::start(&node.client, broker)));
         let redis = parts.redis_access();

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_kafka_catalog::TOPIC_REPLICAS;
 use quorate_kafka_keyspace::{
     CatalogTopic, KafkaShard, NewTopic, TopicCatalog, TopicError, TopicRefusal,
 };
@@ -17,6 +16,7 @@ use quorate_kafka_wire::{ErrorCode, Uuid};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::access::{Operation, Resource};
+use crate::configs::cluster::{DELETES_TOPICS, PARTITIONS};
 use crate::configs::{self, table};
 use crate::context::{Context, deadline};
 use crate::errors::{Refused, code_of};
@@ -47,7 +47,8 @@ pub(crate) async fn create(cx: &Context, request: CreateTopicsRequest) -> Create
                     true => {
                         result.num_partitions = topic.partitions.len() as i32;
                         result.replication_factor = replicas(&topic) as i16;
-                        result.configs = Some(configs::of_new_topic(&topic.settings));
+                        result.configs =
+                            Some(configs::of_new_topic(&topic, &cx.node().cached_catalog()));
                     }
                     false => result.topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED,
                 }
@@ -74,10 +75,11 @@ async fn create_one(
     }
     let count = |given: i32, default| if given == DEFAULT { default } else { given.max(0) as u32 };
     let factor = i32::from(wanted.replication_factor);
+    let catalog = current_catalog(cx).await?;
     let mut topic = NewTopic {
         name: wanted.name.clone(),
-        partitions: count(wanted.num_partitions, cx.config().partitions),
-        replicas: count(factor, TOPIC_REPLICAS),
+        partitions: count(wanted.num_partitions, default_partitions(cx, &catalog)),
+        replicas: count(factor, catalog.default_replicas()),
         settings: BTreeMap::new(),
     };
     if topic.replicas == 0 {
@@ -108,13 +110,13 @@ pub(crate) async fn create_on_first_use(
     cx: &Context,
     names: Vec<&str>,
 ) -> BTreeMap<String, ErrorCode> {
-    let deadline = deadline(FIRST_USE_MS);
+    let (deadline, catalog) = (deadline(FIRST_USE_MS), cx.node().cached_catalog());
     let (mut created, mut refusals) = (Vec::new(), BTreeMap::new());
     for name in names {
         let topic = NewTopic {
             name: name.into(),
-            partitions: cx.config().partitions,
-            replicas: TOPIC_REPLICAS,
+            partitions: default_partitions(cx, &catalog),
+            replicas: catalog.default_replicas(),
             settings: BTreeMap::new(),
         };
         let creation = async {
@@ -174,6 +176,12 @@ pub(crate) async fn delete(cx: &Context, request: DeleteTopicsRequest) -> Delete
         let deletion = async {
             let topic = found?;
             cx.check_for_cluster_or(Operation::Delete, &topic.name)?;
+            if cx.node().cached_catalog().settings.get::<bool>(DELETES_TOPICS) == Some(false) {
+                return Err(Refused::new(
+                    ErrorCode::TOPIC_DELETION_DISABLED,
+                    "delete.topic.enable is false",
+                ));
+            }
             Ok(cx.node().delete_topic(topic.id).await?)
         };
         let (error_code, error_message) =
@@ -267,6 +275,10 @@ pub(crate) fn check_once(is_repeated: bool) -> Result<(), Refused> {
         true => Err(Refused::new(ErrorCode::INVALID_REQUEST, "the request names it twice")),
         false => Ok(()),
     }
+}
+
+fn default_partitions(cx: &Context, catalog: &TopicCatalog) -> u32 {
+    catalog.settings.get(PARTITIONS).unwrap_or(cx.config().partitions)
 }
 
 async fn await_leaders(cx: &Context, topics: &[Arc<CatalogTopic>]) {

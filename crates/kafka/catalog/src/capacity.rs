@@ -3,6 +3,8 @@
 use quorate_multiraft::directory::{Directory, Kind};
 use thiserror::Error;
 
+use crate::ClusterSettings;
+
 /// The most partitions of all topics together.
 const PARTITIONS_MAX: usize = 50_000;
 /// The same while a member may run an earlier version.
@@ -14,6 +16,8 @@ const DIRECTORY_BYTES_MAX: usize = 40 << 20;
 /// An empty partition takes 7 to 12 KiB in all (`benches/partitions.py`). The remainder is for its segments and producers.
 const REPLICA_BYTES: usize = 14 << 10;
 const PARTITION_BYTES: usize = 1 << 10;
+/// The memory for a topic's copy of one default that the cluster sets. It is counted for each partition.
+const DEFAULT_BYTES: usize = 128;
 /// How often a node holds a topic's name and settings.
 const DIRECTORY_COPIES: usize = 4;
 /// Partitions at rest may take one of so many parts of the memory budget.
@@ -71,8 +75,10 @@ impl TopicCapacity {
             return Err(CapacityRefusal::Partitions);
         }
         let of_replicas = next.loads().replicas_max() * REPLICA_BYTES;
+        let of_partition =
+            PARTITION_BYTES + ClusterSettings::of(next).topic_default_count() * DEFAULT_BYTES;
         let needed =
-            BUDGET_PARTS * (of_replicas + partitions * PARTITION_BYTES + bytes * DIRECTORY_COPIES);
+            BUDGET_PARTS * (of_replicas + partitions * of_partition + bytes * DIRECTORY_COPIES);
         match self.memory_bytes {
             Some(budget) if budget < needed => Err(CapacityRefusal::Memory {
                 needed_mib: needed.div_ceil(1 << 20),

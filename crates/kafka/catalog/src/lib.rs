@@ -5,6 +5,7 @@
 //! | [`TopicDirectory`] | topics, coordinators and producer ids |
 //! | [`BrokerDirectory`] | the members that serve Kafka clients |
 //! | [`FeedDirectory`] | change feeds |
+//! | [`SettingsDirectory`] | the defaults of topic configs, and the limits of coordinators |
 //!
 //! What must never live here: a stored format (`quorate-catalog`), or reading a clock, a socket, a file or randomness.
 //!
@@ -13,8 +14,10 @@
 mod brokers;
 mod capacity;
 mod feeds;
+mod settings;
 mod topics;
 
+pub use quorate_catalog::broker_settings::SettingsRecord;
 pub use quorate_catalog::feeds::FeedEntry;
 pub use quorate_catalog::topics::{
     BrokerEntry, COORDINATOR_KEYSPACE, TOPIC_PREFIX, TOPIC_REPLICAS,
@@ -23,6 +26,7 @@ pub use quorate_catalog::topics::{
 pub use brokers::BrokerDirectory;
 pub use capacity::{CapacityRefusal, TopicCapacity};
 pub use feeds::{FEED_SETTING, FORMER_REDIS_FEED_SETTING, FeedDirectory, FeedRefusal};
+pub use settings::{ClusterSettings, SettingValues, SettingsDirectory, topic_key};
 pub use topics::{
     COORDINATORS, NewTopic, PRODUCER_ID_BLOCK, SETTINGS_BYTES_MAX, TOPIC_PARTITIONS_MAX,
     TopicDirectory, TopicKeyspace, TopicRefusal, is_topic_name,

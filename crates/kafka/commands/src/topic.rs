@@ -4,6 +4,7 @@ mod committed;
 mod consume;
 mod follow;
 mod produce;
+mod settings;
 mod trim;
 
 use clap::{Args, Subcommand, value_parser};
@@ -57,6 +58,8 @@ enum TopicCommand {
     },
     /// Add partitions to a topic, or change its configs
     Alter(AlterArgs),
+    /// Show or change the cluster's settings: the defaults of topics, and the limits of groups and transactions
+    Settings(settings::SettingsArgs),
     /// Delete a topic with all its records
     Delete {
         /// The topic
@@ -79,11 +82,11 @@ struct CreateArgs {
     /// The topic
     topic: String,
 
-    /// How many partitions it has [default: the node's --kafka-partitions]
+    /// How many partitions it has [default: the setting num.partitions]
     #[arg(long, value_name = "N", value_parser = value_parser!(i32).range(1..))]
     partitions: Option<i32>,
 
-    /// How many replicas each partition has [default: 3, or one on each node of a smaller cluster]
+    /// How many replicas each partition has [default: the setting default.replication.factor]
     #[arg(long, value_name = "N", value_parser = value_parser!(i16).range(1..))]
     replicas: Option<i16>,
 
@@ -126,6 +129,7 @@ pub fn run(TopicArgs { command, cluster }: TopicArgs) -> Result<(), CliError> {
                 describe(brokers, &topic, all, format).await
             }
             TopicCommand::Alter(args) => alter(brokers, args).await,
+            TopicCommand::Settings(args) => settings::run(brokers, args).await,
             TopicCommand::Delete { topic } => delete(brokers, &topic).await,
             TopicCommand::DeleteRecords(args) => trim::run(brokers, args).await,
             TopicCommand::Produce(args) => produce::run(brokers, args).await,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, RequestId};
 use quorate_engine::AnyEngine;
+use quorate_kafka_catalog::SettingValues;
 use quorate_multiraft::host::busy::EXCUSED_MAX;
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{
@@ -13,6 +14,7 @@ use quorate_multiraft::{
 use quorate_raft::Term;
 
 use crate::entry::{self, Entry};
+use crate::settings::Settings;
 use crate::store::Store;
 use crate::table::Table;
 use crate::timers::Timers;
@@ -48,6 +50,7 @@ pub struct Coordinators {
     /// The replicas.
     pub shards: Shards<GroupState>,
     options: Options,
+    settings: Settings,
     leaders: BTreeMap<GroupId, Leader>,
     /// The requests that wait for a read index, and are held if they are still pending then.
     awaiting: BTreeMap<RequestId, (GroupId, Request)>,
@@ -86,12 +89,18 @@ impl Options {
 }
 
 impl Coordinators {
-    /// Begins without replicas.
-    pub fn new(config: Config, options: Options, volumes: Volumes<AnyEngine>) -> Self {
+    /// Begins without replicas. The cluster's settings replace `options`; `own` are those that this node was started with.
+    pub fn new(
+        config: Config,
+        options: Options,
+        own: SettingValues,
+        volumes: Volumes<AnyEngine>,
+    ) -> Self {
         let mutants = config.mutants();
         let shards = Shards::new(config, mutants, volumes);
         Coordinators {
             shards,
+            settings: Settings::new(options.clone(), own),
             options,
             leaders: BTreeMap::new(),
             awaiting: BTreeMap::new(),
@@ -169,6 +178,7 @@ impl Coordinators {
         request: Request,
         cx: &mut Context<'_>,
     ) {
+        self.settings.follow(cx.host.directory(), &mut self.options);
         if let (Some(leader), Some(member)) =
             (self.leaders.get_mut(&shard), sender(&request.command))
         {
@@ -199,7 +209,9 @@ impl Coordinators {
         shard: GroupId,
         request: &Request,
     ) -> Option<Result<Reply, Failure>> {
-        if let Err(refusal) = limits::check(request) {
+        if let Err(refusal) =
+            limits::check(request).and_then(|()| self.settings.check(&request.command))
+        {
             return Some(Ok(Reply::Refused(refusal)));
         }
         let replica = self.shards.get(shard)?;
@@ -294,6 +306,7 @@ impl Coordinators {
         if self.leaders.get(&shard).map(|leader| leader.term) == term {
             return;
         }
+        self.settings.follow(cx.host.directory(), &mut self.options);
         let former = self.leaders.remove(&shard);
         if let Some(store) = replica.map(|it| &mut it.state.store) {
             store.changed = term.map(|_| BTreeSet::new());
@@ -334,6 +347,7 @@ impl Coordinators {
 
     fn tick(&mut self, cx: &mut Context<'_>) {
         self.last_tick = self.shards.ticks();
+        self.settings.follow(cx.host.directory(), &mut self.options);
         let tick_ms = self.shards.config().tick_interval.as_millis() as u64;
         for shard in self.leaders.keys().copied().collect::<Vec<_>>() {
             self.follow_leadership(shard, cx);

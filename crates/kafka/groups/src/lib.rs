@@ -26,6 +26,7 @@ mod machine;
 mod offsets;
 mod rebalance;
 mod reply;
+mod settings;
 mod snapshot;
 mod store;
 mod table;

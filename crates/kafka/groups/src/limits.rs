@@ -1,4 +1,5 @@
 //! How large groups and transactions may be. Replicas check these limits at apply, so a change needs a feature level.
+//! The ranges of timeouts are only defaults of settings, which the leader checks.
 
 use std::ops::RangeInclusive;
 
@@ -46,8 +47,7 @@ pub(crate) fn check(Request { group, command, .. }: &Request) -> Result<(), Refu
     match command {
         Command::Init(init) => {
             ensure(!group.is_empty() && is_name(group), Refusal::INVALID_REQUEST)?;
-            let is_valid = TRANSACTION_TIMEOUT_MS.contains(&init.timeout_ms);
-            ensure(is_valid, Refusal::INVALID_TRANSACTION_TIMEOUT)
+            ensure(init.timeout_ms > 0, Refusal::INVALID_TRANSACTION_TIMEOUT)
         }
         Command::Enlist(_) | Command::Verify(_) | Command::End(_)
             if group.is_empty() || !is_name(group) =>
@@ -107,10 +107,7 @@ fn check_commit(commit: &Commit) -> Result<(), Refusal> {
 
 fn check_join(join: &Join) -> Result<(), Refusal> {
     let protocols = &join.protocols;
-    ensure(
-        SESSION_TIMEOUT_MS.contains(&join.session_timeout_ms),
-        Refusal::INVALID_SESSION_TIMEOUT,
-    )?;
+    ensure(join.session_timeout_ms > 0, Refusal::INVALID_SESSION_TIMEOUT)?;
     ensure(
         !join.protocol_type.is_empty() && !protocols.is_empty(),
         Refusal::INCONSISTENT_GROUP_PROTOCOL,

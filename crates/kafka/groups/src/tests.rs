@@ -302,7 +302,7 @@ fn limits_refuse_and_change_nothing() {
         Reply::Refused(Refusal::MESSAGE_TOO_LARGE)
     );
     assert_eq!(
-        shard.join(Join { session_timeout_ms: 1, ..new("a") }),
+        shard.join(Join { session_timeout_ms: 0, ..new("a") }),
         Reply::Refused(Refusal::INVALID_SESSION_TIMEOUT)
     );
     // The third group meets the limit of the shard.

@@ -1,5 +1,5 @@
 //! Makes a node a Kafka broker: creates the coordinators, registers the node's address, and keeps its catalog fresh.
-//! A node that starts without the Kafka API withdraws its address.
+//! A node that starts without the Kafka API withdraws its address. Each node publishes the settings that it was started with.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_duties::LocalNode;
 use quorate_duties::service::Role;
+use quorate_kafka_catalog::SettingValues;
 use quorate_root::error::Error;
 use tracing::{info, warn};
 
@@ -15,6 +16,7 @@ use crate::{KafkaClient, TopicError};
 
 const READ_EVERY: Duration = Duration::from_millis(50);
 const CHECK_CLOSED_EVERY: Duration = Duration::from_millis(500);
+const PUBLISH_EVERY: Duration = Duration::from_secs(1);
 /// After how long the log says what the node waits for, and how often it says so again.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 const WARN_EVERY: Duration = Duration::from_secs(300);
@@ -32,6 +34,8 @@ pub struct BrokerSettings {
     pub event_loops: u32,
     /// Whether the node has a zone. The coordinators then wait for the zones of the other members.
     pub has_zone: bool,
+    /// The settings for the cluster that the node was started with.
+    pub for_cluster: SettingValues,
 }
 
 /// Starts the duty, with settings if the node serves the Kafka API. The result says whether the node has yet to register.
@@ -44,6 +48,7 @@ pub fn start(node: &LocalNode, settings: Option<BrokerSettings>) -> impl Fn() ->
         node.spawn("broker registration", async move {
             register(&client, &settings).await;
             is_pending.store(false, SeqCst);
+            keep_published(&client, &settings.for_cluster).await;
         });
     } else {
         node.spawn("broker closing", keep_closed(client, node.me()));
@@ -85,12 +90,21 @@ async fn attempt(
         client.await_own_layouts().await;
         client.create_coordinators(settings.event_loops).await?;
     }
+    client.publish_settings(Some(&settings.for_cluster)).await?;
     client.register_broker(client.me(), (&settings.host, settings.port)).await
 }
 
 async fn keep_catalog(client: KafkaClient) {
     while client.catalog(false).await.is_ok() {
         client.next_round(READ_EVERY).await;
+    }
+}
+
+/// Publishes the settings again when the feature level rises, or when the members that must agree change.
+/// A node without settings only has to withdraw those of its last run.
+async fn keep_published(client: &KafkaClient, own: &SettingValues) {
+    while client.publish_settings(Some(own)).await.is_err() || !own.is_empty() {
+        client.next_round(PUBLISH_EVERY).await;
     }
 }
 
@@ -102,6 +116,7 @@ async fn keep_closed(client: KafkaClient, me: NodeId) {
                 "this node runs without --kafka; it is no broker any more, and keeps its replicas as a follower"
             );
         }
+        client.publish_settings(None).await.ok();
         client.next_round(CHECK_CLOSED_EVERY).await;
     }
 }

@@ -6,10 +6,12 @@
 //! | `client/catalog.rs` | the topics and brokers at one moment |
 //! | `client/changes.rs` | changes of topics, the registration of brokers, and producer ids |
 //! | `client/feeds.rs` | changes of feeds |
+//! | `client/settings.rs` | changes of the cluster's settings |
 
 mod catalog;
 mod changes;
 mod feeds;
+mod settings;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId, UnixMillis};
-use quorate_kafka_catalog::{FeedDirectory, TopicDirectory};
+use quorate_kafka_catalog::{
+    ClusterSettings, FeedDirectory, SettingValues, SettingsDirectory, TopicDirectory,
+};
 use quorate_kafka_groups::transactions::{Producer, Ticket};
 use quorate_kafka_wire::batch::set_log_append_time;
 use quorate_multiraft::directory::{Directory, Kind};
@@ -50,6 +52,8 @@ pub struct Partitions {
     maintenance: BTreeMap<GroupId, RequestId>,
     /// The settings of all partitions, and the directory that they are from.
     settings: (BTreeMap<GroupId, Arc<Settings>>, Arc<Directory>),
+    /// The settings for the cluster that this node was started with.
+    own_settings: SettingValues,
     /// The first producer id that this directory has not given out.
     next_producer: i64,
     /// The cluster time at the last tick or request, for the requests of other nodes.
@@ -59,7 +63,7 @@ pub struct Partitions {
 
 impl Partitions {
     /// Begins without replicas: see [`Shards::new`].
-    pub fn new(config: Config, volumes: Volumes<Volume>) -> Self {
+    pub fn new(config: Config, own_settings: SettingValues, volumes: Volumes<Volume>) -> Self {
         let mutants = config.mutants();
         Partitions {
             shards: Shards::new(config, mutants, volumes),
@@ -70,6 +74,7 @@ impl Partitions {
             transacting: BTreeSet::new(),
             maintenance: BTreeMap::new(),
             settings: Default::default(),
+            own_settings,
             next_producer: 0,
             now: None,
             overdraft: Overdraft::default(),
@@ -193,12 +198,15 @@ impl Partitions {
             {
                 self.settings.0.remove(&shard.group());
             }
-            for topic in directory
-                .partitioned_unlike(&earlier)
-                .into_iter()
-                .filter(|it| it.kind() == Kind::TOPIC)
-            {
-                let settings = Arc::new(Settings::of(topic));
+            let changed = match directory.settings_record() == earlier.settings_record() {
+                true => directory.partitioned_unlike(&earlier),
+                false => directory.partitioned().collect(),
+            };
+            let cluster = ClusterSettings::for_leader(directory, &self.own_settings);
+            for topic in changed.into_iter().filter(|it| it.kind() == Kind::TOPIC) {
+                let mut with_defaults = topic.clone();
+                with_defaults.record_mut().settings = cluster.of_topic(topic);
+                let settings = Arc::new(Settings::of(&with_defaults));
                 self.settings
                     .0
                     .extend(topic.shards.iter().map(|it| (it.group(), settings.clone())));

@@ -1,5 +1,6 @@
 //! The settings of a node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -54,6 +55,8 @@ pub struct Config {
     pub answer_bytes_max: usize,
     /// The memory for the consumer groups and transactions of one coordinator that this node leads.
     pub coordinator_bytes_max: usize,
+    /// The settings for topics and coordinators that this node was started with. Its leaders delete nothing that they keep.
+    pub broker_settings: BTreeMap<String, String>,
     /// How long the log may be, in bytes, until replicas that need its oldest records write those again.
     pub log_bytes_max: u64,
     /// How large a store may be, in bytes, until no more writes are taken; none for as large as its disk.
@@ -119,6 +122,7 @@ impl Config {
             partition_proposal_bytes_max: 256 << 20,
             answer_bytes_max: usize::MAX,
             coordinator_bytes_max: usize::MAX,
+            broker_settings: BTreeMap::new(),
             log_bytes_max: 256 << 20,
             quota_bytes: None,
             lease_ttl_seconds_min: 2,

@@ -431,9 +431,10 @@ impl Protocol for Node {
             Ranges::new(of_root, config.of_ranges(), volumes.clone(), config.answer_bytes_max);
         let options =
             groups::Options { state_bytes_max: config.coordinator_bytes_max, ..Default::default() };
-        let coordinators = Coordinators::new(config.of_shards(), options, volumes);
+        let own = &config.broker_settings;
+        let coordinators = Coordinators::new(config.of_shards(), options, own.clone(), volumes);
         let volumes = Volumes::new(partition_factory, partitions, &mut logs);
-        let partitions = Partitions::new(config.of_partitions(), volumes);
+        let partitions = Partitions::new(config.of_partitions(), own.clone(), volumes);
         let mut models = Models {
             roots,
             slots,

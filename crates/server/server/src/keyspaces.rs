@@ -1,5 +1,7 @@
 //! The list of a server's keyspaces: their flags, their configurations and their [plug-ins](quorate_plugin).
 
+use std::collections::BTreeMap;
+
 use clap::{Arg, Args};
 use quorate_api_consul::plugin::{RegistryConfig, RegistryFlags, RegistryPlugin};
 use quorate_api_etcd::plugin::{EtcdFlags, EtcdKeyspaceConfig, EtcdPlugin};
@@ -121,6 +123,10 @@ impl Keyspaces {
     /// Whether the node serves an API whose connections belong on the threads of the data loops.
     pub(crate) fn has_data_clients(&self) -> bool {
         self.redis.is_served() || self.kafka.needs().has_connections
+    }
+
+    pub(crate) fn broker_settings(&self) -> BTreeMap<String, String> {
+        self.kafka.settings()
     }
 
     pub(crate) fn needs(&mut self) -> Vec<PluginNeeds> {

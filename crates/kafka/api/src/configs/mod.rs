@@ -1,12 +1,15 @@
-//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs. Only the configs of topics can be changed.
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs. Topics have configs, and brokers have the cluster's settings.
 
+mod broker;
+pub(crate) mod cluster;
 pub(crate) mod rules;
+pub(crate) mod startup;
 pub(crate) mod table;
 
 use std::sync::Arc;
 
-use quorate_kafka_catalog::{TOPIC_REPLICAS, is_topic_name};
-use quorate_kafka_keyspace::TopicCatalog;
+use quorate_kafka_catalog::is_topic_name;
+use quorate_kafka_keyspace::{CatalogTopic, TopicCatalog};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, CreatableTopicConfigs,
@@ -20,6 +23,7 @@ use crate::closed;
 use crate::context::{Context, deadline};
 use crate::errors::Refused;
 use crate::topics::{attempt, check_once, current_catalog, named, repeated, replicas};
+use broker::Changes;
 use table::{SPECS, Settings, Spec, Type, invalid};
 
 /// As how many items of a request a topic counts whose configs are in the response.
@@ -46,6 +50,7 @@ type Described = DescribeConfigsResourceResult;
 struct Target<'a> {
     method: &'static str,
     resource: (i8, &'a String),
+    changes: Changes<'a>,
     is_repeated: bool,
     validate_only: bool,
 }
@@ -55,6 +60,7 @@ pub(crate) async fn describe(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let (catalog, mut response) = (current_catalog(cx).await, DescribeConfigsResponse::default());
+    let newest = catalog.clone().unwrap_or_else(|_| cx.node().cached_catalog());
     for resource in request.resources {
         let DescribeConfigsResource { resource_type, resource_name, configuration_keys } = resource;
         let permission = cx.check(Operation::DescribeConfigs, owner(resource_type, &resource_name));
@@ -63,8 +69,9 @@ pub(crate) async fn describe(
             TOPIC if !is_topic_name(&resource_name) => {
                 Err(ErrorCode::INVALID_TOPIC_EXCEPTION.into())
             }
-            TOPIC => named(&catalog, &resource_name).map(|topic| of_topic(&topic.settings)),
-            BROKER => of_broker(cx, &resource_name),
+            TOPIC => named(&catalog, &resource_name)
+                .map(|topic| broker::with_defaults(of_topic(&topic.own_settings), &topic, &newest)),
+            BROKER => broker::describe(cx, &newest, &resource_name),
             _ => Err(Refused::new(
                 ErrorCode::INVALID_REQUEST,
                 "only topics and brokers have configs",
@@ -95,11 +102,17 @@ fn owner(resource_type: i8, name: &str) -> Resource<'_> {
 }
 
 /// The configs in the response to CreateTopics.
-pub(crate) fn of_new_topic(settings: &Settings) -> Vec<CreatableTopicConfigs> {
+pub(crate) fn of_new_topic(
+    topic: &CatalogTopic,
+    catalog: &TopicCatalog,
+) -> Vec<CreatableTopicConfigs> {
     let shown = |Described { name, value, read_only, config_source, is_sensitive, .. }| {
         CreatableTopicConfigs { name, value, read_only, config_source, is_sensitive }
     };
-    of_topic(settings).into_iter().map(shown).collect()
+    broker::with_defaults(of_topic(&topic.own_settings), topic, catalog)
+        .into_iter()
+        .map(shown)
+        .collect()
 }
 
 fn of_topic(settings: &Settings) -> Vec<Described> {
@@ -116,35 +129,6 @@ fn of_topic(settings: &Settings) -> Vec<Described> {
     };
     let closing = |name| Some(described(name, settings.get(name)?, Type::String, FROM_TOPIC));
     SPECS.iter().map(config).chain(closed::CONFIGS.into_iter().filter_map(closing)).collect()
-}
-
-/// An empty name asks for the values that were set for all brokers at run time, of which there are none.
-fn of_broker(cx: &Context, name: &str) -> Result<Vec<Described>, Refused> {
-    if name.is_empty() {
-        return Ok(Vec::new());
-    }
-    let (catalog, config) = (cx.node().cached_catalog(), cx.config());
-    let Some(broker) = catalog.broker_of(config.me).filter(|it| name.parse() == Ok(it.id)) else {
-        return Err(Refused::new(ErrorCode::INVALID_REQUEST, "ask that broker itself"));
-    };
-    let mut configs = vec![
-        described("auto.create.topics.enable", config.creates_topics, Type::Boolean, FROM_FLAG),
-        described("broker.id", broker.id, Type::Int, FROM_FLAG),
-        described("default.replication.factor", TOPIC_REPLICAS, Type::Int, FROM_DEFAULT),
-        described("delete.topic.enable", true, Type::Boolean, FROM_DEFAULT),
-        described("log.retention.hours", 168, Type::Int, FROM_DEFAULT),
-        described("node.id", broker.id, Type::Int, FROM_FLAG),
-        described("num.partitions", config.partitions, Type::Int, FROM_FLAG),
-    ];
-    configs
-        .extend(broker.zone.iter().map(|it| described("broker.rack", it, Type::String, FROM_FLAG)));
-    configs.extend(
-        SPECS
-            .iter()
-            .filter(|it| !it.broker_name.is_empty())
-            .map(|it| described(it.broker_name, it.default, it.kind(), FROM_DEFAULT)),
-    );
-    Ok(configs)
 }
 
 fn described(name: &str, value: impl ToString, kind: Type, source: i8) -> Described {
@@ -172,7 +156,9 @@ pub(crate) async fn replace(cx: &Context, request: AlterConfigsRequest) -> Alter
     for wanted in resources {
         let resource = (wanted.resource_type, &wanted.resource_name);
         let (is_repeated, validate_only) = (repeated.contains(&resource), *validate_only);
-        let target = Target { method: "AlterConfigs", resource, is_repeated, validate_only };
+        let changes = Changes::All(&wanted.configs);
+        let target =
+            Target { method: "AlterConfigs", resource, changes, is_repeated, validate_only };
         let replace = |settings: &mut Settings| {
             let given = wanted.configs.iter().filter(|config| config.value.is_some());
             let given = given.map(|config| (&*config.name, config.value.as_deref()));
@@ -205,11 +191,19 @@ pub(crate) async fn change(
         let is_repeated = repeated_resources.contains(&resource)
             || !repeated(wanted.configs.iter().map(|config| &config.name)).is_empty();
         let (method, validate_only) = ("IncrementalAlterConfigs", *validate_only);
+        let topic = named(&catalog, &wanted.resource_name).ok();
         let change = |settings: &mut Settings| {
+            // A list is changed from the cluster's default.
+            for list in wanted.configs.iter().filter(|it| it.config_operation >= APPEND) {
+                if let Some(default) = topic.as_ref().and_then(|it| it.settings.get(&list.name)) {
+                    settings.entry(list.name.clone()).or_insert_with(|| default.clone());
+                }
+            }
             wanted.configs.iter().try_for_each(|it| apply(it, settings))?;
             table::check_together(settings)
         };
-        let target = Target { method, resource, is_repeated, validate_only };
+        let changes = Changes::Each(&wanted.configs);
+        let target = Target { method, resource, changes, is_repeated, validate_only };
         response.responses.push(alter(cx, &catalog, target, change).await);
     }
     response
@@ -218,15 +212,21 @@ pub(crate) async fn change(
 async fn alter(
     cx: &Context,
     catalog: &Result<Arc<TopicCatalog>, Refused>,
-    Target { method, resource: (resource_type, name), is_repeated, validate_only }: Target<'_>,
+    target: Target<'_>,
     change: impl Fn(&mut Settings) -> Result<(), Refused>,
 ) -> AlterConfigsResourceResponse {
-    let audit = (!validate_only).then_some((method, name.as_str()));
+    let Target { method, resource: (resource_type, name), changes, is_repeated, validate_only } =
+        target;
+    let object = if resource_type == BROKER { format!("broker/{name}") } else { name.clone() };
+    let audit = (!validate_only).then_some((method, object.as_str()));
     let outcome = attempt(cx, audit, deadline(TIMEOUT_MS), async {
         check_once(is_repeated)?;
         cx.check(Operation::AlterConfigs, owner(resource_type, name))?;
-        if resource_type != TOPIC {
-            let why = "only the configs of topics can be changed; a broker has flags";
+        if resource_type == BROKER {
+            let catalog = catalog.clone()?;
+            return broker::alter(cx, &catalog, name, changes, validate_only).await;
+        } else if resource_type != TOPIC {
+            let why = "only the configs of topics and brokers can be changed";
             return Err(Refused::new(ErrorCode::INVALID_REQUEST, why));
         }
         let topic = named(catalog, name)?;

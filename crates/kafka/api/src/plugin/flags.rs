@@ -10,8 +10,10 @@ use clap::{ArgAction, Args};
 use quorate_frontend::flags::{BadValue, count};
 use quorate_frontend::ports::Listener;
 use quorate_frontend::url::HttpUrl;
+use quorate_kafka_catalog::SettingValues;
 use thiserror::Error;
 
+use crate::configs::startup;
 use crate::properties::{Properties, PropertyError};
 
 /// The most partitions of a topic that a client's first use creates.
@@ -113,6 +115,8 @@ pub struct KafkaConfig {
     pub partitions: u32,
     /// Whether a client's first use of a topic creates it.
     pub creates_topics: bool,
+    /// The settings for the cluster, from variables and the file.
+    pub settings: SettingValues,
 }
 
 impl KafkaFlags {
@@ -169,6 +173,7 @@ fn api(
         advertised,
         partitions: count("kafka-partitions", settings.kafka_partitions, PARTITIONS_MAX)?,
         creates_topics: settings.kafka_auto_create_topics,
+        settings: startup::take(properties, warnings)?,
     }))
 }
 

@@ -55,7 +55,8 @@ fn decode(bytes: &[u8]) -> String {
         ([0xff, 0xfe, ..], _) => u16::from_le_bytes,
         ([0xfe, 0xff, ..], _) => u16::from_be_bytes,
         (_, Ok(text)) => return text.into(),
-        ([0xef, 0xbb, 0xbf, rest @ ..] | rest, Err(_)) => {
+        (_, Err(_)) => {
+            let rest = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
             return rest.iter().copied().map(char::from).collect();
         }
     };

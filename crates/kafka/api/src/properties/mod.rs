@@ -25,7 +25,7 @@ const OF_ACCESS: [&str; 5] = ["authorizer", ".users", ".passwords", "allow.every
 /// Why a node cannot start with a setting, or with its file of settings.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{0}")]
-pub struct PropertyError(String);
+pub struct PropertyError(pub(crate) String);
 
 /// One setting.
 pub(crate) struct Property {
@@ -67,7 +67,9 @@ impl Properties {
         };
         let (key, value) = (key(name), unquoted(value));
         let is_overruled = self.0.get(&key).is_some_and(|it| it.written.starts_with(BITNAMI));
-        if !value.is_empty() && !is_overruled && is_setting(&key, value) {
+        // An empty policy keeps all records.
+        let is_set = !value.is_empty() || variable == "KAFKA_LOG_CLEANUP_POLICY";
+        if is_set && !is_overruled && is_setting(&key, value) {
             self.0.insert(
                 key,
                 Property { value: value.into(), written: variable.into(), place: None },

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_core::{GroupId, NodeId};
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::event_loops::EventLoop;
-use quorate_kafka_catalog::{BrokerDirectory, TopicDirectory, TopicKeyspace};
+use quorate_kafka_catalog::{BrokerDirectory, ClusterSettings, TopicDirectory, TopicKeyspace};
 use quorate_multiraft::directory::{Directory, Keyspace, ShardEntry, SharedMap};
 use quorate_root::members::MemberInfo;
 
@@ -28,6 +28,8 @@ pub struct TopicCatalog {
     pub topics: TopicIndex,
     /// The coordinator shards; none until they are created.
     pub coordinators: Vec<KafkaShard>,
+    /// The cluster's settings.
+    pub settings: ClusterSettings,
     by_id: TopicIndex,
     pub(crate) cluster: ClusterView,
 }
@@ -64,8 +66,10 @@ pub struct CatalogTopic {
     pub replicas: u32,
     /// Whether the cluster keeps more replicas than that. Clients are not shown the others.
     pub has_spare_replicas: bool,
-    /// The settings that differ from the defaults, by Kafka's names.
+    /// The configs that are set for this topic or for the cluster, by Kafka's names.
     pub settings: BTreeMap<String, String>,
+    /// The configs that are set for this topic.
+    pub own_settings: BTreeMap<String, String>,
     /// The partitions, by their numbers.
     pub partitions: Vec<KafkaShard>,
 }
@@ -107,7 +111,9 @@ impl TopicCatalog {
             by_id.remove(&old.id[..]);
         }
         let counts = |it: &Directory| (it.own_replicas(), it.catalog().chooses_replicas());
-        let is_alike = counts(directory) == counts(previous.directory())
+        let settings = ClusterSettings::of(directory);
+        let is_alike = settings == previous.settings
+            && counts(directory) == counts(previous.directory())
             && cluster.layout == previous.cluster.layout;
         let changed = match is_alike {
             true => directory.partitioned_unlike(previous.directory()),
@@ -135,6 +141,7 @@ impl TopicCatalog {
                 .iter()
                 .map(|it| KafkaShard::of(it, &cluster))
                 .collect(),
+            settings,
             by_id,
             topics,
             cluster,
@@ -207,7 +214,8 @@ impl CatalogTopic {
             epoch_floor: keyspace.epoch_floor,
             replicas: keyspace.replicas,
             has_spare_replicas: directory.wanted_replicas(keyspace) > keyspace.replicas,
-            settings: keyspace.settings.clone(),
+            settings: ClusterSettings::of(directory).of_topic(keyspace),
+            own_settings: keyspace.settings.clone(),
             partitions: keyspace.shards.iter().map(|it| KafkaShard::of(it, cluster)).collect(),
         }))
     }

@@ -94,6 +94,7 @@ pub(super) fn start(
     let metrics = Arc::new(Metrics::default());
     let mut node_config = node_config(config, &needs, node_identity);
     node_config.has_data_clients = keyspaces.has_data_clients();
+    node_config.broker_settings = keyspaces.broker_settings();
     let budget = memory::budget(config.memory_bytes);
     quorate_api_redis::LuaEvaluator::limit_memory(&budget);
     memory::limit_replicas(&mut node_config, &budget);

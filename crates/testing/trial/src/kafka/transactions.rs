@@ -246,7 +246,13 @@ async fn become_broker(node: LocalNode) {
     let (host, event_loops) = ("localhost".into(), node.loop_count());
     drop(brokers::start(
         &node,
-        Some(BrokerSettings { host, port: 9092, event_loops, has_zone: false }),
+        Some(BrokerSettings {
+            host,
+            port: 9092,
+            event_loops,
+            has_zone: false,
+            for_cluster: [].into(),
+        }),
     ));
 }
 

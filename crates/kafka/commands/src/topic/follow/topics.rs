@@ -241,8 +241,8 @@ impl Follower<'_> {
             match to.get(name) {
                 Some(ours) if ours.value == theirs.value => {}
                 Some(ours) if !ours.read_only => {
-                    let is_default =
-                        ours.synonyms.last().is_some_and(|it| it.value == theirs.value);
+                    let default = ours.synonyms.iter().find(|it| it.source != TOPIC_SOURCE);
+                    let is_default = default.is_some_and(|it| it.value == theirs.value);
                     if !self.refused.contains(&[topic.into(), name.clone(), value.clone()]) {
                         changes.push((name, value, is_default && !is_own));
                     }

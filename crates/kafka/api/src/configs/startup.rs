@@ -1,0 +1,136 @@
+//! The settings for the cluster that a node is started with: their checks, and warnings if the cluster has other values.
+
+use std::time::Duration;
+
+use quorate_kafka_catalog::{SettingValues, SettingsDirectory};
+use quorate_kafka_keyspace::{KafkaClient, TopicCatalog};
+
+use super::cluster::{COARSE_TIMES, Setting, check_bounds};
+use super::table::Values;
+use crate::properties::{Properties, Property, PropertyError};
+
+const COMPARE_EVERY: Duration = Duration::from_secs(3);
+/// Parts of the names of the settings that are stored without effect.
+const WITHOUT_EFFECT: &str =
+    "flush delete.delay index preallocate jitter lz4 zstd unclean local remote throttled dirs";
+
+/// Takes the cluster's settings from a node's variables and file.
+pub(crate) fn take(
+    properties: &mut Properties,
+    warnings: &mut Vec<String>,
+) -> Result<SettingValues, PropertyError> {
+    let mut values = SettingValues::new();
+    for setting in Setting::all() {
+        let Some(property) = take_in_any_unit(properties, setting.name())? else { continue };
+        let checked = setting.check(&property.value);
+        match checked.map_err(|refused| property.refuse(&refused.message.unwrap_or_default())) {
+            Ok(value) => {
+                if value != setting.default_value()
+                    && WITHOUT_EFFECT.split(' ').any(|part| setting.name().contains(part))
+                {
+                    warnings.push(format!("the Kafka setting {} has no effect", setting.name()));
+                }
+                values.insert(setting.key(), value);
+            }
+            Err(error) if is_missing_feature(setting) => {
+                warnings.push(format!("{error}, so the setting is ignored"))
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    check_bounds(&|key| values.get(key).cloned()).map_err(PropertyError)?;
+    Ok(values)
+}
+
+/// Logs each setting whose value in the cluster is not the node's own, and again when that value changes.
+pub(crate) async fn log_differences(client: KafkaClient, own: SettingValues) {
+    let (mut logged, mut compared) = (Vec::<String>::new(), 0);
+    loop {
+        client.next_round(COMPARE_EVERY).await;
+        let catalog = client.cached_catalog();
+        if catalog.version() == compared || catalog.awaits_settings(client.me(), Some(&own)) {
+            continue;
+        }
+        let found: Vec<String> =
+            Setting::all().filter_map(|it| difference(it, &own, &catalog)).collect();
+        for difference in found.iter().filter(|it| !logged.contains(it)) {
+            tracing::warn!("{difference}");
+        }
+        (logged, compared) = (found, catalog.version());
+    }
+}
+
+fn difference(setting: Setting, own: &SettingValues, catalog: &TopicCatalog) -> Option<String> {
+    let (name, key) = (setting.name(), setting.key());
+    let (own, agreed) = (own.get(&key), catalog.directory().settings_record().agreed.get(&key));
+    let in_force = catalog.settings.get::<String>(&key);
+    let value = in_force.as_deref().unwrap_or(setting.default_value());
+    let why = match own {
+        _ if own.map_or(setting.default_value(), String::as_str) == value => return None,
+        _ if !catalog.has_extensions() => "this node's value waits until all members are upgraded",
+        Some(_) if in_force.as_ref() != agreed => {
+            "a client has changed it, which wins over this node's value"
+        }
+        Some(_) => "another member lacks this node's value; start all members with the same value",
+        None if in_force.as_ref() != agreed => return None,
+        None => "this node lacks the setting, and takes it from another member or an earlier start",
+    };
+    Some(format!("the cluster has {name}={value}: {why}"))
+}
+
+/// Takes a setting under all its names. A time is converted to milliseconds.
+fn take_in_any_unit(
+    properties: &mut Properties,
+    name: &str,
+) -> Result<Option<Property>, PropertyError> {
+    let mut found = properties.take(name);
+    for (coarse, _, unit_ms) in COARSE_TIMES.into_iter().filter(|it| it.1 == name) {
+        if let Some(mut property) = properties.take(coarse).filter(|_| found.is_none()) {
+            let Ok(count) = property.value.parse::<i64>() else {
+                return Err(
+                    property.refuse(&format!("\"{:.100}\" is no whole number", property.value))
+                );
+            };
+            property.value = count.saturating_mul(unit_ms).max(-1).to_string();
+            found = Some(property);
+        }
+    }
+    Ok(found)
+}
+
+fn is_missing_feature(setting: Setting) -> bool {
+    matches!(setting, Setting::OfTopics(spec) if spec.values == Values::Off)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn retention(units: &[(&str, &str)]) -> Result<String, String> {
+        let mut properties = Properties::default();
+        for (unit, value) in units {
+            properties.add_variable(&format!("KAFKA_LOG_RETENTION_{unit}"), value);
+        }
+        let values = take(&mut properties, &mut Vec::new()).map_err(|error| error.to_string())?;
+        assert!(properties.warnings().is_empty());
+        Ok(values["topic/retention.ms"].clone())
+    }
+
+    #[test]
+    fn the_finest_unit_of_a_time_counts() {
+        assert_eq!(retention(&[("HOURS", "-1")]).unwrap(), "-1");
+        assert_eq!(retention(&[("HOURS", "1"), ("MINUTES", "2")]).unwrap(), "120000");
+        assert_eq!(retention(&[("MINUTES", "2"), ("MS", "3")]).unwrap(), "3");
+    }
+
+    #[test]
+    fn a_doubtful_retention_is_refused_with_its_variable() {
+        for value in ["0", "1.000", "7d"] {
+            assert!(
+                retention(&[("HOURS", value)])
+                    .unwrap_err()
+                    .starts_with("KAFKA_LOG_RETENTION_HOURS: ")
+            );
+        }
+    }
+}
