@@ -39,7 +39,7 @@ enum SnapshotCommand {
     ///
     /// The file has the data of one moment. If no endpoint has a leader, it has the newest replicas, as with --salvage; but
     /// without that flag, a shard without any replica is an error.
-    Save(SaveArgs),
+    Save(Box<SaveArgs>),
     /// Check a file, and say what it holds
     Status(StatusArgs),
     Restore(RestoreArgs),

@@ -160,8 +160,8 @@ fn plan<'a>(
             languages(call).for_each(|language| language.revoke_all(&mut plan));
         }
         UserAction::SetSeparatePassword => {
-            if !languages(call).any(|language| language.set_password(&mut plan, &request.password))
-            {
+            let is_set = languages(call).any(|it| it.set_password(&mut plan, &request.password));
+            if !is_set {
                 return Err(CommandError::Refused(
                     "the password is empty, or the user has no separate one".into(),
                 ));
