@@ -47,7 +47,7 @@ pub struct NodeMemory {
     pub peer_queues: Arc<MemoryPool>,
     /// The heaps of script interpreters. They are large only briefly, so they use the part of the budget that is in no share.
     pub scripts: Arc<MemoryPool>,
-    /// The tables of Pub/Sub subscriptions, which use that part too.
+    /// The tables of Pub/Sub subscriptions and of fetch sessions, which use that part too.
     pub subscriptions: Arc<MemoryPool>,
 }
 

@@ -90,6 +90,8 @@ pub struct Replica<S: StateMachine> {
     pub(crate) pins: Arc<()>,
     /// The answer to [`CATCH_UP_READ`].
     pub(crate) catch_up: Option<Index>,
+    /// See [`Replica::announced`]. The term is that of the leader.
+    announced: (raft::Term, Index),
     last_leader: Option<NodeId>,
     leader_changes: u64,
 }
@@ -148,6 +150,7 @@ impl<S: StateMachine> Replica<S> {
             integrity: Integrity::default(),
             pins: Arc::default(),
             catch_up: None,
+            announced: (raft::Term(0), Index(0)),
             last_leader: None,
             leader_changes: 0,
         };
@@ -172,6 +175,11 @@ impl<S: StateMachine> Replica<S> {
     /// The newest entry whose effect is in the state.
     pub fn applied(&self) -> Index {
         self.applied
+    }
+
+    /// The newest entry that the leader's messages have mentioned. Unlike the commit index, it may lie beyond this replica's log.
+    pub fn announced(&self) -> Index {
+        self.announced.1
     }
 
     /// Whether all entries of earlier terms are applied.
@@ -263,6 +271,10 @@ impl<S: StateMachine> Replica<S> {
     pub fn step(&mut self, input: Input<Raft>, cx: &mut Context<'_>) {
         if matches!(input, Input::Fire(raft::Timer::Heartbeat)) {
             self.transfers.on_heartbeat();
+        }
+        if let Input::Deliver { message: raft::Message::Append(append), .. } = &input {
+            let newest = append.commit.max(append.previous_index);
+            self.announced = self.announced.max((append.term, newest));
         }
         if let Input::Deliver { from, message: raft::Message::Append(append) } = &input
             && !append.entries.is_empty()

@@ -3,6 +3,7 @@
 mod console;
 mod feed_metrics;
 mod feeds;
+mod fetches;
 mod transactions;
 
 use std::fmt;
@@ -23,6 +24,7 @@ use quorate_root::error::Error;
 use serde_json::Value;
 
 pub use console::KafkaView;
+pub(crate) use fetches::FetchMetrics;
 pub use transactions::TransactionMetrics;
 
 /// The administration of topics and change feeds.

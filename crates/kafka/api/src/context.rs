@@ -22,6 +22,7 @@ use crate::access::Rights;
 use crate::access::sasl::LoginState;
 use crate::audit::{Audited, Entry};
 use crate::errors::{self, Close, Refused};
+use crate::fetch::ConnectionFetches;
 use crate::frames::SMALL_BYTES;
 use crate::service::{Config, Service};
 use crate::throttle::ConnectionThrottle;
@@ -53,6 +54,7 @@ pub(crate) struct Session {
     rights: Mutex<Option<(u64, Arc<Rights>)>>,
     /// Whether it has had access at some time.
     was_admitted: AtomicBool,
+    fetches: Mutex<ConnectionFetches>,
     stats: OpenConnection,
 }
 
@@ -86,6 +88,7 @@ impl Session {
             redis_login: OnceLock::new(),
             rights: Mutex::default(),
             was_admitted: AtomicBool::new(false),
+            fetches: Mutex::new(ConnectionFetches::new(&service)),
             stats: service.stats.open_connection(),
             service,
         }
@@ -93,6 +96,10 @@ impl Session {
 
     pub(crate) fn login_state(&self) -> MutexGuard<'_, LoginState> {
         self.login_state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn fetches(&self) -> MutexGuard<'_, ConnectionFetches> {
+        self.fetches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn set_login(&self, login: VerifiedLogin) {

@@ -179,6 +179,7 @@ pub(crate) fn of_read(failure: Failure) -> ErrorCode {
 pub(crate) fn of_refusal(refusal: Refusal) -> ErrorCode {
     match refusal {
         Refusal::OffsetOutOfRange => ErrorCode::OFFSET_OUT_OF_RANGE,
+        Refusal::OnlyLeaderKnows => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         Refusal::FencedLeaderEpoch => ErrorCode::FENCED_LEADER_EPOCH,
         Refusal::UnknownLeaderEpoch => ErrorCode::UNKNOWN_LEADER_EPOCH,
         Refusal::OutOfOrderSequenceNumber => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,

@@ -1,6 +1,10 @@
-//! Fetch, with long polling. There are no fetch sessions: the session id 0 tells clients to name all partitions each time.
+//! Fetch, with long polling. `fetch/sessions.rs` shortens requests and responses, and `fetch/zones.rs` chooses the replica.
+
+mod sessions;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,9 +21,14 @@ use quorate_kafka_wire::{ErrorCode, Uuid};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::access::{Operation, Resource};
+use crate::apis::items;
 use crate::context::Context;
 use crate::errors::Close;
+use crate::leader_hints::{LeaderHints, needs_hint};
 use crate::offsets::{READ_COMMITTED, off_loop, partition, reply_to_read, unreadable};
+use crate::service::Service;
+use sessions::{FetchSession, SessionOwner};
+use zones::{ConsumerZone, Referrals};
 
 /// The most records in one response, unless its first batch is larger.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -33,6 +42,13 @@ const BUSY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a fetch waits for memory before it is answered without records. Clients give up after 30 s.
 const RECORDS_WITHIN: Duration = Duration::from_secs(5);
 const TOPIC_IDS_VERSION: i16 = 13;
+const LEADER_HINTS_VERSION: i16 = 16;
+
+/// What a connection keeps between its fetches, of which one runs at a time. The pool of subscriptions counts its memory.
+pub(crate) struct ConnectionFetches {
+    session: Option<FetchSession>,
+    referrals: Referrals,
+}
 
 /// One partition of a request.
 struct Wanted<'a> {
@@ -46,15 +62,44 @@ struct Found {
     start_offset: i64,
     end_offset: i64,
     records: Records,
+    /// The broker that the consumer is sent to in place of the records.
+    follower: Option<i32>,
 }
 
-pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchResponse, Close> {
-    // The epochs 0 and -1 begin a session and end one. Both name all partitions.
-    if !matches!(request.session_epoch, 0 | -1) {
-        let error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND;
-        cx.count(error_code);
-        return Ok(FetchResponse { error_code, ..Default::default() });
+impl ConnectionFetches {
+    pub(crate) fn new(service: &Service) -> Self {
+        let memory = service.node.memory().subscriptions.reservation();
+        ConnectionFetches { session: None, referrals: Referrals::new(memory) }
     }
+}
+
+pub(crate) async fn fetch(cx: &Context, mut request: FetchRequest) -> Result<FetchResponse, Close> {
+    let service = &cx.session.service;
+    let user = cx.session.admission.login().as_ref().map(|it| it.user.clone());
+    let owner = SessionOwner { user, has_topic_ids: cx.version >= TOPIC_IDS_VERSION };
+    let pool = &service.node.memory().subscriptions;
+    let completed =
+        FetchSession::complete(&mut cx.session.fetches().session, &mut request, owner, pool);
+    let is_in_session = match completed {
+        Ok(is_in_session) => is_in_session,
+        Err(error_code) => {
+            cx.count(error_code);
+            return Ok(FetchResponse { error_code, ..Default::default() });
+        }
+    };
+    if request.session_epoch > 0 {
+        service.fetch_metrics.incremental.fetch_add(1, Relaxed);
+        cx.admit_items(items(&request.topics, |it| it.partitions.len()))?;
+    }
+    let mut response = fetch_partitions(cx, request).await?;
+    if is_in_session && let Some(session) = &mut cx.session.fetches().session {
+        session.shorten(&mut response);
+    }
+    Ok(response)
+}
+
+/// Answers a request that names all of its partitions.
+async fn fetch_partitions(cx: &Context, request: FetchRequest) -> Result<FetchResponse, Close> {
     let wait_ms = request.max_wait_ms.clamp(0, WAIT_MS_MAX);
     let deadline = Instant::now() + Duration::from_millis(wait_ms as u64);
     let is_known = |catalog: &TopicCatalog| {
@@ -68,8 +113,13 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
     let wanted = wanted(cx, &catalog, &request);
     let bytes_max = cx.within_quota(bytes(request.max_bytes)).min(response_bytes_max(cx));
     let is_committed = request.isolation_level == READ_COMMITTED;
+    let zone = ConsumerZone::of(cx, &catalog, &request.rack_id);
+    let is_in_zone = zone.is_some_and(|it| it.is_here());
     let found = loop {
-        let mut found = find(cx, &wanted, is_committed).await;
+        let mut found = find(cx, &wanted, is_committed, is_in_zone).await;
+        if !is_in_zone && let Some(zone) = zone {
+            zone.refer(cx, &wanted, &mut found).await;
+        }
         // Access may have ended during a wait, and the records may be from after that.
         cx.session.confirm().await?;
         // A topic may have got a Redis feed since the check, and this node may not know that yet.
@@ -84,7 +134,7 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
         let available = found.iter().flatten().map(|it| it.records.bytes() as usize);
         let is_due = available.sum::<usize>() >= bytes(request.min_bytes).min(bytes_max.max(1))
             || found.is_empty()
-            || found.iter().any(Result::is_err);
+            || found.iter().any(|it| !matches!(it, Ok(Found { follower: None, .. })));
         if is_due || !wait(cx, &wanted, &found, deadline).await {
             break found;
         }
@@ -92,12 +142,25 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
 
     let mut response = FetchResponse::default();
     let (mut places, mut taken) = (BTreeMap::new(), 0);
-    let mut has_memory = true;
-    // The order of the request decides who gets the bytes: clients rotate it, so that no partition starves.
-    for (Wanted { topic, partition, .. }, found) in wanted.iter().zip(found) {
+    let (mut has_memory, mut is_sent_back) = (true, false);
+    let mut hints = LeaderHints::new(cx, &catalog, misdirected(&wanted, &found)).await;
+    // The order of the request decides who gets the bytes: clients and sessions rotate it, so that no partition starves.
+    for (Wanted { topic, partition, shard }, found) in wanted.iter().zip(found) {
         let limit = bytes(partition.partition_max_bytes).min(bytes_max.saturating_sub(taken));
         let mut data = PartitionData { partition_index: partition.partition, ..Default::default() };
         data.aborted_transactions = is_committed.then(Vec::new);
+        if let (Ok(shard), Err(code)) = (shard, &found)
+            && needs_hint(*code)
+        {
+            if cx.version >= LEADER_HINTS_VERSION {
+                data.current_leader = hints.hint(shard).unwrap_or_default();
+            }
+            if *code == ErrorCode::NOT_LEADER_OR_FOLLOWER
+                && let Some(broker) = zone.and_then(|it| it.way_back(shard, hints.leader(shard)))
+            {
+                (data.preferred_read_replica, is_sent_back) = (broker, true);
+            }
+        }
         match read(cx, found, (limit, taken, has_memory), &mut data).await {
             Ok(fits) => has_memory &= fits,
             Err(code) => data.error_code = code,
@@ -112,10 +175,25 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchRe
         response.responses[place].partitions.push(data);
     }
     cx.charge_fetched(taken);
-    if !has_memory && taken == 0 {
+    if is_in_zone {
+        cx.session.service.fetch_metrics.same_zone_bytes.fetch_add(taken as u64, Relaxed);
+    }
+    response.node_endpoints = hints.endpoints;
+    // During an election two replicas may name each other, and clients follow them without a pause.
+    if (!has_memory || is_sent_back) && taken == 0 {
         sleep_until(deadline.min(Instant::now() + BUSY_PAUSE)).await;
     }
     Ok(response)
+}
+
+/// The partitions for which the client knows a wrong leader or epoch.
+fn misdirected<'a>(
+    wanted: &[Wanted<'a>],
+    found: &[Result<Found, ErrorCode>],
+) -> Vec<&'a KafkaShard> {
+    let refused =
+        wanted.iter().zip(found).filter(|(_, it)| matches!(it, Err(code) if needs_hint(*code)));
+    refused.filter_map(|(wanted, _)| wanted.shard.ok()).collect()
 }
 
 /// Replaces what was found in the partitions that the connection may not read any more.
@@ -170,11 +248,13 @@ async fn find(
     cx: &Context,
     wanted: &[Wanted<'_>],
     is_committed: bool,
+    allows_follower: bool,
 ) -> Vec<Result<Found, ErrorCode>> {
     let command = |partition: &FetchPartition| Command::Fetch {
         offset: partition.fetch_offset,
         bytes_max: bytes(partition.partition_max_bytes).min(response_bytes_max(cx)) as u32,
         leader_epoch: partition.current_leader_epoch,
+        allows_follower,
     };
     let mut by_loop = BTreeMap::<_, Vec<_>>::new();
     for Wanted { partition, shard, .. } in wanted {
@@ -205,7 +285,7 @@ async fn find(
         found.push(match reply_to_read(reply).await {
             Ok(Reply::Fetched { start_offset, end_offset, records }) => {
                 let records = if is_committed { records.stable() } else { records };
-                Ok(Found { start_offset, end_offset, records })
+                Ok(Found { start_offset, end_offset, records, follower: None })
             }
             Ok(_) => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
             Err(code) => Err(code),
@@ -250,11 +330,13 @@ async fn read(
     (limit, taken, may_wait): (usize, usize, bool),
     data: &mut PartitionData,
 ) -> Result<bool, ErrorCode> {
-    let Found { start_offset, end_offset, records } = found?;
+    let Found { start_offset, end_offset, records, follower } = found?;
     let (is_first, is_committed) = (taken == 0, data.aborted_transactions.is_some());
     let stable_offset = records.stable_offset();
     let mut fits = true;
-    if !records.is_empty() && (is_first || limit > 0) {
+    if let Some(broker) = follower {
+        data.preferred_read_replica = broker;
+    } else if !records.is_empty() && (is_first || limit > 0) {
         let expected = (records.bytes() as usize).min(if is_first {
             limit.max(USUAL_BATCH_BYTES)
         } else {

@@ -12,6 +12,7 @@
 //! | `browse.rs` | runs the reads of the console in a session |
 //! | `apis.rs` | the table of APIs, for dispatch, ApiVersions and the docs |
 //! | `produce.rs`, `backpressure.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
+//! | `leader_hints.rs` | names the leader of a partition in a refusal |
 //! | `copies.rs`, `closed.rs` | write the topics that follow another cluster, and keep producers out |
 //! | `groups/`, `transactions/` | consumer groups and transactions |
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
@@ -40,6 +41,7 @@ mod errors;
 mod fetch;
 mod frames;
 mod groups;
+mod leader_hints;
 mod metadata;
 mod offsets;
 pub mod plugin;

@@ -106,6 +106,7 @@ impl KafkaPlugin {
         parts.needs_scram = true;
         let metrics = &mut parts.mounts.metrics;
         metrics.insert(0, Arc::new(TransactionMetrics(node.client.state())));
+        metrics.push(service.fetch_metrics.clone());
         metrics.push(Arc::new(RequestMetrics { api: "kafka", stats: service.stats().clone() }));
         parts.mounts.views.push(Arc::new(KafkaView(service)));
     }

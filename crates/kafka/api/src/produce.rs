@@ -27,6 +27,7 @@ use crate::closed;
 use crate::configs::rules::{TopicRules, beyond_majority};
 use crate::context::{Context, deadline};
 use crate::errors::{self, Close, Refused};
+use crate::leader_hints::{self, needs_hint};
 use crate::offsets::{has_all, partition};
 use crate::transactions::{self, Tickets};
 
@@ -115,6 +116,9 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
             response.responses.push(TopicProduceResponse { name, partition_responses });
         }
         if acks != 0 {
+            if has_moved_partition(&response) {
+                Box::pin(leader_hints::add_to_produce(&cx, &mut response)).await;
+            }
             cx.report_throttle(&mut response);
             return cx.reply(&response);
         }
@@ -123,6 +127,11 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
         let error = partitions.map(|it| it.error_code).find(|code| code.is_error());
         error.map_or(Ok(None), |code| Err(Close::Unacknowledged(code)))
     }))
+}
+
+fn has_moved_partition(response: &ProduceResponse) -> bool {
+    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    partitions.any(|it| needs_hint(it.error_code))
 }
 
 async fn send(

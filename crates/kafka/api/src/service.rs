@@ -16,6 +16,7 @@ use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
 
 use crate::access::UserTable;
+use crate::admin::FetchMetrics;
 use crate::audit::AuditLog;
 use crate::backpressure::Backpressure;
 use crate::errors::{self, Close};
@@ -59,6 +60,7 @@ pub struct Service {
     pub(crate) request_memory: Arc<MemoryPool>,
     pub(crate) reply_memory: Arc<MemoryPool>,
     pub(crate) stats: Arc<RequestStats>,
+    pub(crate) fetch_metrics: Arc<FetchMetrics>,
     pub(crate) log_throttle: Arc<LogThrottle>,
 }
 
@@ -86,6 +88,7 @@ impl Service {
             request_memory: memory.requests.for_api(),
             reply_memory: memory.replies.for_api(),
             stats: Arc::new(RequestStats::new(errors::labels())),
+            fetch_metrics: Arc::default(),
             log_throttle: Arc::default(),
         }
     }

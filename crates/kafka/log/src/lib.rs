@@ -16,6 +16,7 @@ mod batch;
 mod copies;
 mod entry;
 mod feeds;
+mod followers;
 mod log;
 mod overdraft;
 mod partition;
@@ -55,6 +56,8 @@ pub const MUTANTS: &[&str] = &[
     "refuses_after_proposing",
     "fetches_from_the_next_batch",
     "reads_without_an_index",
+    "follower_serves_its_whole_log",
+    "follower_judges_the_range",
     "forgets_a_pending_compaction",
     "keeps_its_prefix_after_a_missed_compaction",
     "builds_on_a_damaged_state",

@@ -12,12 +12,14 @@ use quorate_multiraft::{Model, Opened, Shards};
 use quorate_raft::{Raft, Term};
 
 use crate::entry::{Change, Entry};
+use crate::followers::FollowerReads;
 use crate::log::Stamp;
 use crate::{Found, Records, Refusal, Reply, Routed, Search, Target, Volume, routed};
 
 /// The state of one replica of a partition.
 pub struct Partition {
     pub(crate) volume: Volume,
+    pub(crate) follower_reads: FollowerReads,
 }
 
 /// A read that waits for a read index.
@@ -25,8 +27,9 @@ pub struct Query {
     pub(crate) question: Question,
     /// The epoch that the client knows.
     pub(crate) leader_epoch: i32,
-    /// The term in which this replica led when it was asked.
+    /// This replica's term when it was asked, and whether it led that term.
     pub(crate) term: Term,
+    pub(crate) is_leader: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -35,6 +38,12 @@ pub(crate) enum Question {
     Offset(Target),
     EpochEnd(i32),
     Producers,
+}
+
+impl Query {
+    pub(crate) fn new(question: Question, leader_epoch: i32, raft: &Raft) -> Self {
+        Query { question, leader_epoch, term: raft.term(), is_leader: raft.is_leader() }
+    }
 }
 
 impl Partition {
@@ -60,6 +69,18 @@ impl Partition {
 
     /// Answers from the state as it is.
     pub(crate) fn answer(&self, query: &Query) -> Reply {
+        match self.answer_as_leader(query) {
+            // After the first a consumer resets its offset, and after the second it asks the same replica again.
+            Reply::Refused(Refusal::OffsetOutOfRange | Refusal::UnknownLeaderEpoch)
+                if !query.is_leader =>
+            {
+                Reply::Refused(Refusal::OnlyLeaderKnows)
+            }
+            reply => reply,
+        }
+    }
+
+    fn answer_as_leader(&self, query: &Query) -> Reply {
         let log = self.volume.log();
         let (start_offset, end_offset) = (log.start_offset, log.end_offset);
         let current = log.leader_epoch(query.term.0);
@@ -145,7 +166,7 @@ impl Model for Partition {
     fn open(mut volume: Volume, mutants: &Mutants) -> Opened<Self> {
         volume.mutants = *mutants;
         let stop = volume.load().err();
-        Opened { state: Partition { volume }, stop }
+        Opened { state: Partition { volume, follower_reads: FollowerReads::default() }, stop }
     }
 
     fn close(self) -> Volume {

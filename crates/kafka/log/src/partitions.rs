@@ -28,7 +28,9 @@ use crate::partition::Question;
 use crate::replica_waits::ReplicaWaits;
 use crate::settings::Settings;
 use crate::waits::Waits;
-use crate::{Command, Partition, Query, Refusal, Reply, Request, Routed, Volume, retention};
+use crate::{
+    Command, Partition, Query, Refusal, Reply, Request, Routed, Volume, followers, retention,
+};
 
 /// A partition with so many segments begins a new one only when the last is full. Each checkpoint lists them all.
 const TIMED_SEGMENTS_MAX: usize = 4_096;
@@ -99,6 +101,11 @@ impl Partitions {
                 let replies = fetches.iter().map(|(group, fetch)| self.peek(*group, fetch));
                 Ok(Some(Reply::Peeked(replies.collect())))
             }
+            Request::ChooseFollowers(all) => {
+                let chosen =
+                    all.iter().map(|(group, it)| followers::choose(&mut self.shards, *group, it));
+                Ok(Some(Reply::Followers(chosen.collect())))
+            }
             Request::Wait { ends, timeout } => self.wait(id, &ends, timeout),
         };
         self.answers.extend(answer.transpose().map(|answer| (id, answer)));
@@ -146,7 +153,9 @@ impl Partitions {
                 }
                 Event::Tick(group) => {
                     if let Some(replica) = self.shards.get(group) {
-                        replica.state.volume.folder.set_cached(replica.raft.is_leader());
+                        let is_read = replica.raft.is_leader()
+                            || followers::serving(&self.shards, group).is_some();
+                        replica.state.volume.folder.set_cached(is_read);
                         if replica.state.volume.log().has_open_transactions() {
                             self.transacting.insert(group);
                         }
@@ -188,6 +197,12 @@ impl Partitions {
         let me = self.shards.config().raft.me;
         let replica = self.shards.get(group).filter(|_| self.shards.can_serve(group, Access::Read));
         replica.filter(|it| it.raft.membership().members.contains_key(&me))
+    }
+
+    /// The replica here, if it leads, or else if it may serve consumers as a follower.
+    fn serving(&self, group: GroupId, allows_follower: bool) -> Option<&Replica<Partition>> {
+        let follower = || followers::serving(&self.shards, group).filter(|_| allows_follower);
+        self.leader(group).or_else(follower)
     }
 
     fn settings(&mut self, group: GroupId, host: &Host) -> Option<Settings> {
@@ -272,11 +287,25 @@ impl Partitions {
     }
 
     /// Answers a fetch from the applied records, which never change. Only a read index shows that an offset is beyond the end.
-    fn peek(&self, group: GroupId, command: &Command) -> Option<Reply> {
-        let Command::Fetch { offset, bytes_max, leader_epoch } = *command else { return None };
-        let replica = self.leader(group).filter(|it| it.has_caught_up())?;
-        let question = Question::Fetch { offset, bytes_max };
-        let query = Query { question, leader_epoch, term: replica.raft.term() };
+    fn peek(&mut self, group: GroupId, command: &Command) -> Option<Reply> {
+        let Command::Fetch { offset, bytes_max, leader_epoch, allows_follower } = *command else {
+            return None;
+        };
+        if allows_follower {
+            followers::note_fetch(&mut self.shards, group);
+        }
+        let replica = self.serving(group, allows_follower).filter(|it| it.has_caught_up())?;
+        let query = Query::new(Question::Fetch { offset, bytes_max }, leader_epoch, &replica.raft);
+        let mutants = self.shards.config().mutants();
+        if mutants.has("follower_serves_its_whole_log")
+            && !query.is_leader
+            && offset == replica.state.end_offset()
+        {
+            return Some(followers::fetch_uncommitted(replica, offset));
+        }
+        if mutants.has("follower_judges_the_range") && !query.is_leader {
+            return Some(replica.state.answer(&Query { is_leader: true, ..query }));
+        }
         (offset <= replica.state.end_offset()).then(|| replica.state.answer(&query))
     }
 
@@ -299,7 +328,8 @@ impl Partitions {
             }
             _ => (None, false),
         };
-        let replica = self.leader(group).ok_or(Failure::Unavailable)?;
+        let allows_follower = matches!(command, Command::Fetch { allows_follower: true, .. });
+        let replica = self.serving(group, allows_follower).ok_or(Failure::Unavailable)?;
         let (question, leader_epoch) = match command {
             Command::Append(_) | Command::AppendInTransaction { .. } if replica.is_full() => {
                 return Err(Failure::NoSpace);
@@ -343,7 +373,7 @@ impl Partitions {
                 self.clients.insert(id, client);
                 return Ok(None);
             }
-            Command::Fetch { offset, bytes_max, leader_epoch } => {
+            Command::Fetch { offset, bytes_max, leader_epoch, .. } => {
                 (Question::Fetch { offset, bytes_max }, leader_epoch)
             }
             Command::ListOffset { target, leader_epoch } => {
@@ -352,7 +382,7 @@ impl Partitions {
             Command::EpochEnd { epoch, leader_epoch } => (Question::EpochEnd(epoch), leader_epoch),
             Command::Producers => (Question::Producers, -1),
         };
-        let query = Query { question, leader_epoch, term: replica.raft.term() };
+        let query = Query::new(question, leader_epoch, &replica.raft);
         if self.shards.config().mutants().has("reads_without_an_index") {
             return Ok(Some(replica.state.answer(&query)));
         }
@@ -389,9 +419,9 @@ impl Partitions {
         self.waits.add((last_tick, client), ends).then_some(None).ok_or(Failure::Overloaded)
     }
 
-    /// The end offset of a partition, or one that ends all long polls if it is not led from here.
+    /// The end offset of a partition, or one that ends all long polls if it is not served here.
     fn end_for_waits(&self, group: GroupId) -> i64 {
-        self.leader(group).map_or(i64::MAX, |it| it.state.end_offset())
+        self.serving(group, true).map_or(i64::MAX, |it| it.state.end_offset())
     }
 
     fn end_waits(&mut self, group: GroupId) {
@@ -412,7 +442,10 @@ impl Partitions {
     }
 
     fn after_step(&mut self, group: GroupId, cx: &mut Context<'_>) {
-        let answers = self.shards.get_mut(group).map(|it| std::mem::take(&mut it.answers));
+        let answers = self.shards.get_mut(group).map(|replica| {
+            followers::spread_commit(replica, cx);
+            std::mem::take(&mut replica.answers)
+        });
         for (id, result) in answers.into_iter().flatten() {
             let is_routed = matches!(self.shards.origin(id), Some(Origin::Router(_)));
             self.shards.finish(id, if is_routed { result.clone() } else { Ok(None) }, cx);

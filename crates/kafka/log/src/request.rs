@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::GroupId;
+use quorate_core::{GroupId, NodeId};
 use quorate_kafka_groups::transactions::{Producer, Ticket};
 
 use crate::{Records, Routed, Search};
@@ -22,7 +22,9 @@ pub enum Request {
     Tickets(Vec<(GroupId, Producer)>),
     /// Many [`Command::Fetch`]es at the cost of one request. [`Reply::Peeked`] comes without a wait.
     Peek(Vec<(GroupId, Command)>),
-    /// A long poll. [`Reply::Waited`] comes when a partition has a record at or after its offset, or is not led from here.
+    /// Which of these followers of each partition should get a consumer? [`Reply::Followers`] comes without a wait.
+    ChooseFollowers(Vec<(GroupId, Vec<NodeId>)>),
+    /// A long poll. [`Reply::Waited`] comes when a partition has a record at or after its offset, or is not served here.
     Wait {
         /// The partitions, each with the end offset that the caller knows.
         ends: Vec<(GroupId, i64)>,
@@ -56,6 +58,8 @@ pub enum Command {
         offset: i64,
         /// The most bytes that the caller will read.
         bytes_max: u32,
+        /// Whether a follower answers too, as long as it keeps up with its leader.
+        allows_follower: bool,
         /// See above.
         leader_epoch: i32,
     },
@@ -139,6 +143,8 @@ pub enum Reply {
     },
     /// The answer to [`Request::Peek`], in its order. None stands for a command that needs a request of its own.
     Peeked(Vec<Option<Reply>>),
+    /// The answer to [`Request::ChooseFollowers`], in its order. None unless this node leads, and such a follower keeps up.
+    Followers(Vec<Option<NodeId>>),
     /// The answer to [`Request::Tickets`], in its order.
     Tickets(Vec<Option<Ticket>>),
     /// The answer to [`Command::Producers`].
@@ -186,6 +192,8 @@ pub struct KnownProducer {
 pub enum Refusal {
     /// The offset is before the start, or after the end.
     OffsetOutOfRange,
+    /// A follower lacks the offset or the leader epoch. The leader may have them.
+    OnlyLeaderKnows,
     /// The client knows an older leader epoch.
     FencedLeaderEpoch,
     /// The client knows a newer leader epoch.

@@ -66,6 +66,8 @@ pub enum Focus {
     Partitions,
     /// Partitions with large records, on disks of which one also rots.
     LargePartitions,
+    /// As [`Focus::Partitions`], and consumers also fetch from followers.
+    Followers,
     /// A consumer group whose members come and go.
     Churn,
     /// A stable group whose coordinator is killed again and again, without other faults.
@@ -125,7 +127,10 @@ impl Setting {
         let machines = testbed.machines;
         let parts = self
             .install_without_clients(testbed, parts, true)
-            .with_if(self.policies.iter().any(Policy::is_plain), Topics::new(machines, self.scale))
+            .with_if(
+                self.policies.iter().any(Policy::is_plain),
+                Topics::new(machines, self.scale, false),
+            )
             .with_if(self.has_transactions(), Transactions::new(machines));
         match self.group {
             Some(scenario) => parts.with(Group::new(machines, scenario)),
@@ -190,7 +195,7 @@ impl Focus {
         let (seed, setting) = (plan.replay.seed, self.setting());
         // Without faults, consumers get much more done.
         let is_calm = match self {
-            Focus::Partitions | Focus::LargePartitions => false,
+            Focus::Partitions | Focus::LargePartitions | Focus::Followers => false,
             Focus::Churn | Focus::Transactions => seed % 4 == 3,
             Focus::Failovers | Focus::Death | Focus::LostVerdict => true,
         };
@@ -199,6 +204,9 @@ impl Focus {
         let parts = if self == Focus::LostVerdict {
             let scenario = Transactions::of_lost_verdict(testbed.machines, mutants);
             setting.install_without_clients(&mut testbed, Ensemble::of(scenario), false)
+        } else if self == Focus::Followers {
+            let topics = Topics::new(testbed.machines, setting.scale, true);
+            setting.install_without_clients(&mut testbed, Ensemble::default(), true).with(topics)
         } else {
             setting.install(&mut testbed, Ensemble::default())
         };
@@ -220,7 +228,9 @@ impl Focus {
     fn setting(self) -> Setting {
         let group = |scenario| (Vec::new(), 1, Harm::None, Some(scenario));
         let (policies, scale, harm, group) = match self {
-            Focus::Partitions => (vec![Policy::Compacted, Policy::BySize], 1, Harm::Errors, None),
+            Focus::Partitions | Focus::Followers => {
+                (vec![Policy::Compacted, Policy::BySize], 1, Harm::Errors, None)
+            }
             Focus::LargePartitions => {
                 (vec![Policy::Compacted, Policy::ForAnHour], LARGE, Harm::Rot, None)
             }

@@ -91,6 +91,15 @@ impl PartitionClients {
             .collect()
     }
 
+    /// A fetch that any replica may answer. Most are near the end, where followers have entries that are not committed.
+    pub(super) fn fetch_nearby(&self, rng: &mut Rng) -> (Request, Asked) {
+        let (end, back) = (self.history.end_offset, *rng.pick(&[1, 1, 4, 400]));
+        let offset = end - end.min(rng.below(back) as i64);
+        let fetch =
+            Command::Fetch { offset, bytes_max: 1_000, leader_epoch: -1, allows_follower: true };
+        (Request::Partition(self.group, fetch), Asked::Fetch(offset))
+    }
+
     pub(super) fn on_answer(
         &mut self,
         asked: Asked,
@@ -167,7 +176,9 @@ impl PartitionClients {
                 let back = *rng.pick(&[4, 40, 400]);
                 let offset = end - end.min(rng.below(back) as i64);
                 let bytes_max = rng.below(1_500) as u32;
-                (Command::Fetch { offset, bytes_max, leader_epoch }, Asked::Fetch(offset))
+                let fetch =
+                    Command::Fetch { offset, bytes_max, leader_epoch, allows_follower: false };
+                (fetch, Asked::Fetch(offset))
             }
         })
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
 use quorate_kafka_catalog::TopicKeyspace;
 use quorate_kafka_keyspace::AskPartitions;
-use quorate_kafka_keyspace::log::Partition;
+use quorate_kafka_keyspace::log::{Partition, Reply, Request};
 use quorate_kafka_wire::batch;
 use quorate_multiraft::model::Storage as _;
 use quorate_node::Node;
@@ -33,6 +33,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 pub(super) struct Topics {
     machines: Machines,
     scale: usize,
+    /// How many fetches followers have answered with records; none if consumers ask only leaders.
+    follower_fetches: Option<u64>,
     /// The newest that any node has had.
     directory: Directory,
     /// Also those of deleted topics, whose last answers are still checked.
@@ -61,10 +63,20 @@ enum Stage {
 }
 
 impl Topics {
-    pub(super) fn new(machines: Machines, scale: usize) -> Self {
+    pub(super) fn new(machines: Machines, scale: usize, reads_followers: bool) -> Self {
+        let follower_fetches = reads_followers.then_some(0);
         let (directory, partitions, open, violation) = Default::default();
         let unsettled = Some("there is no topic".into());
-        Topics { machines, scale, directory, partitions, open, violation, unsettled }
+        Topics {
+            machines,
+            scale,
+            follower_fetches,
+            directory,
+            partitions,
+            open,
+            violation,
+            unsettled,
+        }
     }
 
     fn shards(&self) -> Vec<ShardEntry> {
@@ -109,6 +121,41 @@ impl Topics {
         for (request, asked) in watched.clients.next(clients.rng(), is_ending) {
             let id = ask(node, AskPartitions { request, at }, clients);
             self.open.extend(id.map(|id| (id, (shard.group(), asked))));
+        }
+        if self.follower_fetches.is_some() && !is_ending {
+            let nearby = loop_for(shard, &self.directory, self.machines, clients.any_machine());
+            let choice = Request::ChooseFollowers(vec![(shard.group(), shard.nodes().collect())]);
+            let fetch = watched.clients.fetch_nearby(clients.rng());
+            for (node, (request, asked)) in [(node, (choice, Asked::Other)), (nearby, fetch)] {
+                let id = ask(node, AskPartitions { request, at }, clients);
+                self.open.extend(id.map(|id| (id, (shard.group(), asked))));
+            }
+        }
+    }
+
+    /// The history shows an uncommitted record only if a later leader replaces it. This check needs no such luck: some replica
+    /// must have applied each record that a follower offers.
+    fn check_follower(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        reply: &Reply,
+        cluster: &Cluster<'_, Node>,
+    ) {
+        let (Some(count), Reply::Fetched { end_offset, records, .. }) =
+            (&mut self.follower_fetches, reply)
+        else {
+            return;
+        };
+        let replica = cluster.state(node).and_then(|it| it.partition(group));
+        if replica.is_none_or(|it| it.raft().is_leader() || it.why_unusable().is_some()) {
+            return;
+        }
+        *count += u64::from(!records.is_empty());
+        let mut replicas = cluster.live().filter_map(|(_, it)| it.partition(group));
+        if replicas.all(|it| it.state.end_offset() < *end_offset) {
+            self.violation
+                .get_or_insert(format!("{group}: {node} serves a record that is not committed"));
         }
     }
 
@@ -204,7 +251,8 @@ impl Part for Topics {
                 ("Kafka batches fenced", clients.fenced),
             ]
         };
-        self.partitions.values().flat_map(of).collect()
+        let of_followers = self.follower_fetches.map(|it| ("Kafka fetches from followers", it));
+        self.partitions.values().flat_map(of).chain(of_followers).collect()
     }
 }
 
@@ -232,15 +280,18 @@ impl Workload<Node> for Topics {
 
     fn reply(
         &mut self,
-        _: NodeId,
+        node: NodeId,
         id: RequestId,
         response: NodeResponse,
-        _: &mut Clients<'_, Node>,
+        clients: &mut Clients<'_, Node>,
     ) {
         let (group, asked) = self.open.remove(&id).expect("a request is answered once");
         let Some(answer) = response.reply::<AskPartitions>().cloned() else {
             panic!("{group} answers {response:?}")
         };
+        if let Ok(reply) = &answer {
+            self.check_follower(node, group, reply, &clients.cluster());
+        }
         let watched = self.partitions.get_mut(&group).expect("it was asked");
         if let Err(violation) = watched.clients.on_answer(asked, answer) {
             self.violation.get_or_insert(format!("{group}: {violation}"));

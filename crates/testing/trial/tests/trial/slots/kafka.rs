@@ -25,6 +25,13 @@ const PARTITIONS: Trial = Trial {
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::Partitions.judge(mutants, plan),
 };
+const FOLLOWERS: Trial = Trial {
+    prefix: "FOLLOWERS",
+    arguments: "--test trial kafka::followers_serve",
+    seeds: 6,
+    bounds: Focus::bounds,
+    judge: |mutants, plan| Focus::Followers.judge(mutants, plan),
+};
 const LARGE_PARTITIONS: Trial = Trial {
     prefix: "LARGE_PARTITIONS",
     arguments: "--test trial kafka::large",
@@ -73,6 +80,8 @@ const MUTANTS: &[(&str, &Trial, &str)] = &[
     ("refuses_after_proposing", &PARTITIONS, "a refused record appears"),
     ("fetches_from_the_next_batch", &PARTITIONS, "skips records"),
     ("reads_without_an_index", &PARTITIONS, "end offset has fallen"),
+    ("follower_serves_its_whole_log", &FOLLOWERS, "a record that is not committed"),
+    ("follower_judges_the_range", &FOLLOWERS, "there is no offset"),
     ("forgets_a_pending_compaction", &PARTITIONS, "differ"),
     ("keeps_its_prefix_after_a_missed_compaction", &PARTITIONS, "has lost its last value"),
     ("builds_on_a_damaged_state", &LARGE_PARTITIONS, "all has been well for long"),
@@ -117,6 +126,12 @@ fn seeds_with_rare_orders_of_events_break_no_rule() {
 #[test]
 fn records_survive_moves_crashes_and_faulty_disks() {
     PARTITIONS.stand().into_iter().for_each(assert_all_seen);
+}
+
+#[test]
+fn followers_serve_only_committed_records_and_reset_no_consumer() {
+    let Some(tallies) = FOLLOWERS.stand() else { return };
+    assert!(tallies["Kafka fetches from followers"] > 0);
 }
 
 #[test]
