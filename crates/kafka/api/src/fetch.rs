@@ -118,7 +118,7 @@ async fn fetch_partitions(cx: &Context, request: FetchRequest) -> Result<FetchRe
     let found = loop {
         let mut found = find(cx, &wanted, is_committed, is_in_zone).await;
         if !is_in_zone && let Some(zone) = zone {
-            zone.refer(cx, &wanted, &mut found).await;
+            zone.refer(&wanted, &mut found).await;
         }
         // Access may have ended during a wait, and the records may be from after that.
         cx.session.confirm().await?;
@@ -155,8 +155,9 @@ async fn fetch_partitions(cx: &Context, request: FetchRequest) -> Result<FetchRe
             if cx.version >= LEADER_HINTS_VERSION {
                 data.current_leader = hints.hint(shard).unwrap_or_default();
             }
+            let leader = hints.leader(shard, partition.current_leader_epoch);
             if *code == ErrorCode::NOT_LEADER_OR_FOLLOWER
-                && let Some(broker) = zone.and_then(|it| it.way_back(shard, hints.leader(shard)))
+                && let Some(broker) = zone.and_then(|it| it.way_back(shard, leader))
             {
                 (data.preferred_read_replica, is_sent_back) = (broker, true);
             }

@@ -31,8 +31,9 @@ impl<'a> LeaderHints<'a> {
         LeaderHints { cx, catalog, leaders, endpoints: Vec::new() }
     }
 
-    pub(crate) fn leader(&self, shard: &KafkaShard) -> Option<NodeId> {
-        self.leaders.get(&shard.group).map(|it| it.node)
+    /// The leader of a partition, unless the client knows a newer epoch.
+    pub(crate) fn leader(&self, shard: &KafkaShard, known_epoch: i32) -> Option<NodeId> {
+        self.leaders.get(&shard.group).filter(|it| it.epoch >= known_epoch).map(|it| it.node)
     }
 
     /// The hint for a partition; none if no leader is known that the client can reach.
@@ -40,7 +41,7 @@ impl<'a> LeaderHints<'a> {
         let leader = self.leaders.get(&shard.group)?;
         let broker = self.catalog.broker_of(leader.node)?;
         if self.endpoints.iter().all(|it| it.node_id != broker.id) {
-            let (host, port) = (broker.host.clone(), broker.port.into());
+            let (host, port) = self.cx.address_of(broker)?;
             let (node_id, rack) = (broker.id, broker.zone.clone());
             self.endpoints.push(NodeEndpoint { node_id, host, port, rack });
         }

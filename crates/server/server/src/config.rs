@@ -289,7 +289,7 @@ impl Config {
             data_dir,
             wal_dir: settings.wal_dir,
             name: settings.name,
-            zone: limits::zone(settings.zone)?,
+            zone: limits::zone_or_rack(settings.zone, keyspaces.rack(), &mut warnings)?,
             listen_client,
             listen_client_sockets,
             listen_peer: peer,

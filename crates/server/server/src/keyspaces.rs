@@ -90,6 +90,11 @@ impl KeyspaceConfigs {
         })
     }
 
+    /// The zone that the node was given as Kafka's `broker.rack`.
+    pub(crate) fn rack(&self) -> Option<&str> {
+        self.kafka.rack.as_deref()
+    }
+
     /// The configurations for a node that loads an RDB file. Its keyspaces open no port, and only this socket for Redis.
     pub fn for_loading(mut self, socket: SocketFile) -> Self {
         if let Some(api) = &mut self.redis.api {

@@ -24,7 +24,7 @@ const REFERRAL_BYTES: usize = 2 * size_of::<(GroupId, Referral)>();
 pub(super) struct ConsumerZone<'a> {
     name: &'a str,
     catalog: &'a TopicCatalog,
-    me: NodeId,
+    cx: &'a Context,
 }
 
 /// The partitions for which a connection was sent to a follower.
@@ -45,23 +45,19 @@ struct Referral {
 
 impl<'a> ConsumerZone<'a> {
     /// None if the zone has no broker, or if a member may be too old to serve as a follower.
-    pub(super) fn of(cx: &Context, catalog: &'a TopicCatalog, name: &'a str) -> Option<Self> {
-        let zone = ConsumerZone { name, catalog, me: cx.config().me };
+    pub(super) fn of(cx: &'a Context, catalog: &'a TopicCatalog, name: &'a str) -> Option<Self> {
+        let zone = ConsumerZone { name, catalog, cx };
         (catalog.has_extensions() && catalog.brokers.iter().any(|it| zone.has(it))).then_some(zone)
     }
 
     /// Whether this node is in the zone.
     pub(super) fn is_here(self) -> bool {
-        self.catalog.broker_of(self.me).is_some_and(|it| self.has(it))
+        self.catalog.broker_of(self.cx.config().me).is_some_and(|it| self.has(it))
     }
 
     /// Names a follower in the zone for each partition that this node, in another zone, has answered as the leader.
-    pub(super) async fn refer(
-        self,
-        cx: &Context,
-        wanted: &[Wanted<'_>],
-        found: &mut [Result<Found, ErrorCode>],
-    ) {
+    pub(super) async fn refer(self, wanted: &[Wanted<'_>], found: &mut [Result<Found, ErrorCode>]) {
+        let cx = self.cx;
         let (now, mut by_loop) = (Instant::now(), BTreeMap::<_, (Vec<_>, Vec<_>)>::new());
         cx.session.fetches().referrals.expire(now);
         for (wanted, found) in wanted.iter().zip(found) {
@@ -92,7 +88,7 @@ impl<'a> ConsumerZone<'a> {
     /// A follower that is cut off knows no leader, so it names a replica in another zone, which then names the leader.
     pub(super) fn way_back(self, shard: &KafkaShard, leader: Option<NodeId>) -> Option<i32> {
         let broker = match leader {
-            Some(leader) => self.catalog.broker_of(leader).filter(|_| leader != self.me),
+            Some(leader) => self.catalog.broker_of(leader).filter(|it| self.can_refer_to(it)),
             None if self.is_here() => self.other_replicas(shard).find(|it| !self.has(it)),
             None => None,
         };
@@ -103,9 +99,13 @@ impl<'a> ConsumerZone<'a> {
         broker.zone.as_deref() == Some(self.name)
     }
 
+    fn can_refer_to(self, broker: &CatalogBroker) -> bool {
+        broker.node != self.cx.config().me && self.cx.address_of(broker).is_some()
+    }
+
     fn other_replicas(self, shard: &KafkaShard) -> impl Iterator<Item = &'a CatalogBroker> {
         let brokers = shard.replicas.iter().filter_map(move |node| self.catalog.broker_of(*node));
-        brokers.filter(move |it| it.is_available && it.node != self.me)
+        brokers.filter(move |it| it.is_available && self.can_refer_to(it))
     }
 }
 

@@ -102,6 +102,8 @@ pub struct KafkaKeyspaceConfig {
     pub api: Option<KafkaConfig>,
     /// The largest total size of this node's replicas of partitions.
     pub quota_bytes: Option<u64>,
+    /// The value of `broker.rack`, which is the zone of a node without `--zone`.
+    pub rack: Option<String>,
 }
 
 /// The Kafka API of a node.
@@ -130,13 +132,15 @@ impl KafkaFlags {
         let quota_bytes = Some(self.kafka_quota_bytes).filter(|bytes| *bytes > 0);
         let mut properties = Properties::read(self.kafka_config.as_deref().filter(|_| self.kafka))?;
         let api = api(self, &mut properties, clients, client_urls, warnings)?;
+        let rack = self.kafka.then(|| properties.take("broker.rack")).flatten();
+        let rack = rack.map(|it| it.value).filter(|it| !it.is_empty());
         if self.kafka {
             warnings.extend(properties.warnings());
         } else if self.kafka_config.is_some() || !properties.warnings().is_empty() {
             warnings
                 .push("KAFKA_… variables and --kafka-config have no effect without --kafka".into());
         }
-        Ok(KafkaKeyspaceConfig { api, quota_bytes })
+        Ok(KafkaKeyspaceConfig { api, quota_bytes, rack })
     }
 }
 

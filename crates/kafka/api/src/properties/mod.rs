@@ -18,7 +18,8 @@ const NO_SETTINGS: &str = "home version debug jmx log4j tools.log4j port service
 const NEEDLESS: &str = "process.roles controller zookeeper inter.broker security.inter.broker \
     sasl.mechanism.inter.broker sasl.mechanism.controller kraft enable.kraft num.network.threads num.io.threads \
     num.recovery.threads num.replica replica.fetch background.threads socket.send socket.receive offsets.topic \
-    transaction.state.log share.coordinator log.retention.check log.cleaner.threads log.cleaner.backoff confluent metric";
+    transaction.state.log share.coordinator log.retention.check log.cleaner.threads log.cleaner.backoff confluent metric \
+    replica.selector max.incremental.fetch";
 /// Parts of the names of settings with which Kafka keeps clients out.
 const OF_ACCESS: [&str; 5] = ["authorizer", ".users", ".passwords", "allow.everyone", "jaas"];
 

@@ -8,8 +8,25 @@ pub use quorate_members::AutoCompaction;
 
 use super::Settings;
 
+/// The value of `--zone`, or else that of `broker.rack`. A rack that cannot be the zone only causes a warning.
+pub(super) fn zone_or_rack(
+    flag: String,
+    rack: Option<&str>,
+    warnings: &mut Vec<String>,
+) -> Result<String, BadValue> {
+    if let Some(rack) = rack.filter(|it| *it != flag) {
+        let why = match zone(rack.into()) {
+            _ if !flag.is_empty() => "--zone names another zone",
+            Ok(zone) => return Ok(zone),
+            Err(bad) => bad.fault,
+        };
+        warnings.push(format!("broker.rack is ignored: {why}"));
+    }
+    zone(flag)
+}
+
 /// Accepts what a label of Kubernetes may have as its value.
-pub(super) fn zone(value: String) -> Result<String, BadValue> {
+fn zone(value: String) -> Result<String, BadValue> {
     if value.len() <= 63 && value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
         return Ok(value);
     }
