@@ -12,7 +12,7 @@ from kafka_programs import HERE, java, python_clients
 from oracle_cases import await_coordinator, commit, committed, joining, stable_member
 from tracked_topic import Topic
 
-UNKNOWN_TOPIC_OR_PARTITION, ILLEGAL_GENERATION = 3, 22
+ILLEGAL_GENERATION = 22
 COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, UNKNOWN_MEMBER_ID, REBALANCE_IN_PROGRESS = 15, 16, 25, 27
 
 
@@ -250,7 +250,7 @@ def test_a_late_commit_for_a_deleted_topic_does_not_count_for_its_successor(shar
     assert error(member=member, CommittedOffset=1, CommittedLeaderEpoch=new.epoch()) == 0
     assert error(member=member, CommittedLeaderEpoch=old_epoch) == ILLEGAL_GENERATION
     broker.ask("LeaveGroup", 0, GroupId="reborn", MemberId=member["MemberId"])
-    assert error(CommittedLeaderEpoch=old_epoch) == UNKNOWN_TOPIC_OR_PARTITION
+    assert error(CommittedLeaderEpoch=old_epoch) == ILLEGAL_GENERATION
     assert committed(broker, "reborn", None)["Topics"][0]["Partitions"][0]["CommittedOffset"] == 1
 
 

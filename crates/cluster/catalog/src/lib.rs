@@ -62,9 +62,13 @@ pub struct KeyspaceRecord {
     /// How many topics were created up to and with this one.
     #[prost(uint64, tag = "8")]
     pub serial: u64,
-    /// The leader epochs of a topic are above this one. Those of the topics that were deleted before it are not.
+    /// The leader epochs of a topic are above this one. Those of earlier topics with its name are not.
     #[prost(uint64, tag = "9")]
     pub epoch_floor: u64,
+    /// No other topic has had this name since the topic with this serial was created. None if the name is known to be reused, and
+    /// for a topic from below level 18.
+    #[prost(uint64, optional, tag = "44")]
+    pub unique_since: Option<u64>,
     /// The change feed that writes to a topic. Since level 12.
     #[prost(message, optional, boxed, tag = "24")]
     pub feed: Option<Box<FeedEntry>>,

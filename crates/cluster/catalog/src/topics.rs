@@ -40,9 +40,12 @@ pub struct BrokerRegistry {
     /// How many topics were ever created.
     #[prost(uint64, tag = "7")]
     pub topics_created: u64,
-    /// The [`KeyspaceRecord::epoch_floor`] of the next topic.
+    /// The [`KeyspaceRecord::epoch_floor`] of the next topic, unless [`Deletions`] has its name.
     #[prost(uint64, tag = "8")]
     pub epoch_floor: u64,
+    /// The topics that were deleted last; none below level 18.
+    #[prost(message, optional, tag = "44")]
+    pub deletions: Option<Deletions>,
     /// Rises when a feed is added, stopped or removed. This and the next belong to level 12.
     #[prost(uint64, tag = "23")]
     pub feeds_version: u64,
@@ -55,6 +58,31 @@ pub struct BrokerRegistry {
     /// The settings that all brokers share. Since level 18.
     #[prost(message, optional, tag = "40")]
     pub settings: Option<SettingsRecord>,
+}
+
+/// The topics that were deleted last. A late commit for one of them must not count for a new topic of its name.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct Deletions {
+    /// The oldest comes first.
+    #[prost(message, repeated, tag = "1")]
+    pub topics: Vec<DeletedTopic>,
+    /// The list has all deletions since the topic with this serial was created; 0 if it lacks none.
+    #[prost(uint64, tag = "2")]
+    pub complete_since: u64,
+}
+
+/// A deleted topic whose name is not in use again.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct DeletedTopic {
+    /// A hash of its name.
+    #[prost(fixed64, tag = "1")]
+    pub name_hash: u64,
+    /// The [`KeyspaceRecord::epoch_floor`] of the next topic with its name.
+    #[prost(uint64, tag = "2")]
+    pub epoch_floor: u64,
+    /// How many topics had been created when it was deleted.
+    #[prost(uint64, tag = "3")]
+    pub topics_created: u64,
 }
 
 /// A member that serves Kafka clients, or has done so.
@@ -86,6 +114,7 @@ impl BrokerRegistry {
             producer_id_floor: self.producer_id_floor,
             topics_created: self.topics_created,
             epoch_floor: self.epoch_floor,
+            deletions: self.deletions.clone(),
             // A salvaged shard may have a later version than the directory.
             feeds_version: if self.feeds_version > 0 {
                 self.feeds_version + RESTORE_MARGIN

@@ -13,6 +13,7 @@
 
 mod brokers;
 mod capacity;
+mod deletions;
 mod feeds;
 mod settings;
 mod topics;
@@ -25,6 +26,7 @@ pub use quorate_catalog::topics::{
 
 pub use brokers::BrokerDirectory;
 pub use capacity::{CapacityRefusal, TopicCapacity};
+pub use deletions::remembering_deletions;
 pub use feeds::{FEED_SETTING, FORMER_REDIS_FEED_SETTING, FeedDirectory, FeedRefusal};
 pub use settings::{ClusterSettings, SettingValues, SettingsDirectory, topic_key};
 pub use topics::{

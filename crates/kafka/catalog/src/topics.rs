@@ -12,6 +12,7 @@ use quorate_multiraft::directory::{Directory, Keyspace, Kind, REPLICAS, SHARDS_M
 use quorate_raft::Membership;
 
 use crate::CapacityRefusal;
+use crate::deletions;
 use crate::feeds::permits;
 
 /// The number of coordinator shards. It never changes, because a hash of a group's id chooses among them.
@@ -121,7 +122,7 @@ pub trait TopicDirectory {
     /// [`TopicRefusal::NotFound`].
     fn delete_topic(&self, id: [u8; 16]) -> Result<Directory, TopicRefusal>;
 
-    /// This directory, in which new topics have higher leader epochs than one that a deleted topic has had.
+    /// This directory, in which a new topic with the name of the last deleted one has leader epochs above `epoch`.
     fn with_epochs_above(self, epoch: u64) -> Directory;
 
     /// The next directory, in which a topic has so many partitions in all.
@@ -211,7 +212,8 @@ impl TopicDirectory for Directory {
         let mut next = next.map_err(|_| TopicRefusal::InvalidReplicas)?;
         let registry = next.catalog_mut().registry_mut();
         registry.topics_created += 1;
-        let (serial, epoch_floor) = (registry.topics_created, registry.epoch_floor);
+        let serial = registry.topics_created;
+        let (epoch_floor, unique_since) = deletions::take_name(registry, &topic.name);
         if let Some(mut keyspace) = next.keyspace(&name).cloned() {
             keyspace.shards.iter_mut().for_each(|shard| shard.set_epoch_base(epoch_floor));
             *keyspace.record_mut() = KeyspaceRecord {
@@ -220,6 +222,7 @@ impl TopicDirectory for Directory {
                 producer_id_floor: self.producer_id_floor(),
                 serial,
                 epoch_floor,
+                unique_since,
                 feed: None,
             };
             next.put_keyspace(keyspace);
@@ -237,11 +240,12 @@ impl TopicDirectory for Directory {
         let bases = topic.shards.iter().map(ShardEntry::epoch_base);
         let registry = next.catalog_mut().registry_mut();
         registry.producer_id_floor = registry.next_producer_id.saturating_sub(1);
+        deletions::note(registry, topic.topic_name().unwrap_or_default());
         Ok(next.with_epochs_above(bases.max().unwrap_or_default()))
     }
 
     fn with_epochs_above(mut self, epoch: u64) -> Directory {
-        let floor = &mut self.catalog_mut().registry_mut().epoch_floor;
+        let floor = deletions::last_floor(self.catalog_mut().registry_mut());
         *floor = epoch.saturating_add(UNSEEN_TERMS).max(*floor) % EPOCH_FLOOR_END;
         self
     }

@@ -289,6 +289,13 @@ pub struct Commit {
     /// Whether an offset that is further stays. A late copy from another cluster must not take a group back.
     #[prost(bool, tag = "16")]
     pub only_advances: bool,
+    /// An assignment from before so many topics were created may be for a deleted topic with one of these names. Below level 18
+    /// there is none, and `newest_topic` counts.
+    #[prost(uint64, optional, tag = "44")]
+    pub unique_since: Option<u64>,
+    /// Whether an offset came with a leader epoch from before its topic, whose name is not known to be reused. Since level 18.
+    #[prost(bool, tag = "45")]
+    pub had_foreign_epoch: bool,
 }
 
 /// See [`Command::DeleteOffsets`].

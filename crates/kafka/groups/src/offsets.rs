@@ -55,6 +55,9 @@ impl Store {
         {
             return Ok(Reply::Refused(refusal));
         }
+        if self.continues_deleted_topic(id, &commit)? {
+            return Ok(Reply::Refused(Refusal::ILLEGAL_GENERATION));
+        }
         if let Err(refusal) = self.fence_by_topics(id, &commit) {
             return Ok(Reply::Refused(refusal));
         }
@@ -68,6 +71,22 @@ impl Store {
             self.shrink(id, |group| group.head.newest_topic = newest_topic);
         }
         Ok(reply)
+    }
+
+    /// Whether the group's own offsets show that a foreign epoch is that of a deleted topic, which the cluster has forgotten.
+    pub(crate) fn continues_deleted_topic(
+        &self,
+        id: &str,
+        commit: &Commit,
+    ) -> Result<bool, EngineError> {
+        for new in commit.offsets.iter().filter(|_| commit.had_foreign_epoch) {
+            if let Some(old) = self.table.get(&offset_key(id, &new.partition))?
+                && decode::<Record>(&old)?.topic_id != new.topic_id
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The offsets that are not behind the group's.
@@ -109,7 +128,8 @@ impl Store {
             commit.topics_created >= group.head.newest_topic,
             Refusal::COORDINATOR_LOAD_IN_PROGRESS,
         )?;
-        if group.members.is_empty() || commit.newest_topic <= group.head.topics_at_assignment {
+        let unique_since = commit.unique_since.unwrap_or(commit.newest_topic);
+        if group.members.is_empty() || unique_since <= group.head.topics_at_assignment {
             return Ok(());
         }
         // A member that joins again would otherwise get the same assignment, and be refused again.

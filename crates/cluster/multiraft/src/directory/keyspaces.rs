@@ -27,7 +27,7 @@ pub struct Keyspace {
     #[prost(message, repeated, tag = "4")]
     pub shards: Vec<ShardEntry>,
     /// These fields belong to the data model.
-    #[prost(oneof = "KeyspaceRecord", tags = "5, 6, 7, 8, 9, 24")]
+    #[prost(oneof = "KeyspaceRecord", tags = "5, 6, 7, 8, 9, 24, 44")]
     pub(super) record: Option<KeyspaceRecord>,
     /// Whether a user has chosen the replica count, where the cluster would otherwise choose it. Since level 15.
     #[prost(bool, tag = "25")]

@@ -4,7 +4,7 @@
 //! an old one, a commit would be lost, or a consumer would begin again.
 //!
 //! A commit names no id, so a late one may be meant for a deleted topic of the same name. Its leader epoch shows that here, and
-//! the age of its member's assignment at the coordinator.
+//! the age of its member's assignment at the coordinator. Neither counts against a topic whose name is new.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -82,7 +82,8 @@ async fn commit(
     transaction: Option<&TxnOffsetCommitRequest>,
 ) -> Vec<OffsetCommitResponseTopic> {
     let catalog = newest_catalog(cx).await;
-    let is_member = request.generation_id_or_member_epoch >= 0;
+    let has_level = catalog.as_ref().is_ok_and(|it| it.has_extensions());
+    let (mut unique_since, mut had_foreign_epoch) = (0, false);
     let (mut offsets, mut topics, mut newest_topic) = (BTreeMap::new(), Vec::new(), 0);
     let permission = (transaction
         .map_or(Ok(()), |it| cx.check_producer(Some(&it.transactional_id))))
@@ -95,31 +96,27 @@ async fn commit(
             let (index, metadata) =
                 (given.partition_index, given.committed_metadata.unwrap_or_default());
             let found = catalog.and_then(|it| find(it, &topic.name, index));
+            let (offset, epoch) = (given.committed_offset, given.committed_leader_epoch);
+            let is_foreign = found.is_ok_and(|it| has_foreign_epoch(it, offset, epoch));
             let error_code = match found {
                 Err(code) => code,
                 Ok(_) if metadata.len() > OFFSET_METADATA_BYTES_MAX => {
                     ErrorCode::OFFSET_METADATA_TOO_LARGE
                 }
-                // After the first code, a member gives up its positions.
-                Ok(found)
-                    if is_of_deleted_topic(
-                        found,
-                        given.committed_offset,
-                        given.committed_leader_epoch,
-                    ) =>
-                {
-                    match is_member {
-                        true => ErrorCode::ILLEGAL_GENERATION,
-                        false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                    }
+                // No client repeats the commit after this code, and a member gives up its positions.
+                Ok(found) if is_foreign && found.unique_since.is_none() => {
+                    ErrorCode::ILLEGAL_GENERATION
                 }
-                Ok(&CatalogTopic { id, serial, .. }) => {
+                Ok(found @ &CatalogTopic { id, serial, .. }) => {
                     newest_topic = serial.max(newest_topic);
+                    unique_since = found.unique_since.unwrap_or(serial).max(unique_since);
+                    had_foreign_epoch |= is_foreign;
                     let offset = Offset {
                         partition: Partition { topic: topic.name.clone(), index },
                         topic_id: Bytes::copy_from_slice(&id),
-                        offset: given.committed_offset,
-                        leader_epoch: given.committed_leader_epoch,
+                        offset,
+                        // With a foreign epoch, a consumer would find the log truncated, and begin again.
+                        leader_epoch: if is_foreign { -1 } else { epoch },
                         metadata,
                     };
                     offsets.insert((id, index), offset);
@@ -141,6 +138,8 @@ async fn commit(
                 && catalog.as_ref().is_ok_and(|it| it.has_transactions()),
             topics_created: catalog.map_or(0, |it| it.directory().topics_created()),
             newest_topic,
+            unique_since: has_level.then_some(unique_since),
+            had_foreign_epoch: has_level && had_foreign_epoch,
         };
         let answer = store(cx, &request.group_id, commit, transaction).await;
         let (code, partitions) =
@@ -375,6 +374,6 @@ fn find<'a>(
 }
 
 /// Whether an offset would skip records, and has a leader epoch from before its topic. Some clients send 0 for no epoch.
-fn is_of_deleted_topic(topic: &CatalogTopic, offset: i64, leader_epoch: i32) -> bool {
+fn has_foreign_epoch(topic: &CatalogTopic, offset: i64, leader_epoch: i32) -> bool {
     offset > 0 && u64::try_from(leader_epoch).is_ok_and(|it| (1..=topic.epoch_floor).contains(&it))
 }

@@ -241,3 +241,22 @@ fn new_shards_begin_with_their_counts_and_a_chosen_count_stays() {
     let chosen = grown.set_replicas(COORDINATOR_KEYSPACE, 3).unwrap();
     assert_eq!(counts(&chosen.with_chosen_count("topic/t4")), [3, 1, 3, 3, 3]);
 }
+
+#[test]
+fn a_deletion_concerns_only_its_own_name_until_it_is_forgotten() -> Result<(), TopicRefusal> {
+    let root = root(1..=3);
+    let create =
+        |directory: &Directory, name: &str| directory.create_topic(&topic(name, 1), [1; 16], &root);
+    let fences = |directory: &Directory, name: &str| {
+        create(directory, name).ok()?.topic(name).map(|it| (it.epoch_floor, it.unique_since))
+    };
+    let mut directory = create(&crate::remembering_deletions(first(1)), "a")?;
+    directory = directory.delete_topic([1; 16])?.with_epochs_above(100).restored(&[], &root).0;
+    assert_eq!(fences(&directory, "a"), Some((116, None)));
+    assert_eq!(fences(&directory, "b"), Some((0, Some(0))));
+    for number in 0..crate::deletions::DELETIONS_MAX {
+        directory = create(&directory, &number.to_string())?.delete_topic([1; 16])?;
+    }
+    assert_eq!(fences(&directory, "a"), Some((116, Some(2))));
+    Ok(())
+}

@@ -112,6 +112,9 @@ impl Store {
         id: &str,
         Stage { ticket, commit }: Stage,
     ) -> Result<Reply, EngineError> {
+        if self.continues_deleted_topic(id, &commit)? {
+            return Ok(Reply::Refused(Refusal::ILLEGAL_GENERATION));
+        }
         let stake = match self.may_stage(id, ticket, &commit) {
             Ok(stake) => stake,
             Err(refusal) => return Ok(Reply::Refused(refusal)),

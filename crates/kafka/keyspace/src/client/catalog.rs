@@ -60,8 +60,10 @@ pub struct CatalogTopic {
     pub id: TopicId,
     /// How many topics were created up to and with this one.
     pub serial: u64,
-    /// Its leader epochs are above this one. Those of the topics that were deleted before it are not.
+    /// Its leader epochs are above this one. Those of earlier topics with its name are not.
     pub epoch_floor: u64,
+    /// No other topic has had its name since the topic with this serial was created. None if the name may be reused.
+    pub unique_since: Option<u64>,
     /// How many replicas a partition has, if there are so many members.
     pub replicas: u32,
     /// Whether the cluster keeps more replicas than that. Clients are not shown the others.
@@ -212,6 +214,8 @@ impl CatalogTopic {
             id: keyspace.topic_id(),
             serial: keyspace.serial,
             epoch_floor: keyspace.epoch_floor,
+            // Below level 18, only the lack of a floor shows that no topic had the name.
+            unique_since: keyspace.unique_since.or((keyspace.epoch_floor == 0).then_some(0)),
             replicas: keyspace.replicas,
             has_spare_replicas: directory.wanted_replicas(keyspace) > keyspace.replicas,
             settings: ClusterSettings::of(directory).of_topic(keyspace),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_duties::event_loops::ClusterView;
 use quorate_kafka_catalog::{
-    BrokerDirectory, NewTopic, TopicCapacity, TopicDirectory, TopicRefusal,
+    BrokerDirectory, NewTopic, TopicCapacity, TopicDirectory, TopicRefusal, remembering_deletions,
 };
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
@@ -59,7 +59,7 @@ impl KafkaClient {
     ) -> Result<Arc<CatalogTopic>, TopicError> {
         let id = draw_topic_id(self);
         self.change_topics(validate_only, |cluster| {
-            let next = cluster.directory.create_topic(topic, id, &cluster.members)?;
+            let next = with_deletions(cluster).create_topic(topic, id, &cluster.members)?;
             let created =
                 next.topic(&topic.name).and_then(|it| CatalogTopic::of(it, &next, cluster));
             Ok((next, created.ok_or(TopicRefusal::NotFound)?))
@@ -75,8 +75,8 @@ impl KafkaClient {
         let topic = self.cached_catalog().topic_with_id(id).cloned();
         let leaders = self.leaders(topic.as_ref().map_or(&[][..], |it| &it.partitions)).await;
         let epoch = leaders.values().map(|it| it.epoch.unsigned_abs()).max().unwrap_or_default();
-        self.change_topics(false, |ClusterView { directory, .. }| {
-            Ok((directory.delete_topic(id)?.with_epochs_above(epoch.into()), ()))
+        self.change_topics(false, |cluster| {
+            Ok((with_deletions(cluster).delete_topic(id)?.with_epochs_above(epoch.into()), ()))
         })
         .await
     }
@@ -229,6 +229,15 @@ impl KafkaClient {
 /// The coordinators come first: they show the feature level, and fix the event loops and the placement.
 pub(super) fn with_coordinators(cluster: &ClusterView) -> Result<&Directory, TopicError> {
     Some(&*cluster.directory).filter(|it| !it.coordinators().is_empty()).ok_or(TopicError::NotReady)
+}
+
+/// The directory in which a topic is created or deleted.
+pub(super) fn with_deletions(cluster: &ClusterView) -> Directory {
+    let directory = Directory::clone(&cluster.directory);
+    match cluster.level >= quorate_root::levels::KAFKA_EXTENSIONS.0 {
+        true => remembering_deletions(directory),
+        false => directory,
+    }
 }
 
 pub(super) fn draw_topic_id(node: &KafkaClient) -> TopicId {

@@ -9,7 +9,7 @@ use quorate_root::error::Error;
 use quorate_root::levels::KAFKA_TRANSACTIONS;
 
 use super::TopicError;
-use super::changes::{draw_topic_id, with_coordinators};
+use super::changes::{draw_topic_id, with_coordinators, with_deletions};
 use crate::KafkaClient;
 
 impl KafkaClient {
@@ -35,7 +35,7 @@ impl KafkaClient {
                 return Ok((None, Err(FeedRefusal::TopicExists)));
             }
             let next = match new.filter(|_| directory.topic(topic).is_none()) {
-                Some(new) => directory.create_topic(new, id, &cluster.members)?,
+                Some(new) => with_deletions(cluster).create_topic(new, id, &cluster.members)?,
                 None => directory.successor().with_chosen_count(&format!("{TOPIC_PREFIX}{topic}")),
             };
             self.check_capacity(cluster, &next)?;
