@@ -24,6 +24,7 @@ sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("t
 
 import oracle_access
 import oracle_configs  # noqa: F401 (it adds its cases to CASES)
+import oracle_offsets  # noqa: F401 (it adds its cases to CASES)
 import oracle_transactions  # noqa: F401 (it adds its cases to CASES)
 from clusters import Cluster
 from kafka_connection import SECRET, Connection

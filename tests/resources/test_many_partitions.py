@@ -22,7 +22,7 @@ def test_a_topic_that_is_created_again_is_new_and_leaves_the_others_alone(cluste
     assert not error_codes(kafka.ask("DeleteTopics", 5, TopicNames=["b"], TimeoutMs=60_000))
     kafka.create_topic("b", 3)
     assert [kafka.offset(name, LATEST)["Offset"] for name in "abc"] == [1, 0, 1]
-    listed = kafka.ask("Metadata", 4, Topics=None)["Topics"]
+    listed = [it for it in kafka.ask("Metadata", 4, Topics=None)["Topics"] if not it["IsInternal"]]
     assert [(it["Name"], len(it["Partitions"])) for it in listed] == [("a", 2), ("b", 3), ("c", 2)]
 
 

@@ -14,7 +14,7 @@ if token := settings.pop("token", None):
 client = Producer(settings | {"enable.metrics.push": False, "error_cb": lambda error: errors.append(error.name())})
 while "_AUTHENTICATION" not in errors:
     with suppress(KafkaException):
-        print(*sorted(client.list_topics(timeout=0.5).topics))
+        print(*sorted(client.list_topics(timeout=0.5).topics.keys() - {"__consumer_offsets"}))
         break
     client.poll(0)
 else:

@@ -3,7 +3,7 @@
 //! A setting closes a topic. It is there from the topic's creation, so no node knows the topic as open before it is closed.
 
 use quorate_kafka_catalog::{FEED_SETTING as FEED_CONFIG, FORMER_REDIS_FEED_SETTING};
-use quorate_kafka_keyspace::TopicCatalog;
+use quorate_kafka_keyspace::{CatalogTopic, TopicCatalog, TopicRefusal};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::FOLLOWS_CONFIG;
 
@@ -13,8 +13,12 @@ use crate::errors::Refused;
 /// The settings that close a topic. Clients see them as configs.
 pub(crate) const CONFIGS: [&str; 2] = [FEED_CONFIG, FOLLOWS_CONFIG];
 
-/// Fails if producers may not write to a topic with these settings.
-pub(crate) fn check(settings: &Settings) -> Result<(), Refused> {
+/// Fails if producers may not write to a topic.
+pub(crate) fn check(topic: &CatalogTopic) -> Result<(), Refused> {
+    if topic.is_internal() {
+        return Err(TopicRefusal::Internal.into());
+    }
+    let settings = &topic.settings;
     let why = if settings.contains_key(FOLLOWS_CONFIG) {
         "the topic follows another cluster; `quorate topic switch` opens it for producers".into()
     } else if let Some(feed) = settings.get(FEED_CONFIG) {
@@ -29,7 +33,7 @@ pub(crate) fn check(settings: &Settings) -> Result<(), Refused> {
 
 /// Whether a catalog has a topic as closed. An old catalog is no reason to refuse: the topic may just have been opened.
 pub(crate) fn is_closed(catalog: &TopicCatalog, name: &str) -> bool {
-    catalog.topic(name).is_some_and(|topic| check(&topic.settings).is_err())
+    catalog.topic(name).is_some_and(|topic| check(topic).is_err())
 }
 
 /// Gives the settings that replace all of a topic's the ones that close or guard it.

@@ -138,6 +138,10 @@ impl From<TopicRefusal> for Refused {
                 ErrorCode::INVALID_TOPIC_EXCEPTION,
                 "a topic's name has 1 to 249 of the characters a-z A-Z 0-9 . _ - and is not . or ..",
             ),
+            TopicRefusal::Internal => Refused::new(
+                ErrorCode::INVALID_TOPIC_EXCEPTION,
+                "the name is that of an internal topic, which clients cannot create, change or write",
+            ),
             TopicRefusal::Exists => {
                 Refused::new(ErrorCode::TOPIC_ALREADY_EXISTS, "the topic already exists")
             }

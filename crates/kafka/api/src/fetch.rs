@@ -194,9 +194,7 @@ async fn find(
         asked.push(shard.map(|shard| {
             match peeked.get_mut(&shard.event_loop).and_then(Iterator::next).flatten() {
                 Some(reply) => Either::Left(ready(Ok(reply))),
-                None => {
-                    Either::Right(cx.node().command_partition(shard, command(partition)).boxed())
-                }
+                None => Either::Right(cx.read_partition(shard, command(partition))),
             }
         }));
     }
@@ -230,6 +228,11 @@ async fn wait(
     }
     if timeout.is_zero() || by_loop.is_empty() {
         return false;
+    }
+    // A journal wakes no fetch.
+    if wanted.iter().any(|it| it.shard.is_ok_and(|shard| shard.journal.is_some())) {
+        tokio::time::sleep(timeout.min(crate::offsets_topic::POLL_INTERVAL)).await;
+        return true;
     }
     let mut waits = Vec::new();
     for (event_loop, ends) in by_loop {

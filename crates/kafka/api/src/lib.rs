@@ -12,6 +12,7 @@
 //! | `browse.rs` | runs the reads of the console in a session |
 //! | `apis.rs` | the table of APIs, for dispatch, ApiVersions and the docs |
 //! | `produce.rs`, `backpressure.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
+//! | `offsets_topic/` | shows the coordinators' journals as `__consumer_offsets` |
 //! | `copies.rs`, `closed.rs` | write the topics that follow another cluster, and keep producers out |
 //! | `groups/`, `transactions/` | consumer groups and transactions |
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
@@ -42,6 +43,7 @@ mod frames;
 mod groups;
 mod metadata;
 mod offsets;
+mod offsets_topic;
 pub mod plugin;
 mod produce;
 mod properties;

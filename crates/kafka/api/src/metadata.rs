@@ -76,8 +76,11 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
             }
         }
     }
-    let mut topics: Vec<_> =
-        if named.is_some() { found.values().collect() } else { catalog.topics.values().collect() };
+    let mut topics: Vec<_> = if named.is_some() {
+        found.values().collect()
+    } else {
+        catalog.topics.values().chain(&catalog.offsets_topic).collect()
+    };
     topics.retain(|topic| is_visible(cx, &topic.name));
     let shards: Vec<&KafkaShard> = topics.iter().flat_map(|topic| &topic.partitions).collect();
     let leaders = cx.node().leaders(shards).await;
@@ -174,6 +177,7 @@ fn describe(
     MetadataResponseTopic {
         name: Some(topic.name.clone()),
         topic_id: Uuid(topic.id),
+        is_internal: topic.is_internal(),
         partitions: (0..).zip(&topic.partitions).map(partition).collect(),
         ..Default::default()
     }

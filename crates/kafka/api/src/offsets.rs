@@ -50,9 +50,7 @@ pub(crate) async fn list(cx: &Context, request: ListOffsetsRequest) -> ListOffse
                     }
                     let target = target(cx.version, wanted.timestamp, is_committed)?;
                     let leader_epoch = wanted.current_leader_epoch;
-                    Ok(cx
-                        .node()
-                        .command_partition(shard, Command::ListOffset { target, leader_epoch }))
+                    Ok(cx.read_partition(shard, Command::ListOffset { target, leader_epoch }))
                 },
             ));
         }
@@ -134,7 +132,7 @@ pub(crate) async fn epoch_ends(
             let found =
                 permission.and_then(|()| partition(&catalog, &topic.topic, wanted.partition));
             asked.push(found.map(|(_, shard)| {
-                cx.node().command_partition(shard, Command::EpochEnd { epoch, leader_epoch })
+                cx.read_partition(shard, Command::EpochEnd { epoch, leader_epoch })
             }));
         }
     }
@@ -206,6 +204,7 @@ fn deletion<'a>(
 ) -> Result<(&'a KafkaShard, Command), ErrorCode> {
     let (topic, shard) = partition(catalog, name, wanted.partition_index)?;
     match wanted.offset {
+        _ if topic.is_internal() => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
         _ if only_compacts(&topic.settings) => Err(ErrorCode::POLICY_VIOLATION),
         LATEST => Ok((shard, Command::DeleteRecords(None))),
         offset @ 0.. => Ok((shard, Command::DeleteRecords(Some(offset)))),

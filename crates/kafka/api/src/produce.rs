@@ -135,7 +135,7 @@ async fn send(
 ) -> Result<Appending, Rejection> {
     cx.check(Operation::Write, Resource::Topic(name))?;
     let (topic, shard) = partition(catalog, name, data.index)?;
-    closed::check(&topic.settings)?;
+    closed::check(topic)?;
     let batch = data.records.unwrap_or_default();
     let rules = TopicRules::of(&topic.settings);
     let replicas = shard.replicas.len().min(topic.replicas as usize);

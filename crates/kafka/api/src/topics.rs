@@ -148,6 +148,7 @@ pub(crate) async fn delete(cx: &Context, request: DeleteTopicsRequest) -> Delete
     topics.extend(request.topic_names.into_iter().map(by_name));
     let repeated = repeated(topics.iter().map(|topic| (&topic.name, topic.topic_id)));
     let (catalog, mut response) = (current_catalog(cx).await, DeleteTopicsResponse::default());
+    let mut deleted = Vec::new();
     let is_visible = |name: &str| {
         cx.may(Operation::Describe, Resource::Topic(name))
             || cx.may(Operation::Delete, Resource::Cluster)
@@ -182,12 +183,15 @@ pub(crate) async fn delete(cx: &Context, request: DeleteTopicsRequest) -> Delete
                     "delete.topic.enable is false",
                 ));
             }
-            Ok(cx.node().delete_topic(topic.id).await?)
+            cx.node().delete_topic(topic.id).await?;
+            deleted.push(topic);
+            Ok(())
         };
         let (error_code, error_message) =
             cx.report(attempt(cx, audit, deadline, deletion).await.err());
         response.responses.push(DeletableTopicResult { name, topic_id, error_code, error_message });
     }
+    crate::offsets_topic::retract(cx, deleted);
     response
 }
 

@@ -15,6 +15,7 @@ mod brokers;
 mod capacity;
 mod deletions;
 mod feeds;
+mod internal;
 mod settings;
 mod topics;
 
@@ -28,6 +29,7 @@ pub use brokers::BrokerDirectory;
 pub use capacity::{CapacityRefusal, TopicCapacity};
 pub use deletions::remembering_deletions;
 pub use feeds::{FEED_SETTING, FORMER_REDIS_FEED_SETTING, FeedDirectory, FeedRefusal};
+pub use internal::{OFFSETS_TOPIC, OFFSETS_TOPIC_ID, is_reserved_name};
 pub use settings::{ClusterSettings, SettingValues, SettingsDirectory, topic_key};
 pub use topics::{
     COORDINATORS, NewTopic, PRODUCER_ID_BLOCK, SETTINGS_BYTES_MAX, TOPIC_PARTITIONS_MAX,

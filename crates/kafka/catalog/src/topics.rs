@@ -14,6 +14,7 @@ use quorate_raft::Membership;
 use crate::CapacityRefusal;
 use crate::deletions;
 use crate::feeds::permits;
+use crate::internal::{OFFSETS_TOPIC_ID, is_reserved_name};
 
 /// The number of coordinator shards. It never changes, because a hash of a group's id chooses among them.
 pub const COORDINATORS: u32 = 16;
@@ -50,6 +51,8 @@ pub struct NewTopic {
 pub enum TopicRefusal {
     /// The name is not 1 to 249 of the characters `a-z A-Z 0-9 . _ -`, or is `.` or `..`.
     InvalidName,
+    /// The name is that of one of Kafka's internal topics.
+    Internal,
     /// A topic has the name or the id already.
     Exists,
     /// There is no such topic.
@@ -204,6 +207,9 @@ impl TopicDirectory for Directory {
         if self.topic(&topic.name).is_some() || topic_with_id(self, id).is_ok() {
             return Err(TopicRefusal::Exists);
         }
+        if is_reserved_name(&topic.name) {
+            return Err(TopicRefusal::Internal);
+        }
         check_growth(0, topic.partitions)?;
         check_settings(&topic.settings)?;
         let name = format!("{TOPIC_PREFIX}{}", topic.name);
@@ -303,6 +309,9 @@ impl TopicDirectory for Directory {
 }
 
 fn topic_with_id(directory: &Directory, id: [u8; 16]) -> Result<&Keyspace, TopicRefusal> {
+    if id == OFFSETS_TOPIC_ID {
+        return Err(TopicRefusal::Internal);
+    }
     directory.keyspace_with_id(&id).ok_or(TopicRefusal::NotFound)
 }
 

@@ -162,6 +162,7 @@ async fn create(brokers: &mut Brokers, args: CreateArgs) -> Result<(), CliError>
 
 async fn list(brokers: &mut Brokers, format: RowFormat) -> Result<(), CliError> {
     let mut topics = brokers.metadata(None).await?.topics;
+    topics.retain(|it| !it.is_internal);
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     let rows = topics.iter().map(|topic| {
         let replicas = topic.partitions.first().map_or(0, |it| it.replica_nodes.len());

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_duties::LocalNode;
 use quorate_kafka_catalog::{
-    FeedDirectory, FeedEntry, FeedRefusal, TOPIC_PARTITIONS_MAX, is_topic_name,
+    FeedDirectory, FeedEntry, FeedRefusal, TOPIC_PARTITIONS_MAX, is_reserved_name, is_topic_name,
 };
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::{NewTopic, TopicError, TopicRefusal};
@@ -144,6 +144,8 @@ pub async fn create(node: &LocalNode, new: NewFeed) -> Result<u64, FeedError> {
         return Err(FeedError::Invalid(
             "a topic's name has 1 to 249 of the characters a-z A-Z 0-9 . _ -".into(),
         ));
+    } else if is_reserved_name(&topic) {
+        return Err(FeedError::Invalid(format!("{topic} is the name of an internal topic")));
     } else if partitions.is_some_and(|it| it > TOPIC_PARTITIONS_MAX) {
         return Err(FeedError::Invalid(format!(
             "a topic has 1 to {TOPIC_PARTITIONS_MAX} partitions"

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::journal::{ReadJournal, Retract};
 use crate::shard_of;
 use crate::transactions::{End, Enlist, Hold, Init, Stage, Ticket, Verdict};
 
@@ -75,6 +76,13 @@ pub enum Command {
     /// The reply is `Listing`.
     #[prost(message, tag = "12")]
     List(()),
+    /// For the shard: reads the changes of its offsets and groups. The reply is `Page`. This and the next need level 18.
+    #[prost(message, tag = "56")]
+    ReadJournal(ReadJournal),
+    /// For the shard: adds tombstones for a deleted topic's offsets to the journal. The reply is `Done`, or a `Listing` of the
+    /// group at which the next such command goes on.
+    #[prost(message, tag = "57")]
+    Retract(Retract),
     /// Gives a transactional id a new producer, and fences the earlier ones. The reply is `Producer`. After `Ending`, the
     /// command is repeated once that transaction is complete.
     #[prost(message, tag = "16")]

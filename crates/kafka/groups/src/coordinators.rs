@@ -13,7 +13,7 @@ use quorate_multiraft::{
 };
 use quorate_raft::Term;
 
-use crate::entry::{self, Entry};
+use crate::entry::{self, Entry, Timeout};
 use crate::settings::Settings;
 use crate::store::Store;
 use crate::table::Table;
@@ -28,6 +28,8 @@ const HOLD_MS: u64 = 1_000;
 const HELD_MAX: usize = 65_536;
 /// Kafka's default `offsets.retention.check.interval.ms`.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
+/// The feature level from which on a shard has a [journal](crate::journal).
+const JOURNAL_LEVEL: u32 = 18;
 
 /// The replica of a shard.
 pub type GroupShard = Replica<GroupState>;
@@ -236,6 +238,15 @@ impl Coordinators {
             Command::Heartbeat(membership) if self.leaders.contains_key(&shard) => {
                 store.group(&request.group).heartbeat(membership).ok().map(Ok)
             }
+            // A deposed leader only lacks the newest changes, so monitors poll without a round to the replicas.
+            Command::ReadJournal(read)
+                if read.bytes_max > 0 && store.journal.has_reached(read.from) =>
+            {
+                Some(store.read_journal(read).map_err(Failure::Storage))
+            }
+            Command::Retract(_) if store.groups.is_empty() && self.leaders.contains_key(&shard) => {
+                Some(Ok(Reply::Done(())))
+            }
             // The groups that exist go on, so that their topics can be read and then deleted.
             _ if is_new && replica.is_full() => Some(Err(if replica.has_caught_up() {
                 Failure::NoSpace
@@ -254,11 +265,12 @@ impl Coordinators {
 
     fn propose(&mut self, shard: GroupId, origin: Origin<()>, entry: Entry, cx: &mut Context<'_>) {
         let now_ms = self.leaders.get(&shard).map_or(0, |leader| leader.now_ms);
+        let cluster_ms = journal_time(cx);
         let id = self.shards.accept(shard, origin);
         self.shards.propose(
             shard,
             id,
-            entry::encode(&Entry { now_ms, ..entry }),
+            entry::encode(&Entry { now_ms, cluster_ms, ..entry }),
             Replies::Applied,
             cx,
         );
@@ -362,6 +374,9 @@ impl Coordinators {
             let store = &replica.state.store;
             let mut timeouts = leader.timers.due(store, leader.now_ms, &self.options);
             timeouts.extend(leader.duties.due(store, leader.now_ms, &self.options));
+            if store.needs_backfill() && !replica.is_full() && journal_time(cx).is_some() {
+                timeouts.push((String::new(), Timeout::Tick(())));
+            }
             let overdue = leader.held.iter().filter(|(_, held)| {
                 held.first().is_some_and(|(.., until_ms)| *until_ms <= leader.now_ms)
             });
@@ -376,6 +391,11 @@ impl Coordinators {
         // A replica that was removed has answered none of its reads.
         self.awaiting.retain(|_, (shard, _)| self.shards.get(*shard).is_some());
     }
+}
+
+/// The cluster's time, if it is known and all members keep a journal.
+fn journal_time(cx: &Context<'_>) -> Option<u64> {
+    cx.host.cluster_time().filter(|_| cx.host.root().level >= JOURNAL_LEVEL).map(|it| it.0)
 }
 
 /// The member that has sent a command.

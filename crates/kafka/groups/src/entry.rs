@@ -13,7 +13,7 @@ const FORMAT: u8 = 1;
 pub(crate) struct Entry {
     #[prost(
         oneof = "Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 56, 57"
     )]
     pub(crate) command: Option<Command>,
     #[prost(oneof = "Timeout", tags = "32, 33, 34, 35, 36, 37, 38")]
@@ -23,6 +23,9 @@ pub(crate) struct Entry {
     /// The shard's time, as the leader has counted it.
     #[prost(uint64, tag = "15")]
     pub(crate) now_ms: u64,
+    /// The cluster's time, for the [journal](crate::journal). Since level 18.
+    #[prost(uint64, optional, tag = "58")]
+    pub(crate) cluster_ms: Option<u64>,
 }
 
 /// What a leader proposes when one of its timers has run out.
@@ -53,7 +56,7 @@ pub(crate) enum Timeout {
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WholeReply {
-    #[prost(oneof = "Reply", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
+    #[prost(oneof = "Reply", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 56")]
     reply: Option<Reply>,
 }
 

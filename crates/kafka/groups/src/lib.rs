@@ -10,6 +10,7 @@
 //! | [`Coordinators`] | the replicas of one event loop, and the requests to them |
 //! | [`GroupState`] | the state of one replica |
 //! | [`transactions`] | transactional ids, and the offsets of open transactions |
+//! | [`journal`] | the changes of offsets and groups, for lag monitors |
 //! | [`limits`] | how large groups and transactions may be |
 //!
 //! What must never live here: Kafka's wire format, topics, or reading a clock, a socket, a file or randomness.
@@ -21,6 +22,7 @@ mod command;
 mod coordinators;
 mod entry;
 mod group;
+pub mod journal;
 pub mod limits;
 mod machine;
 mod offsets;

@@ -63,6 +63,7 @@ pub(crate) fn check(Request { group, command, .. }: &Request) -> Result<(), Refu
                 Refusal::INVALID_REQUEST,
             )
         }
+        Command::Retract(retract) => ensure(is_name(&retract.topic), Refusal::INVALID_REQUEST),
         Command::Stage(stage) => check_commit(&stage.commit),
         Command::Join(join) => {
             ensure(!group.is_empty(), Refusal::INVALID_GROUP_ID)?;

@@ -46,9 +46,10 @@ impl GroupState {
     /// Applies the payload of an entry.
     pub(crate) fn apply_payload(&mut self, payload: &Bytes) -> Result<Reply, Stop> {
         let unknown = || Stop::Unknown(newer_format());
-        let Entry { command, timeout, group, now_ms } =
+        let Entry { command, timeout, group, now_ms, cluster_ms } =
             entry::decode(payload).ok_or_else(unknown)?;
-        Ok(match (command, timeout) {
+        let plan = self.store.plan_journal(cluster_ms)?;
+        let reply = match (command, timeout) {
             (Some(command), None) => {
                 self.store.at(now_ms, |store| store.execute(Request::new(group, command)))?
             }
@@ -56,7 +57,9 @@ impl GroupState {
                 Reply::Done(self.store.at(now_ms, |store| store.time_out(&group, timeout))?)
             }
             _ => return Err(unknown()),
-        })
+        };
+        self.store.write_journal(plan);
+        Ok(reply)
     }
 }
 
@@ -168,6 +171,7 @@ impl Model for GroupState {
             | Command::Commit(_)
             | Command::DeleteOffsets(_)
             | Command::Delete(())
+            | Command::Retract(_)
             | Command::Init(_)
             | Command::Enlist(_)
             | Command::End(_)
@@ -183,6 +187,7 @@ impl Model for GroupState {
             | Command::Fetch(_)
             | Command::Describe(())
             | Command::List(())
+            | Command::ReadJournal(_)
             | Command::Verify(_)
             | Command::Inquire(_)
             | Command::DescribeTransaction(())
@@ -199,9 +204,10 @@ impl Model for GroupState {
     }
 
     /// The state may be old, and its generations could come again. Without its members, no earlier membership counts.
-    fn restored(&mut self, _: &ShardEntry, _: u64) -> Result<(), EngineError> {
+    fn restored(&mut self, _: &ShardEntry, last_token: u64) -> Result<(), EngineError> {
         self.store.dismiss_all();
         self.store.retire_producers();
+        self.store.restore_journal(last_token);
         Ok(())
     }
 }

@@ -16,7 +16,7 @@ use crate::{Commit, Offset, Offsets, Outcomes, Partition, Phase, Refusal, Reply}
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Record {
     #[prost(bytes = "bytes", tag = "1")]
-    topic_id: Bytes,
+    pub(crate) topic_id: Bytes,
     #[prost(sfixed64, required, tag = "2")]
     offset: i64,
     #[prost(sfixed32, required, tag = "3")]
@@ -181,9 +181,7 @@ impl Store {
         let mut offsets = Vec::new();
         for prefix in prefixes {
             for (key, record) in self.table.scan(&prefix)? {
-                let Record { topic_id, offset, leader_epoch, metadata, .. } = decode(&record)?;
-                let partition = partition_in(&key)?;
-                offsets.push(Offset { partition, topic_id, offset, leader_epoch, metadata });
+                offsets.push(offset_in(&key, &record)?);
             }
         }
         Ok(Offsets { offsets, unstable: self.unstable(id)? })
@@ -279,7 +277,7 @@ impl Store {
                 return Ok(refused);
             }
         }
-        changes.into_iter().for_each(|(key, record)| self.table.set(key, record));
+        changes.into_iter().for_each(|(key, record)| self.set_offset(key, record));
         Ok(Reply::Done(()))
     }
 }
@@ -288,6 +286,11 @@ pub(crate) fn offset_key(group: &str, partition: &Partition) -> Bytes {
     let mut key = key(OFFSET, &[group, &partition.topic]);
     key.put_i32(partition.index);
     key.into()
+}
+
+pub(crate) fn offset_in(key: &[u8], record: &[u8]) -> Result<Offset, EngineError> {
+    let Record { topic_id, offset, leader_epoch, metadata, .. } = decode(record)?;
+    Ok(Offset { partition: partition_in(key)?, topic_id, offset, leader_epoch, metadata })
 }
 
 pub(crate) fn partition_in(key: &[u8]) -> Result<Partition, EngineError> {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::journal::Page;
 use crate::transactions::{Ending, Producer, Ticket, Transactions, Verdict};
 use crate::{Identity, Offset, Partition};
 
@@ -36,6 +37,9 @@ pub enum Reply {
     /// The groups of a shard.
     #[prost(message, tag = "9")]
     Listing(Listing),
+    /// A part of the journal.
+    #[prost(message, tag = "56")]
+    Page(Page),
     /// The id and the epoch for the next transaction.
     #[prost(message, tag = "10")]
     Producer(Producer),
@@ -67,6 +71,8 @@ pub struct Refusal {
 impl Refusal {
     /// In [`Outcomes`]: the item succeeded.
     pub const NONE: Self = Refusal { code: 0 };
+    /// The position is beyond the journal's end.
+    pub const OFFSET_OUT_OF_RANGE: Self = Refusal { code: 1 };
     /// A member's metadata or the assignments exceed a limit.
     pub const MESSAGE_TOO_LARGE: Self = Refusal { code: 10 };
     /// The note of an offset is too long.

@@ -2,6 +2,7 @@
 //!
 //! | key | record |
 //! |---|---|
+//! | `H`, `J`, `K` | the [journal](crate::journal) |
 //! | `c` | the counters and holds of transactions |
 //! | `g`, group | [`Head`](crate::group::Head) |
 //! | `m`, group, member | [`Member`](crate::group::Member) |
@@ -26,13 +27,14 @@ use quorate_multiraft::model::Stop;
 
 use crate::entry::Timeout;
 use crate::group::{Group, Member, Members};
+use crate::journal::Journal;
 use crate::limits::{self, GROUP_BYTES_MAX, SHARD_BYTES_MAX};
 use crate::table::Table;
 use crate::transactions::ids::Ids;
 use crate::transactions::staged::Stakes;
 use crate::{Command, Listing, Phase, Refusal, Reply, Request};
 
-const HEAD: u8 = b'g';
+pub(crate) const HEAD: u8 = b'g';
 const MEMBER: u8 = b'm';
 pub(crate) const OFFSET: u8 = b'o';
 const RESERVED: u8 = b'r';
@@ -48,6 +50,7 @@ pub(crate) struct Store {
     pub(crate) groups: BTreeMap<String, Group>,
     pub(crate) ids: Ids,
     pub(crate) stakes: Stakes,
+    pub(crate) journal: Journal,
     /// For how long the shard has had leaders. No wall clock counts, so a wrong one expires nothing.
     pub(crate) now_ms: u64,
     /// The groups that have changed, for the leader's timers. It is none until they run.
@@ -67,6 +70,7 @@ impl Store {
             groups: BTreeMap::new(),
             ids: Ids::default(),
             stakes: Stakes::default(),
+            journal: Journal::default(),
             now_ms: 0,
             changed: None,
             mutants,
@@ -78,6 +82,7 @@ impl Store {
     pub(crate) fn load(&mut self) -> Result<(), Stop> {
         (self.groups, self.changed) = (BTreeMap::new(), None);
         self.table.load()?;
+        self.journal = Journal::load(&self.table)?;
         self.now_ms = self.table.get(TIME_KEY)?.map_or(Ok(0), |it| decode(&it))?;
         for (key, record) in self.table.scan(&[HEAD])? {
             let group = Group { head: decode(&record)?, ..Group::default() };
@@ -137,6 +142,7 @@ impl Store {
                 Some(Phase::Empty) => self.delete(id).map(Reply::Done),
                 Some(_) => Ok(Reply::Refused(Refusal::NON_EMPTY_GROUP)),
             },
+            Command::Retract(retract) => self.retract(retract),
             Command::Init(init) => Ok(self.init_producer(id, init).into()),
             Command::Enlist(enlist) => Ok(self.enlist(id, enlist).into()),
             Command::End(end) => Ok(self.end_transaction(id, end).into()),
@@ -165,6 +171,7 @@ impl Store {
                 let groups = self.groups.iter().map(|(id, group)| group.summary(id)).collect();
                 Ok(Reply::Listing(Listing { groups }))
             }
+            Command::ReadJournal(read) => Ok(self.read_journal(read)?),
             Command::Verify(enlist) => self.ids.verify(id, enlist),
             Command::Inquire(ticket) => Ok(self.ids.inquire(*ticket)),
             Command::DescribeTransaction(()) => self.ids.describe(id),
@@ -230,7 +237,7 @@ impl Store {
     fn delete(&mut self, id: &str) -> Result<(), EngineError> {
         let staged = self.staged(id)?.into_keys();
         for key in self.table.scan(&key(OFFSET, &[id]))?.into_keys().chain(staged) {
-            self.table.set(key, None);
+            self.set_offset(key, None);
         }
         self.replace(id, None);
         Ok(())
@@ -245,6 +252,7 @@ impl Store {
         {
             group.head.emptied_at_ms = self.now_ms;
         }
+        self.journal.note_group(id, old.as_ref(), new.as_ref());
         let head = new.as_ref().map(|it| &it.head);
         if head != old.as_ref().map(|it| &it.head) {
             self.table.set(key(HEAD, &[id]).into(), head.map(|it| it.encode_to_vec().into()));

@@ -3,6 +3,7 @@
 //! Changes wait in memory until the batch ends, because an engine may make any batch durable, and none may lack its marker.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_engine::{AnyEngine, Batch, BatchNumber, Engine, EngineError, Import, View};
@@ -16,6 +17,8 @@ pub(crate) const FORMAT: u8 = 1;
 
 const PENDING_BYTES_MAX: u64 = 32 << 20;
 const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
+
+type Pass<'a> = Box<dyn Iterator<Item = Result<(Bytes, Option<Bytes>), EngineError>> + 'a>;
 
 pub(crate) struct Table {
     pub(crate) engine: AnyEngine,
@@ -86,6 +89,24 @@ impl Table {
             };
         }
         Ok(records)
+    }
+
+    /// The records of a range, read one by one. Deleted keys may come without a value, and replicas differ in those.
+    pub(crate) fn pass(&self, range: Range<Bytes>) -> Pass<'_> {
+        if range.is_empty() {
+            return Box::new(std::iter::empty());
+        }
+        let mut stored = self.engine.pass(range.clone()).peekable();
+        let mut pending = self.pending.range(range).peekable();
+        Box::new(std::iter::from_fn(move || {
+            let Some(&(key, value)) = pending.peek() else { return stored.next() };
+            if let Some(earlier) = stored.next_if(|it| !it.as_ref().is_ok_and(|it| it.0 >= *key)) {
+                return Some(earlier);
+            }
+            stored.next_if(|it| it.as_ref().is_ok_and(|it| it.0 == *key));
+            pending.next();
+            Some(Ok((key.clone(), value.clone())))
+        }))
     }
 
     /// Sets a record, or deletes it.

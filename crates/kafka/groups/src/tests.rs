@@ -1,5 +1,7 @@
 //! The rules of one replica, without Raft.
 
+mod journals;
+
 use bytes::Bytes;
 use quorate_core::Mutants;
 use quorate_engine::{AnyEngine, MemoryDisk, MemoryEngine};

@@ -93,13 +93,16 @@ impl KafkaClient {
         let (mut by_loop, mut bases) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
         for shard in shards {
             by_loop.entry(shard.event_loop).or_default().push(shard.group);
-            bases.insert(shard.group, shard.epoch_base);
+            // A journal's epoch is always 0, because a coordinator's terms begin again after a recovery.
+            if shard.journal.is_none() {
+                bases.insert(shard.group, shard.epoch_base);
+            }
         }
         let mut leaders = BTreeMap::new();
         for (event_loop, groups) in by_loop {
             let Ok(known) = self.call_loop(event_loop, GetLeaders(groups)).await else { continue };
             for (group, leader) in known {
-                let epoch = leader.term.saturating_add(bases.get(&group).copied().unwrap_or(0));
+                let epoch = bases.get(&group).map_or(0, |base| leader.term.saturating_add(*base));
                 let epoch = i32::try_from(epoch).unwrap_or(i32::MAX);
                 leaders.insert(group, KafkaLeader { node: leader.node, epoch });
             }

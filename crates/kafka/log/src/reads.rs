@@ -24,6 +24,8 @@ pub struct Records {
     /// No batch from this offset on is read.
     upto: i64,
     aborts: Aborts,
+    /// Batches that are in no segment.
+    loose: Vec<Vec<u8>>,
 }
 
 /// A search by time that is yet to run.
@@ -84,7 +86,20 @@ impl Records {
         };
         let aborts = Aborts::of(marking, offset..end.min(stable_offset));
         let view = View { segments: segments.into(), offset };
-        Records { view, bytes: bytes + estimated, stable_offset, upto: i64::MAX, aborts }
+        Records {
+            view,
+            bytes: bytes + estimated,
+            stable_offset,
+            upto: i64::MAX,
+            aborts,
+            loose: Vec::new(),
+        }
+    }
+
+    /// Batches from outside a partition, without transactions. `bytes` is the estimate for [`Records::bytes`].
+    pub fn of_batches(loose: Vec<Vec<u8>>, bytes: u64, end_offset: i64) -> Self {
+        let (view, aborts) = (View { segments: Arc::default(), offset: 0 }, Aborts::of(&[], 0..0));
+        Records { view, bytes, stable_offset: end_offset, upto: i64::MAX, aborts, loose }
     }
 
     /// The last stable offset: all transactions below it had ended.
@@ -109,7 +124,7 @@ impl Records {
 
     /// Whether there is no batch.
     pub fn is_empty(&self) -> bool {
-        self.view.segments.is_empty()
+        self.view.segments.is_empty() && self.loose.is_empty()
     }
 
     /// About how many bytes there are. It counts little further than the fetch's limit.
@@ -158,6 +173,14 @@ impl Records {
         let View { segments, offset } = &self.view;
         let mut output = Vec::with_capacity(bytes_max.min(self.bytes as usize));
         let mut end = *offset;
+        for batch in &self.loose {
+            let fits =
+                output.len() + batch.len() <= bytes_max || (at_least_one && output.is_empty());
+            if !fits {
+                break;
+            }
+            output.extend_from_slice(batch);
+        }
         for segment in segments.iter() {
             let mut reader = segment.noting(segment.read_near(*offset))?;
             while let Some(batch) = segment.noting(reader.next())? {

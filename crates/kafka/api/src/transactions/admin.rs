@@ -42,7 +42,7 @@ pub(crate) async fn describe_producers(
             let asked = (cx.check(Operation::Read, Resource::Topic(&topic.name)))
                 .and_then(|()| check_room(cx, bytes))
                 .and_then(|()| partition(&catalog, &topic.name, partition_index))
-                .map(|(_, shard)| cx.node().command_partition(shard, log::Command::Producers));
+                .map(|(_, shard)| cx.read_partition(shard, log::Command::Producers));
             let mut answer =
                 DescribeProducersPartitionResponse { partition_index, ..Default::default() };
             match reply_to_read(asked).await {

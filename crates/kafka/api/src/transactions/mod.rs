@@ -206,7 +206,7 @@ fn writable<'a>(
 ) -> Result<&'a CatalogTopic, ErrorCode> {
     cx.check(Operation::Write, Resource::Topic(name))?;
     let (topic, _) = partition(catalog, name, index)?;
-    closed::check(&topic.settings).map_err(|it| it.code)?;
+    closed::check(topic).map_err(|it| it.code)?;
     Ok(topic)
 }
 

@@ -152,7 +152,7 @@ impl Store {
             let groups = std::mem::take(&mut stake.groups);
             let plans = groups.iter().map(|id| self.plan(id, ticket.producer.id, commits));
             for (id, plan) in groups.iter().zip(plans.collect::<Result<Vec<_>, _>>()?) {
-                plan.changes.into_iter().for_each(|(key, record)| self.table.set(key, record));
+                plan.changes.into_iter().for_each(|(key, record)| self.set_offset(key, record));
                 self.shrink(id, |Group { head, .. }| {
                     (head.offsets_bytes, head.staged_bytes) =
                         (plan.offsets_bytes, plan.staged_bytes);

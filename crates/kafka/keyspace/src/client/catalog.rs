@@ -7,7 +7,10 @@ use std::time::Duration;
 use quorate_core::{GroupId, NodeId};
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::event_loops::EventLoop;
-use quorate_kafka_catalog::{BrokerDirectory, ClusterSettings, TopicDirectory, TopicKeyspace};
+use quorate_kafka_catalog::{
+    BrokerDirectory, COORDINATOR_KEYSPACE, ClusterSettings, OFFSETS_TOPIC, OFFSETS_TOPIC_ID,
+    TopicDirectory, TopicKeyspace,
+};
 use quorate_multiraft::directory::{Directory, Keyspace, ShardEntry, SharedMap};
 use quorate_root::members::MemberInfo;
 
@@ -24,12 +27,14 @@ pub struct TopicCatalog {
     /// The broker that answers ListGroups.
     pub lister: Option<NodeId>,
     lister_changed_at: Option<Duration>,
-    /// The topics, by name.
+    /// The topics that have shards of their own, by name.
     pub topics: TopicIndex,
     /// The coordinator shards; none until they are created.
     pub coordinators: Vec<KafkaShard>,
     /// The cluster's settings.
     pub settings: ClusterSettings,
+    /// The coordinators as the topic `__consumer_offsets`. None below level 18, and while an ordinary topic has that name.
+    pub offsets_topic: Option<Arc<CatalogTopic>>,
     by_id: TopicIndex,
     pub(crate) cluster: ClusterView,
 }
@@ -52,7 +57,7 @@ pub struct CatalogBroker {
 }
 
 /// A topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CatalogTopic {
     /// Its name.
     pub name: String,
@@ -89,6 +94,8 @@ pub struct KafkaShard {
     pub preferred_leader: Option<NodeId>,
     /// The node that is getting a replica.
     pub joining: Option<NodeId>,
+    /// For a partition of `__consumer_offsets`, the coordinator whose journal it shows.
+    pub journal: Option<u32>,
     pub(super) epoch_base: u64,
 }
 
@@ -144,6 +151,7 @@ impl TopicCatalog {
                 .map(|it| KafkaShard::of(it, &cluster))
                 .collect(),
             settings,
+            offsets_topic: CatalogTopic::of_coordinators(&cluster),
             by_id,
             topics,
             cluster,
@@ -152,12 +160,14 @@ impl TopicCatalog {
 
     /// The topic with a name.
     pub fn topic(&self, name: &str) -> Option<&Arc<CatalogTopic>> {
-        self.topics.get(name.as_bytes())
+        self.topics
+            .get(name.as_bytes())
+            .or_else(|| self.offsets_topic.as_ref().filter(|it| it.name == name))
     }
 
     /// The topic with an id.
     pub fn topic_with_id(&self, id: TopicId) -> Option<&Arc<CatalogTopic>> {
-        self.by_id.get(&id[..])
+        self.by_id.get(&id[..]).or_else(|| self.offsets_topic.as_ref().filter(|it| it.id == id))
     }
 
     /// The broker that a node is; none if it serves no Kafka clients.
@@ -224,6 +234,35 @@ impl CatalogTopic {
         }))
     }
 
+    fn of_coordinators(cluster: &ClusterView) -> Option<Arc<Self>> {
+        let directory = &cluster.directory;
+        if cluster.level < quorate_root::levels::KAFKA_EXTENSIONS.0
+            || directory.topic(OFFSETS_TOPIC).is_some()
+        {
+            return None;
+        }
+        let keyspace = directory.keyspace(COORDINATOR_KEYSPACE)?;
+        let partition = |(number, entry): (u32, &ShardEntry)| KafkaShard {
+            journal: Some(number),
+            ..KafkaShard::of(entry, cluster)
+        };
+        let mut topic = CatalogTopic {
+            name: OFFSETS_TOPIC.into(),
+            id: OFFSETS_TOPIC_ID,
+            unique_since: Some(0),
+            replicas: directory.wanted_replicas(keyspace),
+            partitions: (0..).zip(&keyspace.shards).map(partition).collect(),
+            ..CatalogTopic::default()
+        };
+        topic.settings.insert("cleanup.policy".into(), "compact".into());
+        Some(Arc::new(topic))
+    }
+
+    /// Whether it is the [view of the coordinators](TopicCatalog::offsets_topic), which clients can only read.
+    pub fn is_internal(&self) -> bool {
+        self.id == OFFSETS_TOPIC_ID
+    }
+
     /// The partition with a number that a client has sent.
     pub fn partition(&self, number: i32) -> Option<&KafkaShard> {
         self.partitions.get(usize::try_from(number).ok()?)
@@ -238,6 +277,7 @@ impl KafkaShard {
             replicas: entry.nodes().chain(entry.leaving()).collect(),
             preferred_leader: entry.preferred_leader(),
             joining: entry.joining(),
+            journal: None,
             epoch_base: entry.epoch_base(),
         }
     }

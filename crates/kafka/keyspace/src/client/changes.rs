@@ -8,7 +8,8 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_duties::event_loops::ClusterView;
 use quorate_kafka_catalog::{
-    BrokerDirectory, NewTopic, TopicCapacity, TopicDirectory, TopicRefusal, remembering_deletions,
+    BrokerDirectory, NewTopic, OFFSETS_TOPIC_ID, TopicCapacity, TopicDirectory, TopicRefusal,
+    remembering_deletions,
 };
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
@@ -57,6 +58,9 @@ impl KafkaClient {
         topic: &NewTopic,
         validate_only: bool,
     ) -> Result<Arc<CatalogTopic>, TopicError> {
+        if self.cached_catalog().topic(&topic.name).is_some_and(|it| it.is_internal()) {
+            return Err(TopicRefusal::Exists.into());
+        }
         let id = draw_topic_id(self);
         self.change_topics(validate_only, |cluster| {
             let next = with_deletions(cluster).create_topic(topic, id, &cluster.members)?;
@@ -108,6 +112,9 @@ impl KafkaClient {
         validate_only: bool,
         change: impl Fn(&mut BTreeMap<String, String>) -> Result<(), E>,
     ) -> Result<Result<(), E>, TopicError> {
+        if id == OFFSETS_TOPIC_ID {
+            return Err(TopicRefusal::Internal.into());
+        }
         self.change(|cluster| {
             let directory = with_coordinators(cluster)?;
             let topic = directory.keyspace_with_id(&id);
