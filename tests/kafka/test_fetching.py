@@ -16,7 +16,7 @@ from tracked_topic import Topic
 
 OUT_OF_RANGE, NOT_LEADER, TOPIC_REFUSED, NO_SESSION, FENCED_EPOCH = 1, 6, 29, 70, 74
 TRANSACTIONAL = 16
-SESSION_MEMORY = 'quorate_memory_reserved_bytes{pool="subscriptions"}'
+SESSION_MEMORY = 'quorate_memory_pool_reserved_bytes{pool="subscriptions"}'
 
 
 def connect(cluster, node, user=None):

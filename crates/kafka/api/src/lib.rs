@@ -13,6 +13,7 @@
 //! | `apis.rs` | the table of APIs, for dispatch, ApiVersions and the docs |
 //! | `produce.rs`, `backpressure.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
 //! | `leader_hints.rs` | names the leader of a partition in a refusal |
+//! | `offsets_topic/` | shows the coordinators' journals as `__consumer_offsets` |
 //! | `copies.rs`, `closed.rs` | write the topics that follow another cluster, and keep producers out |
 //! | `groups/`, `transactions/` | consumer groups and transactions |
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
@@ -44,6 +45,7 @@ mod groups;
 mod leader_hints;
 mod metadata;
 mod offsets;
+mod offsets_topic;
 pub mod plugin;
 mod produce;
 mod properties;

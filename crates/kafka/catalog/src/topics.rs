@@ -12,7 +12,9 @@ use quorate_multiraft::directory::{Directory, Keyspace, Kind, REPLICAS, SHARDS_M
 use quorate_raft::Membership;
 
 use crate::CapacityRefusal;
+use crate::deletions;
 use crate::feeds::permits;
+use crate::internal::{OFFSETS_TOPIC_ID, is_reserved_name};
 
 /// The number of coordinator shards. It never changes, because a hash of a group's id chooses among them.
 pub const COORDINATORS: u32 = 16;
@@ -49,6 +51,8 @@ pub struct NewTopic {
 pub enum TopicRefusal {
     /// The name is not 1 to 249 of the characters `a-z A-Z 0-9 . _ -`, or is `.` or `..`.
     InvalidName,
+    /// The name is that of one of Kafka's internal topics.
+    Internal,
     /// A topic has the name or the id already.
     Exists,
     /// There is no such topic.
@@ -121,7 +125,7 @@ pub trait TopicDirectory {
     /// [`TopicRefusal::NotFound`].
     fn delete_topic(&self, id: [u8; 16]) -> Result<Directory, TopicRefusal>;
 
-    /// This directory, in which new topics have higher leader epochs than one that a deleted topic has had.
+    /// This directory, in which a new topic with the name of the last deleted one has leader epochs above `epoch`.
     fn with_epochs_above(self, epoch: u64) -> Directory;
 
     /// The next directory, in which a topic has so many partitions in all.
@@ -203,6 +207,9 @@ impl TopicDirectory for Directory {
         if self.topic(&topic.name).is_some() || topic_with_id(self, id).is_ok() {
             return Err(TopicRefusal::Exists);
         }
+        if is_reserved_name(&topic.name) {
+            return Err(TopicRefusal::Internal);
+        }
         check_growth(0, topic.partitions)?;
         check_settings(&topic.settings)?;
         let name = format!("{TOPIC_PREFIX}{}", topic.name);
@@ -211,7 +218,8 @@ impl TopicDirectory for Directory {
         let mut next = next.map_err(|_| TopicRefusal::InvalidReplicas)?;
         let registry = next.catalog_mut().registry_mut();
         registry.topics_created += 1;
-        let (serial, epoch_floor) = (registry.topics_created, registry.epoch_floor);
+        let serial = registry.topics_created;
+        let (epoch_floor, unique_since) = deletions::take_name(registry, &topic.name);
         if let Some(mut keyspace) = next.keyspace(&name).cloned() {
             keyspace.shards.iter_mut().for_each(|shard| shard.set_epoch_base(epoch_floor));
             *keyspace.record_mut() = KeyspaceRecord {
@@ -220,6 +228,7 @@ impl TopicDirectory for Directory {
                 producer_id_floor: self.producer_id_floor(),
                 serial,
                 epoch_floor,
+                unique_since,
                 feed: None,
             };
             next.put_keyspace(keyspace);
@@ -237,11 +246,12 @@ impl TopicDirectory for Directory {
         let bases = topic.shards.iter().map(ShardEntry::epoch_base);
         let registry = next.catalog_mut().registry_mut();
         registry.producer_id_floor = registry.next_producer_id.saturating_sub(1);
+        deletions::note(registry, topic.topic_name().unwrap_or_default());
         Ok(next.with_epochs_above(bases.max().unwrap_or_default()))
     }
 
     fn with_epochs_above(mut self, epoch: u64) -> Directory {
-        let floor = &mut self.catalog_mut().registry_mut().epoch_floor;
+        let floor = deletions::last_floor(self.catalog_mut().registry_mut());
         *floor = epoch.saturating_add(UNSEEN_TERMS).max(*floor) % EPOCH_FLOOR_END;
         self
     }
@@ -299,6 +309,9 @@ impl TopicDirectory for Directory {
 }
 
 fn topic_with_id(directory: &Directory, id: [u8; 16]) -> Result<&Keyspace, TopicRefusal> {
+    if id == OFFSETS_TOPIC_ID {
+        return Err(TopicRefusal::Internal);
+    }
     directory.keyspace_with_id(&id).ok_or(TopicRefusal::NotFound)
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::journal::{ReadJournal, Retract};
 use crate::shard_of;
 use crate::transactions::{End, Enlist, Hold, Init, Stage, Ticket, Verdict};
 
@@ -75,6 +76,13 @@ pub enum Command {
     /// The reply is `Listing`.
     #[prost(message, tag = "12")]
     List(()),
+    /// For the shard: reads the changes of its offsets and groups. The reply is `Page`. This and the next need level 18.
+    #[prost(message, tag = "56")]
+    ReadJournal(ReadJournal),
+    /// For the shard: adds tombstones for a deleted topic's offsets to the journal. The reply is `Done`, or a `Listing` of the
+    /// group at which the next such command goes on.
+    #[prost(message, tag = "57")]
+    Retract(Retract),
     /// Gives a transactional id a new producer, and fences the earlier ones. The reply is `Producer`. After `Ending`, the
     /// command is repeated once that transaction is complete.
     #[prost(message, tag = "16")]
@@ -289,6 +297,13 @@ pub struct Commit {
     /// Whether an offset that is further stays. A late copy from another cluster must not take a group back.
     #[prost(bool, tag = "16")]
     pub only_advances: bool,
+    /// An assignment from before so many topics were created may be for a deleted topic with one of these names. Below level 18
+    /// there is none, and `newest_topic` counts.
+    #[prost(uint64, optional, tag = "44")]
+    pub unique_since: Option<u64>,
+    /// Whether an offset came with a leader epoch from before its topic, whose name is not known to be reused. Since level 18.
+    #[prost(bool, tag = "45")]
+    pub had_foreign_epoch: bool,
 }
 
 /// See [`Command::DeleteOffsets`].

@@ -112,6 +112,9 @@ impl Store {
         id: &str,
         Stage { ticket, commit }: Stage,
     ) -> Result<Reply, EngineError> {
+        if self.continues_deleted_topic(id, &commit)? {
+            return Ok(Reply::Refused(Refusal::ILLEGAL_GENERATION));
+        }
         let stake = match self.may_stage(id, ticket, &commit) {
             Ok(stake) => stake,
             Err(refusal) => return Ok(Reply::Refused(refusal)),
@@ -149,7 +152,7 @@ impl Store {
             let groups = std::mem::take(&mut stake.groups);
             let plans = groups.iter().map(|id| self.plan(id, ticket.producer.id, commits));
             for (id, plan) in groups.iter().zip(plans.collect::<Result<Vec<_>, _>>()?) {
-                plan.changes.into_iter().for_each(|(key, record)| self.table.set(key, record));
+                plan.changes.into_iter().for_each(|(key, record)| self.set_offset(key, record));
                 self.shrink(id, |Group { head, .. }| {
                     (head.offsets_bytes, head.staged_bytes) =
                         (plan.offsets_bytes, plan.staged_bytes);

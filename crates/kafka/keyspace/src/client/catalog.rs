@@ -7,7 +7,10 @@ use std::time::Duration;
 use quorate_core::{GroupId, NodeId};
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::event_loops::EventLoop;
-use quorate_kafka_catalog::{BrokerDirectory, ClusterSettings, TopicDirectory, TopicKeyspace};
+use quorate_kafka_catalog::{
+    BrokerDirectory, COORDINATOR_KEYSPACE, ClusterSettings, OFFSETS_TOPIC, OFFSETS_TOPIC_ID,
+    TopicDirectory, TopicKeyspace,
+};
 use quorate_multiraft::directory::{Directory, Keyspace, ShardEntry, SharedMap};
 use quorate_root::members::MemberInfo;
 
@@ -24,12 +27,14 @@ pub struct TopicCatalog {
     /// The broker that answers ListGroups.
     pub lister: Option<NodeId>,
     lister_changed_at: Option<Duration>,
-    /// The topics, by name.
+    /// The topics that have shards of their own, by name.
     pub topics: TopicIndex,
     /// The coordinator shards; none until they are created.
     pub coordinators: Vec<KafkaShard>,
     /// The cluster's settings.
     pub settings: ClusterSettings,
+    /// The coordinators as the topic `__consumer_offsets`. None below level 18, and while an ordinary topic has that name.
+    pub offsets_topic: Option<Arc<CatalogTopic>>,
     by_id: TopicIndex,
     pub(crate) cluster: ClusterView,
 }
@@ -52,7 +57,7 @@ pub struct CatalogBroker {
 }
 
 /// A topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CatalogTopic {
     /// Its name.
     pub name: String,
@@ -60,8 +65,10 @@ pub struct CatalogTopic {
     pub id: TopicId,
     /// How many topics were created up to and with this one.
     pub serial: u64,
-    /// Its leader epochs are above this one. Those of the topics that were deleted before it are not.
+    /// Its leader epochs are above this one. Those of earlier topics with its name are not.
     pub epoch_floor: u64,
+    /// No other topic has had its name since the topic with this serial was created. None if the name may be reused.
+    pub unique_since: Option<u64>,
     /// How many replicas a partition has, if there are so many members.
     pub replicas: u32,
     /// Whether the cluster keeps more replicas than that. Clients are not shown the others.
@@ -87,6 +94,8 @@ pub struct KafkaShard {
     pub preferred_leader: Option<NodeId>,
     /// The node that is getting a replica.
     pub joining: Option<NodeId>,
+    /// For a partition of `__consumer_offsets`, the coordinator whose journal it shows.
+    pub journal: Option<u32>,
     pub(super) epoch_base: u64,
 }
 
@@ -142,6 +151,7 @@ impl TopicCatalog {
                 .map(|it| KafkaShard::of(it, &cluster))
                 .collect(),
             settings,
+            offsets_topic: CatalogTopic::of_coordinators(&cluster),
             by_id,
             topics,
             cluster,
@@ -150,12 +160,14 @@ impl TopicCatalog {
 
     /// The topic with a name.
     pub fn topic(&self, name: &str) -> Option<&Arc<CatalogTopic>> {
-        self.topics.get(name.as_bytes())
+        self.topics
+            .get(name.as_bytes())
+            .or_else(|| self.offsets_topic.as_ref().filter(|it| it.name == name))
     }
 
     /// The topic with an id.
     pub fn topic_with_id(&self, id: TopicId) -> Option<&Arc<CatalogTopic>> {
-        self.by_id.get(&id[..])
+        self.by_id.get(&id[..]).or_else(|| self.offsets_topic.as_ref().filter(|it| it.id == id))
     }
 
     /// The broker that a node is; none if it serves no Kafka clients.
@@ -212,12 +224,43 @@ impl CatalogTopic {
             id: keyspace.topic_id(),
             serial: keyspace.serial,
             epoch_floor: keyspace.epoch_floor,
+            // Below level 18, only the lack of a floor shows that no topic had the name.
+            unique_since: keyspace.unique_since.or((keyspace.epoch_floor == 0).then_some(0)),
             replicas: keyspace.replicas,
             has_spare_replicas: directory.wanted_replicas(keyspace) > keyspace.replicas,
             settings: ClusterSettings::of(directory).of_topic(keyspace),
             own_settings: keyspace.settings.clone(),
             partitions: keyspace.shards.iter().map(|it| KafkaShard::of(it, cluster)).collect(),
         }))
+    }
+
+    fn of_coordinators(cluster: &ClusterView) -> Option<Arc<Self>> {
+        let directory = &cluster.directory;
+        if cluster.level < quorate_root::levels::KAFKA_EXTENSIONS.0
+            || directory.topic(OFFSETS_TOPIC).is_some()
+        {
+            return None;
+        }
+        let keyspace = directory.keyspace(COORDINATOR_KEYSPACE)?;
+        let partition = |(number, entry): (u32, &ShardEntry)| KafkaShard {
+            journal: Some(number),
+            ..KafkaShard::of(entry, cluster)
+        };
+        let mut topic = CatalogTopic {
+            name: OFFSETS_TOPIC.into(),
+            id: OFFSETS_TOPIC_ID,
+            unique_since: Some(0),
+            replicas: directory.wanted_replicas(keyspace),
+            partitions: (0..).zip(&keyspace.shards).map(partition).collect(),
+            ..CatalogTopic::default()
+        };
+        topic.settings.insert("cleanup.policy".into(), "compact".into());
+        Some(Arc::new(topic))
+    }
+
+    /// Whether it is the [view of the coordinators](TopicCatalog::offsets_topic), which clients can only read.
+    pub fn is_internal(&self) -> bool {
+        self.id == OFFSETS_TOPIC_ID
     }
 
     /// The partition with a number that a client has sent.
@@ -234,6 +277,7 @@ impl KafkaShard {
             replicas: entry.nodes().chain(entry.leaving()).collect(),
             preferred_leader: entry.preferred_leader(),
             joining: entry.joining(),
+            journal: None,
             epoch_base: entry.epoch_base(),
         }
     }
