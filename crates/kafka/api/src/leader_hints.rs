@@ -25,8 +25,10 @@ impl<'a> LeaderHints<'a> {
     pub(crate) async fn new(
         cx: &'a Context,
         catalog: &'a TopicCatalog,
-        refused: Vec<&KafkaShard>,
+        mut refused: Vec<&KafkaShard>,
     ) -> Self {
+        // Any broker serves a journal, under an epoch that never changes.
+        refused.retain(|shard| shard.journal.is_none());
         let leaders = cx.node().leaders(refused).await;
         LeaderHints { cx, catalog, leaders, endpoints: Vec::new() }
     }

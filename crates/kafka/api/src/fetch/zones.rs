@@ -104,7 +104,9 @@ impl<'a> ConsumerZone<'a> {
     }
 
     fn other_replicas(self, shard: &KafkaShard) -> impl Iterator<Item = &'a CatalogBroker> {
-        let brokers = shard.replicas.iter().filter_map(move |node| self.catalog.broker_of(*node));
+        // A journal is always read from its coordinator's leader.
+        let nodes = shard.replicas.iter().filter(move |_| shard.journal.is_none());
+        let brokers = nodes.filter_map(move |node| self.catalog.broker_of(*node));
         brokers.filter(move |it| it.is_available && self.can_refer_to(it))
     }
 }
