@@ -23,6 +23,7 @@ from typing import Any
 sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness", "tests/redis")]
 
 import oracle_access
+import oracle_consumers  # noqa: F401 (it adds its cases to CASES)
 import oracle_transactions  # noqa: F401 (it adds its cases to CASES)
 from clusters import Cluster
 from kafka_connection import SECRET, Connection
@@ -45,6 +46,7 @@ KNOWN = {
 # Each broker chooses these numbers. Only whether there is one is compared.
 OWN_NUMBERS = {"NodeId", "LeaderId", "ControllerId", "Port", "LeaderEpoch", "ProducerId"}
 OWN_NUMBERS |= {"TotalBytes", "UsableBytes", "PartitionSize", "TransactionStartTimeMs", "LastTimestamp", "CoordinatorEpoch"}
+OWN_NUMBERS |= {"HeartbeatIntervalMs"}
 OWN_TEXTS = {"ClusterId", "LogDir"}
 PROSE = {"ErrorMessage", "BatchIndexErrorMessage"}
 # Old message formats are advertised for the sake of older librdkafka, and refused.

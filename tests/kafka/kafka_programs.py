@@ -87,6 +87,8 @@ def apache_kafka(
         "offsets.topic.num.partitions": 1,
         "offsets.topic.replication.factor": 1,
         "group.initial.rebalance.delay.ms": 0,
+        "group.consumer.assignment.interval.ms": 0,
+        "group.consumer.assignor.offload.enable": "false",
         "transaction.state.log.num.partitions": 1,
         "transaction.state.log.replication.factor": 1,
         "transaction.state.log.min.isr": 1,

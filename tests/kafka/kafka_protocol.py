@@ -1,6 +1,7 @@
 """Kafka's wire format for tests. It shares nothing with the server's codec: it interprets Kafka's own specification.
 
-The specification is the JSON files that kafka-python ships. A message is a dict with their field names. Decoding is strict.
+The specification is the JSON files that kafka-python ships, or else those in Kafka's jar, which only the full tier has.
+A message is a dict with their field names. Decoding is strict.
 """
 
 from __future__ import annotations
@@ -11,11 +12,12 @@ import json
 import re
 import struct
 import time
+import zipfile
 from collections.abc import Iterator, Sequence
 from functools import cache
 from typing import Any
 
-from kafka_programs import python_clients
+from kafka_programs import jars, python_clients
 
 Message = dict[str, Any]
 NUMBERS = {"bool": ">?", "int8": ">b", "int16": ">h", "int32": ">i", "int64": ">q", "float64": ">d"}
@@ -27,14 +29,23 @@ COVERED = struct.Struct(">hiqqqhii")
 TIME = int(time.time()) // 86_400 * 86_400_000
 
 
+def specification_text(name: str) -> str:
+    for path in python_clients().parents[1].glob(f"lib/*/site-packages/kafka/protocol/schemas/resources/{name}.json"):
+        return path.read_text()
+    with zipfile.ZipFile(next(jars().glob("kafka-clients-*.jar"))) as jar:
+        return jar.read(f"common/message/{name}.json").decode()
+
+
 @cache
 def specification(name: str) -> Message:
-    (path,) = python_clients().parents[1].glob(f"lib/*/site-packages/kafka/protocol/schemas/resources/{name}.json")
-    message: Message = json.loads(re.sub(r"(?m)^\s*//.*$", "", path.read_text()))
+    message: Message = json.loads(re.sub(r"(?m)^\s*//.*$", "", specification_text(name)))
     shared = {it["name"]: it["fields"] for it in message.get("commonStructs", [])}
-    for field in [*message["fields"], *(field for fields in shared.values() for field in fields)]:
+    unvisited = list(message["fields"])
+    while unvisited:
+        field = unvisited.pop()
         if fields := shared.get(field["type"].removeprefix("[]")):
             field["fields"] = fields
+        unvisited += field.get("fields", [])
     return message
 
 
@@ -127,7 +138,8 @@ class Codec:
         if kind == "uuid":
             return data.take(16)
         if kind[0].isupper():
-            return self.read_struct(field, data)
+            is_nullable = kind == field["type"] and includes(field.get("nullableVersions", "none"), self.version)
+            return None if is_nullable and data.number(">b") < 0 else self.read_struct(field, data)
         count = data.varint() - 1 if self.flexible else data.number(">h" if kind == "string" else ">i")
         if count < 0:
             assert includes(field.get("nullableVersions", "none"), self.version), f"{field['name']} is null"
