@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_access::UsersBarrier;
 use quorate_admin_proto::shards::{self as wire, configure_request::Change};
 use quorate_duties::BoxFuture;
 use quorate_frontend::access::{OpenTo, RedisNeed};
@@ -13,7 +14,7 @@ use quorate_root::error::Error as NodeError;
 
 use crate::audit::{member, part};
 use crate::endpoints::Endpoints;
-use crate::{health, quotas, recovery, shards, topology, version};
+use crate::{health, quotas, recovery, security, shards, topology, users, version};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +37,8 @@ pub enum Command {
     RangeSplit,
     /// Lists the members with their zones, and the keyspaces.
     Topology,
+    /// Lists what the node leaves open.
+    Openings,
     /// Sets the replica count of one keyspace.
     ReplicasSet,
     /// Adds a data node.
@@ -60,6 +63,12 @@ pub enum Command {
     QuotaSet,
     /// Lists the quotas of clients.
     QuotaList,
+    /// Changes one user on all APIs.
+    UserChange,
+    /// Lists a user's rights on all APIs.
+    UserDescribe,
+    /// Says whether a user's request would be allowed.
+    UserCheck,
 }
 
 /// Why a command failed.
@@ -77,6 +86,9 @@ pub enum CommandError {
     /// The cluster's state does not permit the command. Nothing has happened.
     #[error("{0}")]
     Refused(String),
+    /// The thing that the command removes does not exist. Nothing has happened.
+    #[error("{0}")]
+    Missing(String),
     /// The user lacks a permission.
     #[error("{0}")]
     Denied(String),
@@ -115,6 +127,7 @@ impl Command {
         Command::RangeList,
         Command::RangeSplit,
         Command::Topology,
+        Command::Openings,
         Command::ReplicasSet,
         Command::DataNodeAdd,
         Command::Health,
@@ -127,6 +140,9 @@ impl Command {
         Command::Version,
         Command::QuotaSet,
         Command::QuotaList,
+        Command::UserChange,
+        Command::UserDescribe,
+        Command::UserCheck,
     ];
 
     /// The command's name in its service.
@@ -141,6 +157,7 @@ impl Command {
             Command::RangeList => "Ranges",
             Command::RangeSplit => "SplitRange",
             Command::Topology => "Topology",
+            Command::Openings => "Openings",
             Command::ReplicasSet => "SetReplicas",
             Command::DataNodeAdd => "AddDataNode",
             Command::Health => "Health",
@@ -153,6 +170,9 @@ impl Command {
             Command::Version => "Version",
             Command::QuotaSet => "SetQuota",
             Command::QuotaList => "Quotas",
+            Command::UserChange => "ChangeUser",
+            Command::UserDescribe => "DescribeUser",
+            Command::UserCheck => "CheckUser",
         }
     }
 
@@ -168,6 +188,7 @@ impl Command {
             Command::RangeList => "shards/ranges",
             Command::RangeSplit => "shards/splitrange",
             Command::Topology => "shards/topology",
+            Command::Openings => "shards/openings",
             Command::ReplicasSet => "shards/setreplicas",
             Command::DataNodeAdd => "shards/adddatanode",
             Command::Health => "shards/health",
@@ -180,6 +201,9 @@ impl Command {
             Command::Version => "shards/version",
             Command::QuotaSet => "quotas/set",
             Command::QuotaList => "quotas/list",
+            Command::UserChange => "users/change",
+            Command::UserDescribe => "users/describe",
+            Command::UserCheck => "users/check",
         }
     }
 
@@ -189,10 +213,13 @@ impl Command {
             self,
             Command::ShardList
                 | Command::FeedList
+                | Command::UserDescribe
+                | Command::UserCheck
                 | Command::Placement
                 | Command::RangeList
                 | Command::PartitionList
                 | Command::Topology
+                | Command::Openings
                 | Command::Version
                 | Command::QuotaList
                 | Command::Health
@@ -272,13 +299,17 @@ impl Command {
                     set.bytes_per_second
                 )
             }
+            Command::UserChange => users::subject(&wire::ChangeUserRequest::decode(message).ok()?),
             Command::FeedDelete => part(&wire::DeleteFeedRequest::decode(message).ok()?.topic),
             Command::ShardList
             | Command::FeedList
+            | Command::UserDescribe
+            | Command::UserCheck
             | Command::Placement
             | Command::RangeList
             | Command::PartitionList
             | Command::Topology
+            | Command::Openings
             | Command::Version
             | Command::QuotaList
             | Command::Health => {
@@ -290,13 +321,18 @@ impl Command {
 
 impl CommandCall<'_> {
     /// Executes the command. `leader` passes changes of members on to root's leader.
-    pub fn execute<'a>(&'a self, leader: &'a NodeClient) -> Executing<'a> {
+    pub fn execute<'a>(
+        &'a self,
+        leader: &'a NodeClient,
+        barrier: Option<&'a UsersBarrier>,
+    ) -> Executing<'a> {
         let CommandCall { endpoints, node, .. } = *self;
         match self.command {
             Command::ReplicaMove => self.run(|it| shards::replica_move(node, it)),
             Command::Placement => self.run(|it| shards::placement(node, it)),
             Command::PlacementChange => self.run(|it| shards::placement_change(node, it)),
             Command::Topology => self.run(|it| topology::topology(endpoints, node, it)),
+            Command::Openings => self.run(|it| security::openings(endpoints, it)),
             Command::ReplicasSet => self.run(|it| topology::set_replicas(node, it)),
             Command::DataNodeAdd => self.run(|it| topology::add_data_node(leader, it)),
             Command::Health => self.run(|it| health::health(endpoints, node, it)),
@@ -309,6 +345,9 @@ impl CommandCall<'_> {
                     it,
                 )
             }),
+            Command::UserChange => self.run(|it| users::change(self, leader, barrier, it)),
+            Command::UserDescribe => self.run(|it| users::describe(self, it)),
+            Command::UserCheck => self.run(|it| users::check(self, it)),
             Command::QuotaSet => self.run(|it| quotas::set(node, leader, it)),
             Command::QuotaList => self.run(|it| quotas::list(node, it)),
             _ => endpoints.keyspaces.iter().find_map(|it| it.execute(self)).unwrap_or_else(|| {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_access::UsersBarrier;
+use quorate_access::logins::NodeLogins;
 use quorate_access::password::{BCRYPT_COST, Passwords};
 use quorate_access::quotas::NodeQuotas;
 use quorate_admin::endpoints::Endpoints;
@@ -24,6 +25,7 @@ use quorate_root::error::Error as NodeError;
 use quorate_runtime::{Handle, Metrics};
 
 use crate::error::Error;
+use crate::grants::EtcdGrants;
 use crate::leader::LeaderMonitor;
 use crate::local_login::LocalTokens;
 use crate::method::Method;
@@ -112,9 +114,11 @@ impl EtcdConfig {
             node,
             port,
             vitals: Default::default(),
+            security: Default::default(),
             runtime,
             counters: Arc::default(),
             keyspaces: Vec::new(),
+            grant_languages: vec![Arc::new(EtcdGrants)],
             api_metrics: vec![grpc_metrics.clone()],
             grpc_metrics,
             health_timeout: Duration::from_millis(self.health_timeout_ms),
@@ -142,6 +146,7 @@ pub struct EtcdService {
     /// Whether the call is a login that may be [local](crate::local_login).
     pub(crate) accepts_local_login: bool,
     pub(crate) passwords: Arc<Passwords>,
+    pub(crate) logins: Arc<NodeLogins>,
     pub(crate) quotas: Arc<NodeQuotas>,
     /// Limits the writes in flight that return previous values.
     pub(crate) reply_window: Arc<ReplyWindow>,
@@ -188,6 +193,7 @@ impl EtcdService {
             local_tokens: Arc::new(LocalTokens::new()),
             accepts_local_login: false,
             passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
+            logins: node.state(),
             quotas: node.state(),
             config: Arc::new(config),
             node,

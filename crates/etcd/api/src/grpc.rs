@@ -97,6 +97,9 @@ where
             ) {
                 // It would never end by itself. With this error clients go on at another node; one that is cut off gives up.
                 messages.end_when(face.admin.port.stopping(), NodeError::Stopped);
+                if let Some(expiry) = face.expiry_of(&metadata) {
+                    messages.expire_at(expiry);
+                }
             }
             messages.answer(call, method.shape());
         }
@@ -340,7 +343,7 @@ async fn carry_out_rare(
         Method::Admin(command) => {
             let (endpoints, redis_user) = (&face.admin, face.redis_user.as_deref());
             let call = CommandCall { command, message, endpoints, node: &face.node, redis_user };
-            frame_encoded(&call.execute(&face.leading_node).await?)
+            frame_encoded(&call.execute(&face.leading_node, face.auth_barrier.as_ref()).await?)
         }
     };
     Ok(Payload::unary(framed?))

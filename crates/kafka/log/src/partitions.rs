@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId, UnixMillis};
-use quorate_kafka_catalog::{FeedDirectory, TopicDirectory};
+use quorate_kafka_catalog::{
+    ClusterSettings, FeedDirectory, SettingValues, SettingsDirectory, TopicDirectory,
+};
 use quorate_kafka_groups::transactions::{Producer, Ticket};
 use quorate_kafka_wire::batch::set_log_append_time;
 use quorate_multiraft::directory::{Directory, Kind};
@@ -23,6 +25,7 @@ use crate::entry::{Append, Change, Entry, Settle, Trim};
 use crate::feeds::{Deliver, Delivery};
 use crate::overdraft::Overdraft;
 use crate::partition::Question;
+use crate::replica_waits::ReplicaWaits;
 use crate::settings::Settings;
 use crate::waits::Waits;
 use crate::{Command, Partition, Query, Refusal, Reply, Request, Routed, Volume, retention};
@@ -42,12 +45,15 @@ pub struct Partitions {
     clients: BTreeMap<RequestId, RequestId>,
     answers: VecDeque<(RequestId, Answer)>,
     waits: Waits,
+    replica_waits: ReplicaWaits,
     /// The partitions that had an open transaction lately.
     transacting: BTreeSet<GroupId>,
     /// The trims and compactions in flight.
     maintenance: BTreeMap<GroupId, RequestId>,
     /// The settings of all partitions, and the directory that they are from.
     settings: (BTreeMap<GroupId, Arc<Settings>>, Arc<Directory>),
+    /// The settings for the cluster that this node was started with.
+    own_settings: SettingValues,
     /// The first producer id that this directory has not given out.
     next_producer: i64,
     /// The cluster time at the last tick or request, for the requests of other nodes.
@@ -57,16 +63,18 @@ pub struct Partitions {
 
 impl Partitions {
     /// Begins without replicas: see [`Shards::new`].
-    pub fn new(config: Config, volumes: Volumes<Volume>) -> Self {
+    pub fn new(config: Config, own_settings: SettingValues, volumes: Volumes<Volume>) -> Self {
         let mutants = config.mutants();
         Partitions {
             shards: Shards::new(config, mutants, volumes),
             clients: BTreeMap::new(),
             answers: VecDeque::new(),
             waits: Waits::default(),
+            replica_waits: ReplicaWaits::default(),
             transacting: BTreeSet::new(),
             maintenance: BTreeMap::new(),
             settings: Default::default(),
+            own_settings,
             next_producer: 0,
             now: None,
             overdraft: Overdraft::default(),
@@ -154,6 +162,9 @@ impl Partitions {
         self.now = Some(now);
         let overdue = self.waits.end_overdue(self.shards.ticks());
         self.answers.extend(overdue.into_iter().map(|id| (id, Ok(Reply::Waited))));
+        for group in self.replica_waits.groups() {
+            self.replica_waits.end_due(group, &self.shards, &mut self.answers);
+        }
         // A replica that was removed answers none of its requests.
         let lost = self.clients.extract_if(.., |id, _| self.shards.origin(*id).is_none());
         self.answers.extend(lost.map(|(_, client)| (client, Err(Failure::Unknown))));
@@ -187,12 +198,15 @@ impl Partitions {
             {
                 self.settings.0.remove(&shard.group());
             }
-            for topic in directory
-                .partitioned_unlike(&earlier)
-                .into_iter()
-                .filter(|it| it.kind() == Kind::TOPIC)
-            {
-                let settings = Arc::new(Settings::of(topic));
+            let changed = match directory.settings_record() == earlier.settings_record() {
+                true => directory.partitioned_unlike(&earlier),
+                false => directory.partitioned().collect(),
+            };
+            let cluster = ClusterSettings::for_leader(directory, &self.own_settings);
+            for topic in changed.into_iter().filter(|it| it.kind() == Kind::TOPIC) {
+                let mut with_defaults = topic.clone();
+                with_defaults.record_mut().settings = cluster.of_topic(topic);
+                let settings = Arc::new(Settings::of(&with_defaults));
                 self.settings
                     .0
                     .extend(topic.shards.iter().map(|it| (it.group(), settings.clone())));
@@ -318,6 +332,12 @@ impl Partitions {
                 self.clients.insert(id, client);
                 return Ok(None);
             }
+            Command::AwaitReplicas(count) => {
+                let committed = (group, replica.raft.commit());
+                self.replica_waits.add(client, committed, count, &self.shards);
+                self.replica_waits.end_due(group, &self.shards, &mut self.answers);
+                return Ok(None);
+            }
             Command::DeleteRecords(offset) => {
                 let id = self.propose(group, Change::Trim(Trim { offset }), now, cx);
                 self.clients.insert(id, client);
@@ -406,6 +426,7 @@ impl Partitions {
             self.answers.extend(clients.map(|client| (client, Err(Failure::Unavailable))));
         }
         self.end_waits(group);
+        self.replica_waits.end_due(group, &self.shards, &mut self.answers);
     }
 
     /// Wakes a replica whose readers have met damage, and proposes what is due in a partition that is led from here.

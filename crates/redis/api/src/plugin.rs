@@ -5,6 +5,7 @@ mod cache_size;
 mod flags;
 mod guard;
 mod leaderships;
+mod risks;
 mod shard_log;
 mod shards;
 mod standalone;
@@ -27,7 +28,7 @@ use quorate_tls::Acceptor;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::acl::{Acl, cluster_store};
+use crate::acl::{Acl, RedisGrants, cluster_store};
 use crate::admin::{RedisAdmin, RedisView};
 use crate::{Config, Port, Service};
 pub use flags::{RedisConfig, RedisFlagError, RedisFlags, RedisKeyspaceConfig, RedisListener};
@@ -106,8 +107,7 @@ impl RedisPlugin {
             "Redis maintenance",
             shards::maintain(keyspace, service.clone(), acl, me, node.is_restart, refresh),
         );
-        let opened =
-            start::open_after(refreshed, service.clone(), node, api, self.standalone.clone());
+        let opened = start::open_after(refreshed, service.clone(), api, self.standalone.clone());
         let (admits, mut opening) =
             (node.member.vitals.admits_redis_clients.clone(), opened.clone());
         tasks::spawn("Redis admission", async move {
@@ -139,6 +139,8 @@ impl RedisPlugin {
                 crate::serve(listener, port, service, stopping).await
             });
         }
+        risks::add(&mut parts.security, &service, node, api, self.standalone.as_deref());
+        parts.security.acceptors.extend(self.own_tls.clone().map(|tls| ("redis", tls)));
         let metrics = RequestMetrics { api: "redis", stats: service.stats().clone() };
         parts.mounts.metrics.push(Arc::new(metrics));
         parts.mounts.views.push(Arc::new(RedisView { service, opened }));
@@ -186,6 +188,7 @@ impl KeyspacePlugin for RedisPlugin {
             (node.users.clone(), node.barrier.clone()),
         );
         parts.redis_access = Some(AclGuard::new(acl.clone(), node.client.clone()));
+        parts.grant_languages.push(Arc::new(RedisGrants(acl.clone())));
         parts.admins.push(Arc::new(RedisAdmin));
         self.serve(node, parts, acl, eventual);
     }

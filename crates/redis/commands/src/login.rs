@@ -7,6 +7,7 @@ use clap::Args;
 use quorate_client::{Credentials, Dialer, Endpoint, RedisClient, RedisOptions};
 use quorate_command::endpoints::{self, TlsChoice, credentials};
 use quorate_command::error::CliError;
+use quorate_command::token;
 
 /// The login and the TLS of every command that calls the Redis API.
 #[derive(Debug, Args)]
@@ -16,9 +17,18 @@ pub(crate) struct LoginArgs {
     #[arg(long, value_name = "NAME[:PASSWORD]", env = "QUORATE_USER", hide_env_values = true)]
     user: Option<String>,
 
+    /// Log in with the OpenID token in this file, unless there is a --user
+    #[arg(long, value_name = "FILE", env = "QUORATE_OIDC_TOKEN_FILE")]
+    #[arg(hide_env_values = true)]
+    oidc_token_file: Option<PathBuf>,
+
     /// The password of --user
     #[arg(long, env = "QUORATE_PASSWORD", hide_env_values = true)]
     password: Option<String>,
+
+    /// A file with that password, which then does not show in `ps`
+    #[arg(long, value_name = "FILE", value_parser = quorate_command::password::from_file)]
+    password_file: Option<String>,
 
     /// Use TLS, and trust the authorities of this machine
     #[arg(long)]
@@ -56,9 +66,11 @@ impl LoginArgs {
         self,
         is_https: bool,
     ) -> Result<(Option<Credentials>, Option<Dialer>), CliError> {
-        let LoginArgs { user, password, tls, cacert, cert, key } = self;
+        let LoginArgs { user, oidc_token_file, password, password_file, tls, cacert, cert, key } =
+            self;
         let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
-        let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
+        let user = user.map(|user| credentials(user, || password_file.or(password), advice));
+        let user = user.or_else(|| oidc_token_file.as_deref().map(token::read)).transpose()?;
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         Ok((user, files.dialer(tls || is_https, &[])?))

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate_admin::metrics::requests::RequestMetrics;
+use quorate_admin::security::{OpenWhile, Risk};
 use quorate_agent::{Agent, start_probes};
 use quorate_dns::{Datagrams, Server, Sockets};
 use quorate_frontend::ports::{NodeSockets, PortError, cannot_listen, listen};
@@ -14,8 +15,15 @@ use quorate_registry::layout::Section;
 use quorate_root::levels;
 use tokio::net::UdpSocket;
 
+use crate::grants::RegistryGrants;
 use crate::{BODY_BYTES_MAX, Config, Service};
 pub use flags::{RegistryConfig, RegistryFlagError, RegistryFlags};
+
+const OPEN_DNS: Risk = Risk {
+    kind: "dns",
+    text: "DNS tells the addresses of services without a login",
+    fix: "restart without `--listen-dns`",
+};
 
 /// The plug-in for the service registry. Its probes and its DNS server each get half of its open files.
 pub struct RegistryPlugin {
@@ -40,6 +48,9 @@ impl RegistryPlugin {
                 }
             });
         }
+        for address in &self.config.listen_dns {
+            parts.security.add(OPEN_DNS, *address, OpenWhile::Running);
+        }
         let metrics = RequestMetrics { api: "dns", stats: server.stats().clone() };
         parts.mounts.metrics.push(Arc::new(metrics));
     }
@@ -63,6 +74,7 @@ impl KeyspacePlugin for RegistryPlugin {
     }
 
     fn start(&mut self, node: &PluginHost, parts: &mut NodeParts) {
+        parts.grant_languages.push(Arc::new(RegistryGrants));
         let agent = Agent::start(&node.client, node.client.me(), self.config.is_served);
         if !self.config.is_served {
             // Other members may serve the registry, or this one did earlier. This key exists then.
@@ -82,7 +94,13 @@ impl KeyspacePlugin for RegistryPlugin {
             audit: node.audit,
             probe_networks: networks,
         };
-        let service = Arc::new(Service::new(agent, node.logins(), config, node.stopped.clone()));
+        let service = Arc::new(Service::new(
+            agent,
+            node.member.clone(),
+            node.logins(),
+            config,
+            node.stopped.clone(),
+        ));
         parts.mounts.apis.push(service.clone());
         parts.mounts.metrics.insert(0, service.clone());
         parts.mounts.views.push(service);

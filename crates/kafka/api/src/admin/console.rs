@@ -40,13 +40,11 @@ impl DataView for KafkaView {
     fn answer(&self, request: ViewRequest) -> Answering<'_> {
         Box::pin(async move {
             let ListCall { from, topics } = console::parse(&request.body)?;
-            // A certificate logs no Kafka client in.
-            let login = request.user.and_then(|it| {
-                Some(VerifiedLogin {
-                    revision: it.checked_at?,
-                    user: it.user,
-                    credential: Credential::Cluster,
-                })
+            // No new password ends the login of a certificate or a token.
+            let login = request.user.map(|it| VerifiedLogin {
+                revision: it.checked_at.unwrap_or(u64::MAX),
+                user: it.user,
+                credential: Credential::Cluster,
             });
             let browser = Browser::open(self.0.clone(), request.caller, login).await;
             let browser = browser.map_err(refusal)?;

@@ -1,12 +1,13 @@
 //! Checks the rules against the whole command table. `tests/redis/test_acl.py` does so through a node, and beside Valkey.
 
 use bytes::Bytes;
+use quorate_admin::users::{GrantEdit, ReadWrite};
 use quorate_redis::database::Database;
 
-use super::Configured;
 use super::rights::{Rights, are_reduced};
 use super::selector::Source;
 use super::user::User;
+use super::{Configured, grant_rules};
 use crate::commands::spec::{Category, Flag, Keys, Spec};
 use crate::commands::table;
 use crate::commands::tests::EXAMPLES;
@@ -150,4 +151,28 @@ fn a_file_may_have_a_bom_crlf_and_comments_and_its_errors_show_no_password() {
         let error = read(text).err().unwrap();
         assert!(error.contains("line 2") && !error.contains("secret"), "{error}");
     }
+}
+
+#[test]
+fn a_grant_permits_no_write_beyond_its_keys_and_its_revocation_leaves_no_rule() {
+    let grant =
+        GrantEdit { kind: "redis", name: "shop:*", rights: ReadWrite::BOTH, revokes: false };
+    let mut ann = user("on");
+    assert_eq!(grant_rules::apply(&mut ann, grant), Ok(true));
+    let mut ann = User::new(false).with(&ann.rules(), false, Source::Client).unwrap();
+    let rights = ann.rights("ann").unwrap();
+    let is_harmful =
+        |it: &&Spec| it.is(Flag::Admin) || (it.is(Flag::Write) && it.keys == Keys::None);
+    for spec in table::all().filter(is_harmful).filter(|it| it.subcommands().next().is_none()) {
+        for words in requests(spec) {
+            assert!(
+                rights.check(table::find(&words[0]).unwrap(), &words, Database::FIRST).is_err(),
+                "{words:?}"
+            );
+        }
+    }
+    assert!(rights.may_read(b"shop:1") && !rights.may_read(b"other"));
+    assert_eq!(grant_rules::apply(&mut ann, grant), Ok(false));
+    assert_eq!(grant_rules::apply(&mut ann, GrantEdit { revokes: true, ..grant }), Ok(true));
+    assert_eq!(ann.rules(), user("on").rules());
 }
