@@ -25,6 +25,7 @@ sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("t
 import oracle_access
 import oracle_configs  # noqa: F401 (it adds its cases to CASES)
 import oracle_consumers  # noqa: F401 (it adds its cases to CASES)
+import oracle_offsets  # noqa: F401 (it adds its cases to CASES)
 import oracle_transactions  # noqa: F401 (it adds its cases to CASES)
 from clusters import Cluster
 from kafka_connection import SECRET, Connection
@@ -35,6 +36,7 @@ from oracle_cases import CASES, Case
 
 # Patterns for "CASE/LABEL/PATH: Kafka VALUE, Quorate VALUE", each with its reason.
 KNOWN = {
+    r"^consumer_refusals/.*unknown group/ErrorCode: Kafka 69, Quorate 25": "The member joins again instead of failing.",
     r"^every_config/.*after.max.ms/.*Value: Kafka '3600000', Quorate '92": "Existing applications may write any timestamp.",
     r"^every_config/.*/min.insync.replicas/(Synonyms|ConfigSource)": "Kafka's controller sets the default for the cluster.",
     r"^every_config/\w+/(flush.ms|retention.ms|segment.(jitter.)?ms|remote.storage.enable)/Synonyms": "Kafka omits this default.",

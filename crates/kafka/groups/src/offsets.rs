@@ -16,7 +16,7 @@ use crate::{Commit, Offset, Offsets, Outcomes, Partition, Phase, Refusal, Reply}
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Record {
     #[prost(bytes = "bytes", tag = "1")]
-    topic_id: Bytes,
+    pub(crate) topic_id: Bytes,
     #[prost(sfixed64, required, tag = "2")]
     offset: i64,
     #[prost(sfixed32, required, tag = "3")]
@@ -55,6 +55,9 @@ impl Store {
         {
             return Ok(Reply::Refused(refusal));
         }
+        if self.continues_deleted_topic(id, &commit)? {
+            return Ok(Reply::Refused(Refusal::ILLEGAL_GENERATION));
+        }
         if let Err(refusal) = self.fence_by_topics(id, &commit) {
             return Ok(Reply::Refused(refusal));
         }
@@ -68,6 +71,22 @@ impl Store {
             self.shrink(id, |group| group.head.newest_topic = newest_topic);
         }
         Ok(reply)
+    }
+
+    /// Whether the group's own offsets show that a foreign epoch is that of a deleted topic, which the cluster has forgotten.
+    pub(crate) fn continues_deleted_topic(
+        &self,
+        id: &str,
+        commit: &Commit,
+    ) -> Result<bool, EngineError> {
+        for new in commit.offsets.iter().filter(|_| commit.had_foreign_epoch) {
+            if let Some(old) = self.table.get(&offset_key(id, &new.partition))?
+                && decode::<Record>(&old)?.topic_id != new.topic_id
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The offsets that are not behind the group's.
@@ -109,7 +128,8 @@ impl Store {
             commit.topics_created >= group.head.newest_topic,
             Refusal::COORDINATOR_LOAD_IN_PROGRESS,
         )?;
-        if group.members.is_empty() || commit.newest_topic <= group.head.topics_at_assignment {
+        let unique_since = commit.unique_since.unwrap_or(commit.newest_topic);
+        if group.members.is_empty() || unique_since <= group.head.topics_at_assignment {
             return Ok(());
         }
         // A member that joins again would otherwise get the same assignment, and be refused again.
@@ -161,9 +181,7 @@ impl Store {
         let mut offsets = Vec::new();
         for prefix in prefixes {
             for (key, record) in self.table.scan(&prefix)? {
-                let Record { topic_id, offset, leader_epoch, metadata, .. } = decode(&record)?;
-                let partition = partition_in(&key)?;
-                offsets.push(Offset { partition, topic_id, offset, leader_epoch, metadata });
+                offsets.push(offset_in(&key, &record)?);
             }
         }
         Ok(Offsets { offsets, unstable: self.unstable(id)? })
@@ -259,7 +277,7 @@ impl Store {
                 return Ok(refused);
             }
         }
-        changes.into_iter().for_each(|(key, record)| self.table.set(key, record));
+        changes.into_iter().for_each(|(key, record)| self.set_offset(key, record));
         Ok(Reply::Done(()))
     }
 }
@@ -268,6 +286,11 @@ pub(crate) fn offset_key(group: &str, partition: &Partition) -> Bytes {
     let mut key = key(OFFSET, &[group, &partition.topic]);
     key.put_i32(partition.index);
     key.into()
+}
+
+pub(crate) fn offset_in(key: &[u8], record: &[u8]) -> Result<Offset, EngineError> {
+    let Record { topic_id, offset, leader_epoch, metadata, .. } = decode(record)?;
+    Ok(Offset { partition: partition_in(key)?, topic_id, offset, leader_epoch, metadata })
 }
 
 pub(crate) fn partition_in(key: &[u8]) -> Result<Partition, EngineError> {

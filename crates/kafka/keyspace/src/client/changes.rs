@@ -8,7 +8,8 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_duties::event_loops::ClusterView;
 use quorate_kafka_catalog::{
-    BrokerDirectory, NewTopic, TopicCapacity, TopicDirectory, TopicRefusal,
+    BrokerDirectory, NewTopic, OFFSETS_TOPIC_ID, TopicCapacity, TopicDirectory, TopicRefusal,
+    remembering_deletions,
 };
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
@@ -57,9 +58,12 @@ impl KafkaClient {
         topic: &NewTopic,
         validate_only: bool,
     ) -> Result<Arc<CatalogTopic>, TopicError> {
+        if self.cached_catalog().topic(&topic.name).is_some_and(|it| it.is_internal()) {
+            return Err(TopicRefusal::Exists.into());
+        }
         let id = draw_topic_id(self);
         self.change_topics(validate_only, |cluster| {
-            let next = cluster.directory.create_topic(topic, id, &cluster.members)?;
+            let next = with_deletions(cluster).create_topic(topic, id, &cluster.members)?;
             let created =
                 next.topic(&topic.name).and_then(|it| CatalogTopic::of(it, &next, cluster));
             Ok((next, created.ok_or(TopicRefusal::NotFound)?))
@@ -75,8 +79,8 @@ impl KafkaClient {
         let topic = self.cached_catalog().topic_with_id(id).cloned();
         let leaders = self.leaders(topic.as_ref().map_or(&[][..], |it| &it.partitions)).await;
         let epoch = leaders.values().map(|it| it.epoch.unsigned_abs()).max().unwrap_or_default();
-        self.change_topics(false, |ClusterView { directory, .. }| {
-            Ok((directory.delete_topic(id)?.with_epochs_above(epoch.into()), ()))
+        self.change_topics(false, |cluster| {
+            Ok((with_deletions(cluster).delete_topic(id)?.with_epochs_above(epoch.into()), ()))
         })
         .await
     }
@@ -108,6 +112,9 @@ impl KafkaClient {
         validate_only: bool,
         change: impl Fn(&mut BTreeMap<String, String>) -> Result<(), E>,
     ) -> Result<Result<(), E>, TopicError> {
+        if id == OFFSETS_TOPIC_ID {
+            return Err(TopicRefusal::Internal.into());
+        }
         self.change(|cluster| {
             let directory = with_coordinators(cluster)?;
             let topic = directory.keyspace_with_id(&id);
@@ -229,6 +236,15 @@ impl KafkaClient {
 /// The coordinators come first: they show the feature level, and fix the event loops and the placement.
 pub(super) fn with_coordinators(cluster: &ClusterView) -> Result<&Directory, TopicError> {
     Some(&*cluster.directory).filter(|it| !it.coordinators().is_empty()).ok_or(TopicError::NotReady)
+}
+
+/// The directory in which a topic is created or deleted.
+pub(super) fn with_deletions(cluster: &ClusterView) -> Directory {
+    let directory = Directory::clone(&cluster.directory);
+    match cluster.level >= quorate_root::levels::KAFKA_EXTENSIONS.0 {
+        true => remembering_deletions(directory),
+        false => directory,
+    }
 }
 
 pub(super) fn draw_topic_id(node: &KafkaClient) -> TopicId {
