@@ -153,7 +153,7 @@ class TestHealthyCluster:
         browser.open(first, "topics")
         browser.see(".topics tr", r"orders\s+3\s+60\s+<img.*\s35\s*$")
         browser.choose("orders")
-        browser.see(".groups tr", rf"{re.escape(MARKUP)}\s+Empty\s+3 of 3\s+35")
+        browser.see(".groups tr", rf"{re.escape(MARKUP)}\s+classic\s+Empty\s+3 of 3\s+35")
         assert_text_only(browser)
         browser.go("services")
         browser.see(".services tr", r"web\s+1\s+1 critical")

@@ -14,7 +14,7 @@ use quorate_kafka_wire::{ApiKey, ErrorCode, Message, RequestHeader, Response};
 use crate::access::{acls, credentials, quotas, sasl};
 use crate::context::{Context, Reply};
 use crate::errors::Close;
-use crate::groups::unsupported;
+use crate::groups::{consumers, unsupported};
 use crate::{configs, fetch, groups, metadata, offsets, produce, topics, transactions};
 
 /// The rest of a request that was begun. It gives no reply if the client wants none.
@@ -121,7 +121,8 @@ static APIS: &[Api] = &[
         |it| items(&it.topics, |it| it.partition_indexes.len())),
     api!(DescribeTransactionsRequest, 0..=0, transactions::describe_transactions, |it| it.transactional_ids.len()),
     api!(ListTransactionsRequest, 0..=1, transactions::list_transactions, |it| it.state_filters.len()),
-    api!(ConsumerGroupHeartbeatRequest, 0..=1, unsupported::consumer),
+    api!(ConsumerGroupHeartbeatRequest, 0..=1, consumers::heartbeat, |it| consumers::heartbeat_items(it)),
+    api!(ConsumerGroupDescribeRequest, 0..=1, consumers::describe, |it| it.group_ids.len()),
     api!(ShareGroupHeartbeatRequest, 1..=1, unsupported::share),
 ];
 
@@ -156,17 +157,26 @@ async fn api_versions(cx: &Context, request: ApiVersionsRequest) -> ApiVersionsR
     let name = &request.client_software_name;
     cx.session.is_java.store(name == "apache-kafka-java", Relaxed);
     let is_librdkafka = name.contains("rdkafka") || name.starts_with("confluent-kafka");
-    let name = || TRANSACTION_VERSION.to_owned();
-    let supported = SupportedFeatureKey { name: name(), min_version: 0, max_version: 2 };
+    let features = [(TRANSACTION_VERSION, 2), (GROUP_VERSION, 1)];
+    let supported = features.map(|(name, level)| SupportedFeatureKey {
+        name: name.into(),
+        min_version: 0,
+        max_version: level,
+    });
+    let finalized = features.map(|(name, level)| FinalizedFeatureKey {
+        name: name.into(),
+        min_version_level: level,
+        max_version_level: level,
+    });
+    let has_extensions = cx.node().cached_catalog().has_extensions();
     ApiVersionsResponse {
         // Older clients cannot read a feature whose lowest level is 0.
-        supported_features: Vec::from_iter((cx.version >= 4).then_some(supported)),
-        finalized_features: vec![FinalizedFeatureKey {
-            name: name(),
-            min_version_level: 2,
-            max_version_level: 2,
-        }],
-        finalized_features_epoch: 1,
+        supported_features: if cx.version >= 4 { supported.into() } else { Vec::new() },
+        finalized_features: finalized
+            .into_iter()
+            .filter(|it| has_extensions || it.name != GROUP_VERSION)
+            .collect(),
+        finalized_features_epoch: 1 + i64::from(has_extensions),
         ..versions(is_librdkafka)
     }
 }

@@ -53,6 +53,8 @@ pub struct GroupSummary {
     pub name: String,
     /// Its state, by Kafka's name.
     pub state: String,
+    /// Its protocol: `classic` or `consumer`.
+    pub protocol: String,
     /// The topic, partition and offset of each commit; or the name of the error.
     pub offsets: Result<Vec<(String, i32, i64)>, String>,
 }
@@ -157,7 +159,12 @@ impl Browser {
                 code if code.is_error() => Err(code.to_string()),
                 _ => Ok(commits.collect()),
             };
-            GroupSummary { name: group.group_id, state: group.group_state, offsets }
+            GroupSummary {
+                name: group.group_id,
+                state: group.group_state,
+                protocol: group.group_type,
+                offsets,
+            }
         });
         Ok((summaries.collect(), next))
     }

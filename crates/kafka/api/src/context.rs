@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -45,6 +45,8 @@ pub(crate) struct Session {
     pub(crate) throttle: ConnectionThrottle,
     /// Whether ApiVersions has named Kafka's own Java client.
     pub(crate) is_java: AtomicBool,
+    /// The stamp of the last lookup of a group's topics. See `groups/subscriptions.rs`.
+    pub(crate) surveyed: AtomicU64,
     address: SocketAddr,
     login_state: Mutex<LoginState>,
     /// The Redis user that the client has shown while authentication was off.
@@ -81,6 +83,7 @@ impl Session {
             admission: AccessGrant::new(Some(service.users.clone())),
             throttle: ConnectionThrottle::default(),
             is_java: AtomicBool::new(false),
+            surveyed: AtomicU64::new(0),
             address,
             login_state: Mutex::default(),
             redis_login: OnceLock::new(),

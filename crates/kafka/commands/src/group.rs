@@ -1,15 +1,15 @@
 //! `quorate group`: the consumer groups of the Kafka API, and their offsets.
 
+mod members;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Buf;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
 use quorate_command::error::CliError;
 use quorate_command::{print, wait_for};
 use quorate_kafka_wire::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, DescribedGroup, DescribedGroupMember,
-    ListGroupsRequest, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetFetchRequest,
+    DeleteGroupsRequest, ListGroupsRequest, OffsetCommitRequest, OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic, OffsetFetchRequest,
 };
 use quorate_kafka_wire::{ErrorCode, Request};
 use quorate_quoting::printable;
@@ -136,16 +136,9 @@ async fn list_once(brokers: &mut Brokers) -> Result<BTreeSet<[String; 3]>, CliEr
 }
 
 async fn describe(brokers: &mut Brokers, name: &str, format: RowFormat) -> Result<(), CliError> {
-    let (group, committed) = (description(brokers, name).await?, committed(brokers, name).await?);
-    let members = || group.members.iter().filter(|_| group.protocol_type == "consumer");
-    let owners: BTreeMap<Partition, &DescribedGroupMember> = members()
-        .flat_map(|member| {
-            partitions_in(&member.member_assignment)
-                .into_iter()
-                .flatten()
-                .map(move |it| (it, member))
-        })
-        .collect();
+    let (group, committed) =
+        (members::describe(brokers, name).await?, committed(brokers, name).await?);
+    let members::Group { mut summary, members, owners } = group;
     let partitions: BTreeSet<_> = committed.keys().chain(owners.keys()).collect();
     let (mut ends, retry) = (BTreeMap::new(), RetryPacer::for_description());
     for topic in partitions.iter().map(|(topic, _)| topic).collect::<BTreeSet<_>>() {
@@ -158,16 +151,10 @@ async fn describe(brokers: &mut Brokers, name: &str, format: RowFormat) -> Resul
         let offset = committed.get(partition).copied();
         let end = ends.get(topic).and_then(|it| it.get(index)).copied();
         let lag = end.zip(offset).map(|(end, offset)| end.saturating_sub(offset).max(0));
-        let owner = owners.get(partition).map(|it| &it.member_id);
+        let owner = owners.get(partition);
         json!({ "topic": topic, "partition": index, "offset": offset, "end": end, "lag": lag, "member": owner })
     };
     let partitions: Vec<_> = partitions.into_iter().map(row).collect();
-    let members = Vec::from_iter(group.members.iter().map(|it| {
-        let host = it.client_host.trim_start_matches('/');
-        json!({ "member": it.member_id, "instance": it.group_instance_id, "client": it.client_id, "host": host })
-    }));
-    let mut summary =
-        json!({ "group": name, "state": group.group_state, "protocol": group.protocol_data });
     if format.json {
         (summary["members"], summary["partitions"]) = (members.into(), partitions.into());
         return print(&format!("{summary}\n"));
@@ -177,7 +164,11 @@ async fn describe(brokers: &mut Brokers, name: &str, format: RowFormat) -> Resul
     let header = [("group", left), ("state", left), ("protocol", left), ("members", right)];
     let mut tables = vec![rows::render(&header, &[summary])];
     if !members.is_empty() {
-        let header = [("member", left), ("instance", left), ("client", left), ("host", left)];
+        let mut header =
+            vec![("member", left), ("instance", left), ("client", left), ("host", left)];
+        if members[0].get("epoch").is_some() {
+            header.extend([("protocol", left), ("epoch", right)]);
+        }
         tables.push(rows::render(&header, &members));
     }
     if !partitions.is_empty() {
@@ -290,13 +281,6 @@ async fn targets(
     Ok(targets)
 }
 
-async fn description(brokers: &mut Brokers, name: &str) -> Result<DescribedGroup, CliError> {
-    let request = DescribeGroupsRequest { groups: vec![name.into()], ..Default::default() };
-    let mut response =
-        ask(brokers, name, 6, &request, |it| it.groups.first().map(|it| it.error_code)).await?;
-    Ok(response.groups.pop().unwrap_or_default())
-}
-
 async fn committed(
     brokers: &mut Brokers,
     name: &str,
@@ -339,20 +323,6 @@ async fn ask<R: Request>(
         };
         return Err(CliError::NotDone(format!("{what} {why}")));
     }
-}
-
-/// The partitions in a consumer's assignment; none if it is invalid. All versions begin alike.
-fn partitions_in(assignment: &[u8]) -> Option<Vec<Partition>> {
-    let (mut rest, mut partitions) = (assignment.get(2..)?, Vec::new());
-    for _ in 0..rest.try_get_u32().ok()? {
-        // No topic has a longer name, and each partition gets a copy.
-        let length = rest.try_get_u16().ok().filter(|length| *length < 256)?;
-        let topic = str::from_utf8(rest.split_off(..length.into())?).ok()?;
-        for _ in 0..rest.try_get_u32().ok()? {
-            partitions.push((topic.into(), rest.try_get_i32().ok()?));
-        }
-    }
-    Some(partitions)
 }
 
 /// A name as a cell of a table.

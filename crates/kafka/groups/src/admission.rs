@@ -21,6 +21,12 @@ pub(crate) fn refusal(store: &Store, request: &Request, bytes_max: usize) -> Opt
                 .is_some_and(|it| store.group(&request.group).holder_of(it).is_some());
             (join.is_new && !is_back, join.encoded_len(), Refusal::GROUP_MAX_SIZE_REACHED)
         }
+        Command::Beat(beat) if beat.version.is_some() => {
+            let (group, who) = (store.group(&request.group), &beat.membership.who);
+            let is_back = group.members.contains_key(&who.member)
+                || who.instance.as_ref().is_some_and(|it| group.holder_of(it).is_some());
+            (!is_back, beat.bytes(), Refusal::GROUP_MAX_SIZE_REACHED)
+        }
         Command::Sync(sync) => (false, sync.encoded_len(), Refusal::MESSAGE_TOO_LARGE),
         Command::Commit(_) | Command::Stage(_) if is_new_group() => {
             (true, 0, Refusal::INVALID_COMMIT_OFFSET_SIZE)

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::consumers::Beat;
 use crate::journal::{ReadJournal, Retract};
 use crate::shard_of;
 use crate::transactions::{End, Enlist, Hold, Init, Stage, Ticket, Verdict};
@@ -125,9 +126,21 @@ pub enum Command {
     /// the final verdict, or `Done` if the transaction is complete.
     #[prost(message, tag = "28")]
     Confirm(Verdict),
+    /// The heartbeat of the [consumer protocol](crate::consumers). The reply is `Standing`. This and the next need level 18.
+    #[prost(message, tag = "40")]
+    Beat(Box<Beat>),
+    /// Asks what a group knows of its topics, on behalf of a member. The reply is `Survey`.
+    #[prost(message, tag = "41")]
+    Survey(Identity),
 }
 
 impl Command {
+    /// Whether it only keeps a member in its group.
+    pub fn is_heartbeat(&self) -> bool {
+        matches!(self, Command::Heartbeat(_))
+            || matches!(self, Command::Beat(it) if it.version.is_none())
+    }
+
     /// Whether it belongs to transactions, and so needs their feature level.
     pub fn is_of_transactions(&self) -> bool {
         use Command::*;
@@ -320,4 +333,7 @@ pub struct Fetch {
     /// The topics whose offsets are read. Without any, all are read.
     #[prost(string, repeated, tag = "1")]
     pub topics: Vec<String>,
+    /// The member that reads. Only a group with the consumer protocol checks it.
+    #[prost(message, optional, tag = "2")]
+    pub reader: Option<Membership>,
 }

@@ -230,10 +230,21 @@ impl Coordinators {
             Command::Join(_) | Command::Commit(_) | Command::Stage(_) => {
                 !store.groups.contains_key(&request.group)
             }
+            Command::Beat(beat) => {
+                beat.version.is_some() && !store.groups.contains_key(&request.group)
+            }
             Command::Init(_) => !store.ids.has(&request.group),
             _ => false,
         };
         match &request.command {
+            // A deposed leader must tell a member nothing new: it could hand out a partition that has moved.
+            Command::Beat(beat) if beat.version.is_none() && self.leaders.contains_key(&shard) => {
+                let standing = store.group(&request.group).try_beat(beat, store.mutants).ok()?;
+                let is_news = standing.needs_entry
+                    || standing.assignment.is_some()
+                    || standing.epoch != beat.membership.generation;
+                (!is_news).then_some(Ok(Reply::Standing(standing)))
+            }
             // A deposed leader may wrongly agree, but must not refuse: the member would join again, and cause a rebalance.
             Command::Heartbeat(membership) if self.leaders.contains_key(&shard) => {
                 store.group(&request.group).heartbeat(membership).ok().map(Ok)
@@ -402,6 +413,7 @@ fn journal_time(cx: &Context<'_>) -> Option<u64> {
 fn sender(command: &Command) -> Option<&str> {
     let who = match command {
         Command::Join(join) => &join.who,
+        Command::Beat(beat) => &beat.membership.who,
         Command::AwaitJoin(who) => who,
         Command::Sync(sync) => &sync.membership.who,
         Command::Commit(commit) => &commit.membership.who,

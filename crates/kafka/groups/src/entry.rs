@@ -13,10 +13,10 @@ const FORMAT: u8 = 1;
 pub(crate) struct Entry {
     #[prost(
         oneof = "Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 56, 57"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 40, 41, 56, 57"
     )]
     pub(crate) command: Option<Command>,
-    #[prost(oneof = "Timeout", tags = "32, 33, 34, 35, 36, 37, 38")]
+    #[prost(oneof = "Timeout", tags = "32, 33, 34, 35, 36, 37, 38, 39")]
     pub(crate) timeout: Option<Timeout>,
     #[prost(string, tag = "14")]
     pub(crate) group: String,
@@ -52,11 +52,26 @@ pub(crate) enum Timeout {
     /// The transactional ids that were unused for so many milliseconds expire.
     #[prost(uint64, tag = "38")]
     Idle(u64),
+    /// This member has not given up its revoked partitions in time. Since level 18.
+    #[prost(message, tag = "39")]
+    Revocation(Revocation),
+}
+
+/// A member that the group waits for, with the [version](crate::consumers::Consumer::version) of its record.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Revocation {
+    #[prost(string, tag = "1")]
+    pub(crate) member: String,
+    #[prost(uint64, tag = "2")]
+    pub(crate) version: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WholeReply {
-    #[prost(oneof = "Reply", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 56")]
+    #[prost(
+        oneof = "Reply",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 40, 41, 56"
+    )]
     reply: Option<Reply>,
 }
 

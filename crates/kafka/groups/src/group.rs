@@ -1,18 +1,19 @@
-//! One group with its members, and what can be read from it. `rebalance.rs` changes it.
+//! One group with its members, and what can be read from it. `rebalance.rs` and `consumers.rs` change it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 
+use crate::consumers::{Consumer, Matches, Topic};
 use crate::limits::ensure;
 use crate::{
-    Assigned, Description, Identity, Joined, MemberDescription, Membership, Protocol, Refusal,
-    Reply, Summary,
+    Assigned, Commit, Description, Identity, Joined, MemberDescription, Membership, Protocol,
+    Refusal, Reply, Summary,
 };
 
 /// The protocol type whose metadata begins with a list of topics.
-const CONSUMER: &str = "consumer";
+pub(crate) const CONSUMER: &str = "consumer";
 /// About what a group or a member takes of memory beside its strings.
 const OVERHEAD_BYTES: usize = 256;
 
@@ -28,6 +29,8 @@ pub enum Phase {
     CompletingRebalance = 2,
     /// Each member has an assignment.
     Stable = 3,
+    /// It has the consumer protocol, and a member has not reached its target.
+    Reconciling = 4,
 }
 
 impl Phase {
@@ -38,6 +41,7 @@ impl Phase {
             Phase::PreparingRebalance => "PreparingRebalance",
             Phase::CompletingRebalance => "CompletingRebalance",
             Phase::Stable => "Stable",
+            Phase::Reconciling => "Reconciling",
         }
     }
 }
@@ -73,6 +77,14 @@ pub(crate) struct Head {
     /// The size of the offsets that open transactions have for the group.
     #[prost(uint64, tag = "11")]
     pub(crate) staged_bytes: u64,
+    /// With the consumer protocol, the generation is the group's epoch. This and the next fields need level 18.
+    #[prost(bool, tag = "20")]
+    pub(crate) has_consumer_protocol: bool,
+    /// In the order of their names.
+    #[prost(message, repeated, tag = "21")]
+    pub(crate) topics: Vec<Topic>,
+    #[prost(message, repeated, tag = "22")]
+    pub(crate) matches: Vec<Matches>,
 }
 
 /// The record of a member. That of a reserved id has only a session timeout.
@@ -88,6 +100,7 @@ pub(crate) struct Member {
     pub(crate) session_timeout_ms: u32,
     #[prost(uint32, tag = "5")]
     pub(crate) rebalance_timeout_ms: u32,
+    /// Only a classic member has any.
     #[prost(message, repeated, tag = "6")]
     pub(crate) protocols: Vec<Protocol>,
     /// It counts only while the group is stable.
@@ -99,6 +112,12 @@ pub(crate) struct Member {
     /// The last generation in which it asked for its assignment.
     #[prost(int32, tag = "9")]
     pub(crate) synced: i32,
+    /// All members of a group with the consumer protocol have it.
+    #[prost(message, optional, boxed, tag = "10")]
+    pub(crate) consumer: Option<Box<Consumer>>,
+    /// Its epoch when the group became classic again. That counts as its generation until the rebalance ends.
+    #[prost(int32, optional, tag = "11")]
+    pub(crate) last_epoch: Option<i32>,
 }
 
 /// Members by their ids. A changed copy of a group shares those that have not changed.
@@ -136,7 +155,8 @@ impl Member {
         let names = self.instance.as_ref().map_or(0, String::len)
             + self.client_id.len()
             + self.client_host.len();
-        OVERHEAD_BYTES + names + protocols.sum::<usize>() + self.assignment.len()
+        let consumer = self.consumer.as_deref().map_or(0, Consumer::bytes);
+        OVERHEAD_BYTES + names + consumer + protocols.sum::<usize>() + self.assignment.len()
     }
 }
 
@@ -157,9 +177,14 @@ impl Group {
     /// What the group counts towards the limits.
     pub(crate) fn bytes(&self, id: &str) -> usize {
         let members = self.members.iter().chain(&self.reserved);
-        let Head { protocol_type, protocol, leader, .. } = &self.head;
+        let Head { protocol_type, protocol, leader, topics, matches, .. } = &self.head;
         let names = id.len() + protocol_type.len() + protocol.len() + leader.len();
-        OVERHEAD_BYTES + names + members.map(|(id, it)| id.len() + it.bytes()).sum::<usize>()
+        let topics: usize =
+            topics.iter().map(Topic::bytes).chain(matches.iter().map(Matches::bytes)).sum();
+        OVERHEAD_BYTES
+            + names
+            + topics
+            + members.map(|(id, it)| id.len() + it.bytes()).sum::<usize>()
     }
 
     /// The id of the member that has an instance id.
@@ -180,31 +205,42 @@ impl Group {
         }
     }
 
-    /// The member, if it is in the group's generation.
+    /// The member, if it knows the group's generation, or with the consumer protocol its own epoch.
     pub(crate) fn current(&self, membership: &Membership) -> Result<&Arc<Member>, Refusal> {
         let member = self.member(&membership.who)?;
-        ensure(membership.generation == self.head.generation, Refusal::ILLEGAL_GENERATION)?;
+        let (expected, refusal) = match &member.consumer {
+            Some(it) if it.is_classic => (it.epoch, Refusal::ILLEGAL_GENERATION),
+            Some(it) => (it.epoch, Refusal::STALE_MEMBER_EPOCH),
+            None => {
+                (member.last_epoch.unwrap_or(self.head.generation), Refusal::ILLEGAL_GENERATION)
+            }
+        };
+        ensure(membership.generation == expected, refusal)?;
         Ok(member)
     }
 
     /// Members may commit while a rebalance is prepared: they still have their partitions.
-    pub(crate) fn may_commit(&self, membership: &Membership) -> Result<(), Refusal> {
-        if membership.generation < 0 && self.phase() == Phase::Empty {
+    pub(crate) fn may_commit(&self, commit: &Commit) -> Result<(), Refusal> {
+        if commit.membership.generation < 0 && self.phase() == Phase::Empty {
             return Ok(());
         }
-        self.current(membership)?;
+        self.check_committer(commit)?;
         ensure(self.phase() != Phase::CompletingRebalance, Refusal::REBALANCE_IN_PROGRESS)
     }
 
     pub(crate) fn heartbeat(&self, membership: &Membership) -> Result<Reply, Refusal> {
         self.current(membership)?;
-        ensure(self.phase() != Phase::PreparingRebalance, Refusal::REBALANCE_IN_PROGRESS)?;
+        let must_join =
+            self.phase() == Phase::PreparingRebalance || self.must_join(&membership.who.member);
+        ensure(!must_join, Refusal::REBALANCE_IN_PROGRESS)?;
         Ok(Reply::Done(()))
     }
 
     /// The answer for a member that has joined.
     pub(crate) fn joined(&self, who: &Identity) -> Result<Reply, Refusal> {
         let member = self.member(who)?;
+        // If the group was converted while the member waited, its join must be repeated.
+        ensure(!self.head.has_consumer_protocol, Refusal::REBALANCE_IN_PROGRESS)?;
         if self.phase() != Phase::PreparingRebalance {
             return Ok(Reply::Joined(self.generation_for(&who.member)));
         }
@@ -234,13 +270,16 @@ impl Group {
     pub(crate) fn assigned(&self, membership: &Membership) -> Result<Reply, Refusal> {
         let member = self.current(membership)?;
         match self.phase() {
+            _ if self.head.has_consumer_protocol => member.assigned_by_coordinator(),
             Phase::CompletingRebalance => Ok(Reply::Pending(())),
             Phase::Stable => Ok(Reply::Assigned(Assigned {
                 protocol_type: self.head.protocol_type.clone(),
                 protocol: self.head.protocol.clone(),
                 assignment: member.assignment.clone(),
             })),
-            Phase::Empty | Phase::PreparingRebalance => Err(Refusal::REBALANCE_IN_PROGRESS),
+            Phase::Empty | Phase::PreparingRebalance | Phase::Reconciling => {
+                Err(Refusal::REBALANCE_IN_PROGRESS)
+            }
         }
     }
 
@@ -252,14 +291,22 @@ impl Group {
     pub(crate) fn topics(&self) -> Option<BTreeSet<&[u8]>> {
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
-            topics.extend(member.topics().filter(|_| self.is_of_consumers())?);
+            match &member.consumer {
+                Some(consumer) => topics.extend(self.subscription(consumer).map(String::as_bytes)),
+                None => topics.extend(member.topics().filter(|_| self.is_of_consumers())?),
+            }
         }
         Some(topics)
     }
 
     pub(crate) fn summary(&self, id: &str) -> Summary {
         let protocol_type = self.head.protocol_type.clone();
-        Summary { group: id.into(), protocol_type, phase: self.head.phase }
+        Summary {
+            group: id.into(),
+            protocol_type,
+            phase: self.head.phase,
+            has_consumer_protocol: self.head.has_consumer_protocol,
+        }
     }
 
     pub(crate) fn describe(&self, id: &str) -> Description {
@@ -272,11 +319,18 @@ impl Group {
             client_host: member.client_host.clone(),
             metadata: if_stable(member.metadata(&self.head.protocol)),
             assignment: if_stable(Some(&member.assignment)),
+            consumer: member.consumer.clone(),
+        };
+        let protocol = match self.head.has_consumer_protocol {
+            true => self.assignor().name(),
+            false if is_stable => self.head.protocol.as_str(),
+            false => "",
         };
         Description {
             summary: self.summary(id),
             generation: self.head.generation,
-            protocol: if is_stable { self.head.protocol.clone() } else { String::new() },
+            protocol: protocol.into(),
+            topics: self.head.topics.clone(),
             members: self.members.iter().map(describe).collect(),
         }
     }

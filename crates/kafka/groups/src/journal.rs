@@ -265,7 +265,7 @@ fn is_alike(old: &Group, new: &Group) -> bool {
 fn generation_record(id: &str, group: &Group) -> Bytes {
     let members = || group.members.values();
     let generation = Generation {
-        description: group.describe(id),
+        description: group.describe_as_classic(id),
         leader: group.head.leader.clone(),
         rebalance_timeouts_ms: members().map(|it| it.rebalance_timeout_ms).collect(),
         session_timeouts_ms: members().map(|it| it.session_timeout_ms).collect(),

@@ -9,16 +9,18 @@
 //! | [`Command`], [`Reply`] | what a shard is asked, and what it answers |
 //! | [`Coordinators`] | the replicas of one event loop, and the requests to them |
 //! | [`GroupState`] | the state of one replica |
+//! | [`consumers`] | the consumer protocol, in which the coordinator assigns |
 //! | [`transactions`] | transactional ids, and the offsets of open transactions |
 //! | [`journal`] | the changes of offsets and groups, for lag monitors |
 //! | [`limits`] | how large groups and transactions may be |
 //!
-//! What must never live here: Kafka's wire format, topics, or reading a clock, a socket, a file or randomness.
+//! What must never live here: Kafka's requests, the catalog of topics, or reading a clock, a socket, a file or randomness.
 //!
 //! Open first: `command.rs`, `rebalance.rs`, `coordinators.rs`. `docs/internals/kafka-groups.md` has the design.
 
 mod admission;
 mod command;
+pub mod consumers;
 mod coordinators;
 mod entry;
 mod group;
@@ -57,6 +59,9 @@ pub const MUTANTS: &[&str] = &[
     "new_coordinator_starts_no_timers",
     "keeps_assignments_only_in_memory",
     "takes_assignments_of_old_generation",
+    "assigns_during_revocation",
+    "releases_without_acknowledgement",
+    "upgrade_forgets_classic_assignments",
     "ignores_pending_offsets",
     "stages_after_the_verdict",
     "late_end_ends_the_next_transaction",

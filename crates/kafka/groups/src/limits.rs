@@ -3,12 +3,15 @@
 
 use std::ops::RangeInclusive;
 
+use crate::consumers::Beat;
 use crate::{Command, Commit, Identity, Join, Partition, Refusal, Request};
 
 /// The longest id of a group, a member or an instance, and the longest name of a client, a protocol or a topic.
 pub const NAME_BYTES_MAX: usize = 1024;
 /// The most members of a group, with the ids that are reserved for new ones.
 pub const MEMBERS_MAX: usize = 1000;
+/// The most pairs of a member and one of its topics, with the consumer protocol. Each epoch visits them all in one entry.
+pub const SUBSCRIPTIONS_MAX: usize = 1 << 18;
 /// The most protocols of a member.
 pub const PROTOCOLS_MAX: usize = 32;
 /// The most bytes in the protocols of a member.
@@ -69,6 +72,7 @@ pub(crate) fn check(Request { group, command, .. }: &Request) -> Result<(), Refu
             ensure(!group.is_empty(), Refusal::INVALID_GROUP_ID)?;
             check_join(join)
         }
+        Command::Beat(beat) => check_beat(beat),
         Command::Sync(sync) => {
             let bytes = prost::Message::encoded_len(sync);
             ensure(bytes <= GROUP_BYTES_MAX, Refusal::MESSAGE_TOO_LARGE)
@@ -123,6 +127,22 @@ fn check_join(join: &Join) -> Result<(), Refusal> {
     )?;
     let bytes: usize = protocols.iter().map(|it| it.metadata.len()).sum();
     ensure(bytes <= METADATA_BYTES_MAX, Refusal::MESSAGE_TOO_LARGE)
+}
+
+fn check_beat(beat: &Beat) -> Result<(), Refusal> {
+    let subscribed = beat.names.iter().flat_map(|it| &it.all);
+    let mut names =
+        [&beat.client_id, &beat.client_host].into_iter().chain(&beat.rack).chain(subscribed);
+    ensure(
+        is_identity(&beat.membership.who)
+            && names.all(|it| is_name(it))
+            && beat
+                .owned
+                .as_ref()
+                .is_none_or(|it| it.all.len() <= 2 * PARTITIONS_MAX && it.all.is_sorted()),
+        Refusal::INVALID_REQUEST,
+    )?;
+    ensure(beat.bytes() <= GROUP_BYTES_MAX, Refusal::GROUP_MAX_SIZE_REACHED)
 }
 
 fn is_partition(partition: &Partition) -> bool {

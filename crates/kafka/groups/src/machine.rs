@@ -164,7 +164,8 @@ impl Model for GroupState {
     }
 
     fn access(request: &Request) -> Access {
-        match request.command {
+        match &request.command {
+            Command::Beat(beat) if beat.version.is_some() => Access::Write,
             Command::Join(_)
             | Command::Sync(_)
             | Command::Leave(_)
@@ -182,6 +183,8 @@ impl Model for GroupState {
             | Command::Confirm(_)
             | Command::Hold(_) => Access::Write,
             Command::Heartbeat(_)
+            | Command::Beat(_)
+            | Command::Survey(_)
             | Command::AwaitJoin(_)
             | Command::AwaitAssignment(_)
             | Command::Fetch(_)

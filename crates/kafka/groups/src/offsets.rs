@@ -39,7 +39,7 @@ pub(crate) type Changes = BTreeMap<Bytes, Option<Bytes>>;
 impl Store {
     pub(crate) fn may_commit(&self, id: &str, commit: &Commit) -> Result<(), Refusal> {
         match self.groups.get(id) {
-            Some(group) => group.may_commit(&commit.membership),
+            Some(group) => group.may_commit(commit),
             None if commit.membership.generation < 0 => Ok(()),
             None => Err(Refusal::GROUP_ID_NOT_FOUND),
         }
@@ -129,7 +129,11 @@ impl Store {
             Refusal::COORDINATOR_LOAD_IN_PROGRESS,
         )?;
         let unique_since = commit.unique_since.unwrap_or(commit.newest_topic);
-        if group.members.is_empty() || unique_since <= group.head.topics_at_assignment {
+        // With the consumer protocol, claims show which topics a member reads.
+        if group.members.is_empty()
+            || group.head.has_consumer_protocol
+            || unique_since <= group.head.topics_at_assignment
+        {
             return Ok(());
         }
         // A member that joins again would otherwise get the same assignment, and be refused again.
@@ -230,7 +234,9 @@ impl Store {
             }
             Phase::Empty => group.head.emptied_at_ms,
             Phase::Stable => 0,
-            Phase::PreparingRebalance | Phase::CompletingRebalance => return Ok(expired),
+            Phase::PreparingRebalance | Phase::CompletingRebalance | Phase::Reconciling => {
+                return Ok(expired);
+            }
         };
         let Some(topics) = group.topics() else { return Ok(expired) };
         for (key, record) in self.table.scan(&key(OFFSET, &[id]))? {

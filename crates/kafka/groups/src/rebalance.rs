@@ -14,6 +14,7 @@ use crate::{Identity, Join, Joined, Leave, Outcomes, Phase, Refusal, Reply, Sync
 
 impl Group {
     pub(crate) fn join(&mut self, join: Join) -> Result<Reply, Refusal> {
+        self.head.has_consumer_protocol &= !self.members.is_empty();
         let who = join.who.clone();
         let holder = who.instance.as_ref().and_then(|it| self.holder_of(it)).cloned();
         let is_reserved = who.instance.is_none() && self.reserved.remove(&who.member).is_some();
@@ -37,6 +38,9 @@ impl Group {
         }
         let can_skip_assignment = join.can_skip_assignment;
         self.admit(join, former.as_ref().map(|(_, it)| &**it));
+        if self.head.has_consumer_protocol && !self.try_downgrade() {
+            return self.advance_classic(&who.member);
+        }
         if let Some((former_id, former)) = former {
             let leads = self.head.leader == former_id;
             if leads {
@@ -59,9 +63,11 @@ impl Group {
         self.joined(&who)
     }
 
-    /// All members must have a protocol in common.
+    /// All classic members must have a protocol in common.
     fn check_protocols(&self, join: &Join, former: Option<&String>) -> Result<(), Refusal> {
-        let others = || self.members.iter().filter(|(id, _)| Some(*id) != former);
+        let others = || {
+            self.members.iter().filter(|(id, it)| Some(*id) != former && !it.protocols.is_empty())
+        };
         let is_shared = |name: &str| others().all(|(_, it)| it.metadata(name).is_some());
         ensure(
             (self.members.is_empty() || join.protocol_type == self.head.protocol_type)
@@ -104,6 +110,9 @@ impl Group {
 
     pub(crate) fn sync(&mut self, sync: Sync, mutants: Mutants) -> Result<Reply, Refusal> {
         let (mut membership, generation) = (sync.membership, self.head.generation);
+        if self.head.has_consumer_protocol {
+            return self.assigned(&membership);
+        }
         if mutants.has("takes_assignments_of_old_generation") {
             membership.generation = generation;
         }
@@ -166,7 +175,9 @@ impl Group {
 
     /// Removes the members that have not asked for their assignments.
     pub(crate) fn end_syncing(&mut self, generation: i32) {
-        if self.phase() != Phase::PreparingRebalance && self.head.generation == generation {
+        let is_syncing =
+            !self.head.has_consumer_protocol && self.phase() != Phase::PreparingRebalance;
+        if is_syncing && self.head.generation == generation {
             let before = self.members.len();
             self.members.retain(|_, it| it.synced == generation);
             self.after_removals(before);
@@ -183,7 +194,10 @@ impl Group {
 
     fn after_removals(&mut self, members_before: usize) {
         if self.members.len() < members_before {
-            self.prepare();
+            match self.head.has_consumer_protocol {
+                true => self.reassign(),
+                false => self.prepare(),
+            }
         }
         self.complete_if_ready();
     }
@@ -214,6 +228,9 @@ impl Group {
         (self.head.generation, self.head.protocol) = (self.next_generation(), self.vote());
         (self.head.leader, self.head.is_gathering) = (leader, false);
         self.head.set_phase(phase);
+        for member in self.members.values_mut().filter(|it| it.last_epoch.is_some()) {
+            Arc::make_mut(member).last_epoch = None;
+        }
     }
 
     /// Of the protocols that all members support, the one that most prefer.
@@ -232,7 +249,7 @@ impl Group {
         votes.into_iter().max_by_key(|(_, votes)| *votes).map_or("", |(name, _)| name).into()
     }
 
-    fn change(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
+    pub(crate) fn change(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
         if let Some(member) = self.members.get_mut(id) {
             change(Arc::make_mut(member));
         }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::consumers::{Consumer, Standing, Survey, Topic};
 use crate::journal::Page;
 use crate::transactions::{Ending, Producer, Ticket, Transactions, Verdict};
 use crate::{Identity, Offset, Partition};
@@ -58,6 +59,12 @@ pub enum Reply {
     /// See [`Command::Hold`](crate::Command::Hold).
     #[prost(uint64, tag = "15")]
     Count(u64),
+    /// The epoch and the partitions of a member with the consumer protocol.
+    #[prost(message, tag = "40")]
+    Standing(Standing),
+    /// What a group knows of its topics.
+    #[prost(message, tag = "41")]
+    Survey(Survey),
 }
 
 /// Why a command did not happen, as Kafka names it.
@@ -73,11 +80,13 @@ impl Refusal {
     pub const NONE: Self = Refusal { code: 0 };
     /// The position is beyond the journal's end.
     pub const OFFSET_OUT_OF_RANGE: Self = Refusal { code: 1 };
+    /// The member may have read a deleted topic of that name.
+    pub const UNKNOWN_TOPIC_OR_PARTITION: Self = Refusal { code: 3 };
     /// A member's metadata or the assignments exceed a limit.
     pub const MESSAGE_TOO_LARGE: Self = Refusal { code: 10 };
     /// The note of an offset is too long.
     pub const OFFSET_METADATA_TOO_LARGE: Self = Refusal { code: 12 };
-    /// A commit was overtaken by one for a topic that its sender did not know, or by its verdict. It may be repeated.
+    /// A commit or a heartbeat was overtaken by a change that its sender did not know. It may be repeated.
     pub const COORDINATOR_LOAD_IN_PROGRESS: Self = Refusal { code: 14 };
     /// The group has another generation, or its assignments are older than a commit's topic.
     pub const ILLEGAL_GENERATION: Self = Refusal { code: 22 };
@@ -121,6 +130,12 @@ impl Refusal {
     pub const PRODUCER_FENCED: Self = Refusal { code: 90 };
     /// There is no such transactional id.
     pub const TRANSACTIONAL_ID_NOT_FOUND: Self = Refusal { code: 105 };
+    /// The member must give up its partitions, and join again.
+    pub const FENCED_MEMBER_EPOCH: Self = Refusal { code: 110 };
+    /// A running member has this instance id.
+    pub const UNRELEASED_INSTANCE_ID: Self = Refusal { code: 111 };
+    /// The member has another epoch, which its next heartbeat tells it.
+    pub const STALE_MEMBER_EPOCH: Self = Refusal { code: 113 };
     /// A participant was not added to the transaction.
     pub const TRANSACTION_ABORTABLE: Self = Refusal { code: 120 };
 }
@@ -199,6 +214,9 @@ pub struct Summary {
     /// Its [`Phase`](crate::Phase).
     #[prost(enumeration = "crate::Phase", tag = "3")]
     pub phase: i32,
+    /// Whether its coordinator assigns. Otherwise it is a classic group.
+    #[prost(bool, tag = "4")]
+    pub has_consumer_protocol: bool,
 }
 
 /// See [`Reply::Listing`].
@@ -218,12 +236,15 @@ pub struct Description {
     /// Its generation.
     #[prost(int32, tag = "2")]
     pub generation: i32,
-    /// The protocol of a stable group.
+    /// The protocol of a stable classic group, or the assignor of the consumer protocol.
     #[prost(string, tag = "3")]
     pub protocol: String,
     /// The members. They have metadata and assignments only in a stable group.
     #[prost(message, repeated, tag = "4")]
     pub members: Vec<MemberDescription>,
+    /// The topics of a group with the consumer protocol.
+    #[prost(message, repeated, tag = "5")]
+    pub topics: Vec<Topic>,
 }
 
 /// A member of a group.
@@ -244,4 +265,7 @@ pub struct MemberDescription {
     /// Its part of the work.
     #[prost(bytes = "bytes", tag = "5")]
     pub assignment: Bytes,
+    /// Its state in a group with the consumer protocol.
+    #[prost(message, optional, boxed, tag = "6")]
+    pub consumer: Option<Box<Consumer>>,
 }

@@ -134,6 +134,11 @@ impl Store {
             Command::Sync(sync) => {
                 Ok(self.change(id, Refusal::MESSAGE_TOO_LARGE, |group| group.sync(sync, mutants)))
             }
+            Command::Beat(beat) if beat.version.is_some() => {
+                Ok(self.change(id, Refusal::GROUP_MAX_SIZE_REACHED, |group| {
+                    group.beat(&beat, mutants)
+                }))
+            }
             Command::Leave(leave) => Ok(self.shrink(id, |group| group.leave(&leave))),
             Command::Commit(commit) => self.commit_offsets(id, commit),
             Command::DeleteOffsets(delete) => self.delete_offsets(id, &delete.partitions),
@@ -162,7 +167,12 @@ impl Store {
             Command::Heartbeat(membership) => group.heartbeat(membership),
             Command::AwaitJoin(who) => group.joined(who),
             Command::AwaitAssignment(membership) => group.assigned(membership),
-            Command::Fetch(fetch) => Ok(Reply::Offsets(self.fetch_offsets(id, &fetch.topics)?)),
+            Command::Beat(beat) => group.try_beat(beat, self.mutants).map(Reply::Standing),
+            Command::Survey(who) => Ok(Reply::Survey(group.survey(&who.member))),
+            Command::Fetch(fetch) => match group.check_reader(fetch.reader.as_ref()) {
+                Ok(()) => Ok(Reply::Offsets(self.fetch_offsets(id, &fetch.topics)?)),
+                Err(refusal) => Err(refusal),
+            },
             Command::Describe(()) if self.groups.contains_key(id) => {
                 Ok(Reply::Description(group.describe(id)))
             }
@@ -185,6 +195,7 @@ impl Store {
             Timeout::Session(member) => self.shrink(id, |group| group.end_session(&member)),
             Timeout::Join(generation) => self.shrink(id, |group| group.end_joining(generation)),
             Timeout::Sync(generation) => self.shrink(id, |group| group.end_syncing(generation)),
+            Timeout::Revocation(late) => self.shrink(id, |group| group.end_revocation(&late)),
             Timeout::Offsets(retention_ms) => self.expire_offsets(id, retention_ms)?,
             Timeout::Tick(()) => {}
             Timeout::Transaction(ticket) => self.time_out_transaction(id, ticket),

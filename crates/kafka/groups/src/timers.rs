@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::entry::Timeout;
+use crate::entry::{Revocation, Timeout};
 use crate::group::Group;
 use crate::store::Store;
 use crate::{Options, Phase};
@@ -33,6 +33,8 @@ pub(crate) struct Timers {
 struct Watch {
     sessions: BTreeMap<String, Session>,
     wait: Option<Wait>,
+    /// When the members that must give partitions up are removed, by their ids and the versions of their records.
+    revocations: BTreeMap<(String, u64), u64>,
 }
 
 struct Session {
@@ -83,6 +85,17 @@ impl Timers {
                 has_grown = true;
             }
         }
+        let running = std::mem::take(&mut watch.revocations);
+        for (id, member) in &group.members {
+            if let Some(consumer) = member.consumer.as_deref().filter(|it| group.waits_for(it)) {
+                let key = (id.clone(), consumer.version);
+                let due_ms = running
+                    .get(&key)
+                    .copied()
+                    .unwrap_or(now_ms + u64::from(member.rebalance_timeout_ms));
+                watch.revocations.insert(key, due_ms);
+            }
+        }
         let present = watch.wait.take();
         watch.wait = awaited(group).map(|timeout| {
             let present = present.filter(|it| it.timeout == timeout);
@@ -114,7 +127,7 @@ impl Timers {
         options: &Options,
     ) -> Vec<(String, Timeout)> {
         let mut due = Vec::new();
-        for (id, Watch { sessions, wait }) in &mut self.groups {
+        for (id, Watch { sessions, wait, revocations }) in &mut self.groups {
             let sessions =
                 sessions.iter_mut().filter(|(_, it)| it.due_ms + self.grace_ms <= now_ms);
             let sessions = sessions.map(|(id, it)| (&mut it.due_ms, Timeout::Session(id.clone())));
@@ -122,7 +135,14 @@ impl Timers {
             let grace_ms = || if store.group(id).head.is_gathering { 0 } else { self.grace_ms };
             let wait = wait.iter_mut().filter(|it| it.due_ms + grace_ms() <= now_ms);
             let wait = wait.map(|it| (&mut it.due_ms, it.timeout.clone()));
-            for (due_ms, timeout) in sessions.chain(wait).take(TIMEOUTS_MAX - due.len()) {
+            let late =
+                revocations.iter_mut().filter(|(_, due_ms)| **due_ms + self.grace_ms <= now_ms);
+            let late = late.map(|(key, due_ms)| {
+                let (member, version) = key.clone();
+                (due_ms, Timeout::Revocation(Revocation { member, version }))
+            });
+            for (due_ms, timeout) in sessions.chain(wait).chain(late).take(TIMEOUTS_MAX - due.len())
+            {
                 *due_ms = now_ms + RETRY_MS;
                 due.push((id.clone(), timeout));
             }
@@ -164,7 +184,8 @@ impl Timers {
 fn awaited(group: &Group) -> Option<Timeout> {
     let (generation, mut members) = (group.head.generation, group.members.values());
     match group.phase() {
-        Phase::Empty => None,
+        _ if group.head.has_consumer_protocol => None,
+        Phase::Empty | Phase::Reconciling => None,
         // Static members that have not joined neither leave nor lead.
         Phase::PreparingRebalance => members
             .any(|it| it.instance.is_none() || group.has_joined(it))

@@ -192,6 +192,7 @@ apis! {
     DescribeTransactions = 65, 0..=0, Some(0), DescribeTransactionsRequest => DescribeTransactionsResponse;
     ListTransactions = 66, 0..=1, Some(0), ListTransactionsRequest => ListTransactionsResponse;
     ConsumerGroupHeartbeat = 68, 0..=1, Some(0), ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse;
+    ConsumerGroupDescribe = 69, 0..=1, Some(0), ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse;
     ShareGroupHeartbeat = 76, 1..=1, Some(0), ShareGroupHeartbeatRequest => ShareGroupHeartbeatResponse;
     CopyRecords = 10100, 0..=0, Some(0), CopyRecordsRequest => CopyRecordsResponse;
 }

@@ -5,8 +5,8 @@ use quorate_duties::busy_loops::{AnnounceBusy, AnnounceStall, AwaitBusyMembers, 
 use quorate_duties::call::{CallPayload, Dispatch};
 use quorate_duties::disk_pressure::SetDiskPressure;
 use quorate_etcd_keyspace::client::{AwaitParcel, DeliverParcel};
+use quorate_kafka_keyspace::AskCoordinator;
 use quorate_kafka_keyspace::hosting as kafka;
-use quorate_kafka_keyspace::{AskCoordinator, groups};
 use quorate_kv::request::{Command, Query};
 use quorate_multiraft::GUEST;
 use quorate_multiraft::directory::Directory;
@@ -308,7 +308,7 @@ pub fn is_urgent(body: &RequestBody) -> bool {
                 || call.get::<AwaitHandovers>().is_some()
                 || call.get::<HandOver>().is_some()
                 || call.get::<GetReplicas>().is_some()
-                || matches!(call.get(), Some(AskCoordinator(it)) if matches!(it.command, groups::Command::Heartbeat(_)))
+                || matches!(call.get(), Some(AskCoordinator(it)) if it.command.is_heartbeat())
         }
         _ => false,
     }

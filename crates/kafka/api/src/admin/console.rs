@@ -86,8 +86,8 @@ fn topic_page(topics: Vec<(String, Vec<PartitionSummary>)>) -> Value {
     json!({ "items": Vec::from_iter(items), "next": topics.get(PAGE_ITEMS).map(|(name, _)| name) })
 }
 
-fn group(GroupSummary { name, state, offsets }: &GroupSummary) -> Value {
-    json!({ "name": name, "state": state, "offsets": offsets.as_ref().ok(), "error": offsets.as_ref().err() })
+fn group(GroupSummary { name, state, protocol, offsets }: &GroupSummary) -> Value {
+    json!({ "name": name, "state": state, "protocol": protocol, "offsets": offsets.as_ref().ok(), "error": offsets.as_ref().err() })
 }
 
 fn refusal(error: BrowseError) -> Refusal {

@@ -17,7 +17,6 @@ const REFUSED: &[(&str, &str)] = &[
         "delegation tokens",
         "CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken",
     ),
-    ("the consumer protocol of Kafka 4", "ConsumerGroupHeartbeat ConsumerGroupDescribe"),
     (
         "share groups",
         "ShareGroupHeartbeat ShareGroupDescribe ShareFetch ShareAcknowledge DescribeShareGroupOffsets AlterShareGroupOffsets \
@@ -54,8 +53,8 @@ fn page() -> String {
     }
     page += "\n## Refused\n\n\
         These are not advertised, so a client reports that the broker lacks them. A request for one of them, or for another\n\
-        version of a served API, closes its connection, as in Kafka. ConsumerGroupHeartbeat and ShareGroupHeartbeat get\n\
-        `UNSUPPORTED_VERSION` instead. They are advertised to librdkafka, which reports only that error.\n\n| feature | APIs |\n|---|---|\n";
+        version of a served API, closes its connection, as in Kafka. ShareGroupHeartbeat gets\n\
+        `UNSUPPORTED_VERSION` instead. It is advertised to librdkafka, which reports only that error.\n\n| feature | APIs |\n|---|---|\n";
     for (feature, names) in REFUSED {
         assert!(names.split(' ').all(|name| apis.iter().all(|api| api.key.name() != name)));
         writeln!(page, "| {feature} | {} |", names.replace(' ', ", ")).unwrap();

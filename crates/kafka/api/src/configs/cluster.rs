@@ -38,6 +38,8 @@ const OTHER_SETTINGS: &[Setting] = &[
     Setting::Switch(DELETES_TOPICS),
     Setting::Number(PARTITIONS, "1", 1, TOPIC_PARTITIONS_MAX as i64),
     Setting::Number(REPLICAS, "3", 1, 15),
+    Setting::Number("group.consumer.heartbeat.interval.ms", "5000", 1, INT_MAX),
+    Setting::Number("group.consumer.session.timeout.ms", "45000", 1, INT_MAX),
     Setting::Number("group.initial.rebalance.delay.ms", "500", 0, INT_MAX),
     Setting::Number("group.max.session.timeout.ms", "1800000", 1, INT_MAX),
     Setting::Number("group.min.session.timeout.ms", "6000", 0, INT_MAX),

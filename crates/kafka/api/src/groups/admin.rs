@@ -17,8 +17,6 @@ use super::{ask, check_room, failed, outcome, send};
 use crate::access::{Operation, Resource};
 use crate::context::Context;
 
-/// The type of all groups: they use JoinGroup and SyncGroup.
-const CLASSIC: &str = "classic";
 /// How long a client may take to ask all brokers for their groups.
 const LISTING_WITHIN: Duration = Duration::from_secs(2);
 
@@ -33,12 +31,13 @@ pub(crate) async fn describe_groups(
             Err(code) => Err(code),
         };
         let mut group = match answer {
-            Ok(Reply::Description(description)) => described(description),
-            Err(ErrorCode::GROUP_ID_NOT_FOUND) => {
+            Ok(Reply::Description(it)) if !it.summary.has_consumer_protocol => described(it),
+            // As in Kafka, only ConsumerGroupDescribe shows the other groups.
+            Ok(Reply::Description(_)) | Err(ErrorCode::GROUP_ID_NOT_FOUND) => {
                 let mut dead = DescribedGroup { group_state: "Dead".into(), ..Default::default() };
                 if cx.version >= 6 {
                     dead.error_code = ErrorCode::GROUP_ID_NOT_FOUND;
-                    dead.error_message = Some(format!("Group {group_id} not found."));
+                    dead.error_message = Some(format!("Classic group {group_id} not found."));
                 }
                 dead
             }
@@ -107,8 +106,9 @@ async fn list(cx: &Context, request: &ListGroupsRequest) -> Result<Vec<ListedGro
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         };
         for group in listing.groups.into_iter().map(listed) {
-            let is_wanted = *verdicts.entry(group.group_state.clone()).or_insert_with(|| {
-                passes(&request.types_filter, CLASSIC)
+            let kind = (group.group_type.clone(), group.group_state.clone());
+            let is_wanted = *verdicts.entry(kind).or_insert_with(|| {
+                passes(&request.types_filter, &group.group_type)
                     && passes(&request.states_filter, &group.group_state)
             });
             if is_wanted
@@ -136,7 +136,7 @@ fn listed(summary: Summary) -> ListedGroup {
         group_state: summary.phase().name().into(),
         group_id: summary.group,
         protocol_type: summary.protocol_type,
-        group_type: CLASSIC.into(),
+        group_type: if summary.has_consumer_protocol { "consumer" } else { "classic" }.into(),
     }
 }
 

@@ -106,13 +106,13 @@ fn join_of(cx: &Context, request: JoinGroupRequest) -> Join {
 }
 
 /// A name and a UUID, as in Kafka. The system's hash seeds are random.
-fn new_member_id(name: &str) -> String {
+pub(super) fn new_member_id(name: &str) -> String {
     let [high, low] = [0, 1].map(|it| RandomState::new().hash_one(it));
     let hex = format!("{high:016x}{low:016x}");
     [shortened(name), &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
 }
 
-fn shortened(name: &str) -> &str {
+pub(super) fn shortened(name: &str) -> &str {
     &name[..name.floor_char_boundary(CLIENT_ID_BYTES_MAX)]
 }
 

@@ -4,8 +4,10 @@
 //! another leader.
 
 mod admin;
+pub(crate) mod consumers;
 mod members;
 mod offsets;
+mod subscriptions;
 pub(crate) mod unsupported;
 
 use quorate_kafka_groups::{Command, Refusal, Reply, Request, shard_of};

@@ -182,7 +182,14 @@ pub(crate) async fn offset_fetch(cx: &Context, request: OffsetFetchRequest) -> O
     if cx.version >= 8 {
         let mut groups = Vec::new();
         for group in request.groups {
-            groups.push(fetch_group(cx, group.group_id, group.topics, is_stable, &mut bytes).await);
+            let generation = group.member_epoch;
+            let reader = group
+                .member_id
+                .filter(|_| generation >= 0)
+                .map(|member| Membership { who: Identity { member, instance: None }, generation });
+            groups.push(
+                fetch_group(cx, group.group_id, reader, group.topics, is_stable, &mut bytes).await,
+            );
         }
         return OffsetFetchResponse { groups, ..Default::default() };
     }
@@ -195,7 +202,7 @@ pub(crate) async fn offset_fetch(cx: &Context, request: OffsetFetchRequest) -> O
             })
             .collect()
     });
-    let group = fetch_group(cx, request.group_id, wanted, is_stable, &mut bytes).await;
+    let group = fetch_group(cx, request.group_id, None, wanted, is_stable, &mut bytes).await;
     let partition = |it: OffsetFetchResponsePartitions| OffsetFetchResponsePartition {
         partition_index: it.partition_index,
         committed_offset: it.committed_offset,
@@ -218,15 +225,18 @@ pub(crate) async fn offset_fetch(cx: &Context, request: OffsetFetchRequest) -> O
 async fn fetch_group(
     cx: &Context,
     group_id: String,
+    reader: Option<Membership>,
     wanted: Option<Vec<OffsetFetchRequestTopics>>,
     is_stable: bool,
     bytes: &mut usize,
 ) -> OffsetFetchResponseGroup {
     let read =
-        read(cx, &group_id, wanted.as_deref(), is_stable, bytes).await.map_err(|code| match code {
-            // Older clients know only this code as a reason to find the coordinator again.
-            ErrorCode::COORDINATOR_NOT_AVAILABLE => ErrorCode::NOT_COORDINATOR,
-            code => code,
+        read(cx, &group_id, reader, wanted.as_deref(), is_stable, bytes).await.map_err(|code| {
+            match code {
+                // Older clients know only this code as a reason to find the coordinator again.
+                ErrorCode::COORDINATOR_NOT_AVAILABLE => ErrorCode::NOT_COORDINATOR,
+                code => code,
+            }
         });
     let (committed, error_code) = match read {
         Ok(committed) => (committed, ErrorCode::NONE),
@@ -279,6 +289,7 @@ async fn fetch_group(
 async fn read(
     cx: &Context,
     group: &str,
+    reader: Option<Membership>,
     wanted: Option<&[OffsetFetchRequestTopics]>,
     is_stable: bool,
     bytes: &mut usize,
@@ -290,7 +301,8 @@ async fn read(
     if wanted.is_some() && topics.is_empty() {
         return Ok(Committed::new());
     }
-    let Reply::Offsets(stored) = ask(cx, group, Command::Fetch(Fetch { topics })).await? else {
+    let Reply::Offsets(stored) = ask(cx, group, Command::Fetch(Fetch { topics, reader })).await?
+    else {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     };
     // After the offsets, so that it is no older than any of them.

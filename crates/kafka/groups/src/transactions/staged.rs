@@ -199,7 +199,14 @@ impl Store {
         ensure(is_free && !is_late, Refusal::COORDINATOR_LOAD_IN_PROGRESS)?;
         let membership = &commit.membership;
         if membership.generation >= 0 || membership.who != Identity::default() {
-            self.groups.get(id).ok_or(Refusal::ILLEGAL_GENERATION)?.current(membership)?;
+            let group = self.groups.get(id).ok_or(Refusal::ILLEGAL_GENERATION)?;
+            // Producers know only the classic error as a reason to abort.
+            group.check_committer(commit).map_err(|refusal| match refusal {
+                Refusal::STALE_MEMBER_EPOCH | Refusal::UNKNOWN_TOPIC_OR_PARTITION => {
+                    Refusal::ILLEGAL_GENERATION
+                }
+                other => other,
+            })?;
         }
         self.fence_by_topics(id, commit)?;
         let has_room = !stake.groups.is_empty() || self.stakes.open.len() < STAGING_PRODUCERS_MAX;

@@ -1,6 +1,9 @@
-//! The first request of a member of Kafka's newer kinds of groups. Brokers need it to refuse them.
+//! Groups with the consumer protocol, and the first request of a share group's member, which brokers refuse.
 
-use crate::{ErrorCode, Uuid};
+use crate::{ErrorCode, Nullable, Uuid};
+
+/// The feature whose level 1 means that brokers serve the consumer protocol.
+pub const GROUP_VERSION: &str = "group.version";
 
 structs! {
     /// Joins a group with the consumer protocol of Kafka 4, or stays in it.
@@ -23,7 +26,7 @@ structs! {
         partitions: Vec<i32>,
     }
 
-    /// The answer to [`ConsumerGroupHeartbeatRequest`], if it has no assignment.
+    /// The answer to [`ConsumerGroupHeartbeatRequest`].
     ConsumerGroupHeartbeatResponse {
         throttle_time_ms: i32,
         error_code: ErrorCode,
@@ -31,7 +34,65 @@ structs! {
         member_id: Option<String>,
         member_epoch: i32,
         heartbeat_interval_ms: i32,
-        assignment: i8 = -1,
+        assignment: Nullable<ConsumerAssignment>,
+    }
+
+    /// See [`ConsumerGroupHeartbeatResponse::assignment`].
+    ConsumerAssignment {
+        topic_partitions: Vec<OwnedPartitions>,
+    }
+
+    /// Asks for the state and the members of groups with the consumer protocol.
+    ConsumerGroupDescribeRequest {
+        group_ids: Vec<String>,
+        include_authorized_operations: bool,
+    }
+
+    /// The answer to [`ConsumerGroupDescribeRequest`].
+    ConsumerGroupDescribeResponse {
+        throttle_time_ms: i32,
+        groups: Vec<DescribedConsumerGroup>,
+    }
+
+    /// An element of [`ConsumerGroupDescribeResponse::groups`].
+    DescribedConsumerGroup {
+        error_code: ErrorCode,
+        error_message: Option<String>,
+        group_id: String,
+        group_state: String,
+        group_epoch: i32,
+        assignment_epoch: i32,
+        assignor_name: String,
+        members: Vec<DescribedConsumer>,
+        authorized_operations: i32 = i32::MIN,
+    }
+
+    /// An element of [`DescribedConsumerGroup::members`].
+    DescribedConsumer {
+        member_id: String,
+        instance_id: Option<String>,
+        rack_id: Option<String>,
+        member_epoch: i32,
+        client_id: String,
+        client_host: String,
+        subscribed_topic_names: Vec<String>,
+        subscribed_topic_regex: Option<String>,
+        assignment: DescribedAssignment,
+        target_assignment: DescribedAssignment,
+        /// 0 for a classic member, and 1 for one with the consumer protocol.
+        member_type: i8 [1..] = -1,
+    }
+
+    /// See [`DescribedConsumer::assignment`].
+    DescribedAssignment {
+        topic_partitions: Vec<DescribedPartitions>,
+    }
+
+    /// An element of [`DescribedAssignment::topic_partitions`].
+    DescribedPartitions {
+        topic_id: Uuid,
+        topic_name: String,
+        partitions: Vec<i32>,
     }
 
     /// Joins a share group, or stays in it.

@@ -134,7 +134,7 @@ async function describe(bytes) {
 function details(topic, first, figures) {
   const groups = figures.groups ? consumers(topic, figures) : [];
   const unhealthy = shardHealth(state.members)?.unhealthy;
-  const groupRow = (group) => [nameText(group.name), badge(group.state === "Stable" ? "good" : "info", group.state),
+  const groupRow = (group) => [nameText(group.name), group.protocol, badge(group.state === "Stable" ? "good" : "info", group.state),
     `${group.lags.size} of ${topic.partitions.length}`, total([...group.lags.values()])];
   const partitionRow = ({ shard, leader, replicas }, at) => {
     const [number, health] = [first + at, unhealthy?.get(shard)];
@@ -145,6 +145,6 @@ function details(topic, first, figures) {
     return { cells, tone: health?.tone };
   };
   return [facts([["Partitions", count(topic.partitions.length)], ["Offsets from start to end", total(retained(topic, figures))]]),
-    groups.length > 0 && table("groups", ["Group", "State", "#Commits", "#Lag"], groups.map(groupRow)),
+    groups.length > 0 && table("groups", ["Group", "Protocol", "State", "#Commits", "#Lag"], groups.map(groupRow)),
     table("partitions", ["Partition", "Leader", "Replicas", "#Start", "#End", "Lag"], topic.partitions.slice(first, first + ROWS).map(partitionRow))];
 }
