@@ -83,7 +83,7 @@ def consumer_refusals(broker: Connection, version: int, name: str) -> Replies:
     yield "later epoch", a.beat(MemberEpoch=9)
     yield "pause of a dynamic member", a.beat(MemberEpoch=-2)
     yield "wrong pattern", a.beat(SubscribedTopicRegex="(")
-    stable_member(broker, f"{name}-workers", ProtocolType="connect")
+    stable_member(broker, f"{name}-workers", ProtocolType="connect", GroupInstanceId="one")
     yield "no consumers", b.join(GroupId=f"{name}-workers")
 
 

@@ -142,6 +142,8 @@ def test_a_user_without_acls_can_do_nothing_and_sees_no_name(cluster):
     for api, fields in transaction_requests("payroll").items():
         reply = bob.ask(api, served.pop(specification(f"{api}Request")["apiKey"]), **fields)
         assert error_codes(reply) in ({TOPIC_REFUSED}, {TRANSACTION_REFUSED}), (api, reply)
+    # The consumer protocol needs the schemas in Kafka's jar, so test_consumer_protocol.py checks its two APIs.
+    del served[68], served[69]
     open_to_all = "ApiVersions", "SaslHandshake", "SaslAuthenticate", "DescribeCluster", "ListGroups", "ListTransactions"
     assert set(served) == {specification(f"{api}Request")["apiKey"] for api in open_to_all}
     assert not bob.ask("ListGroups", 5)["Groups"] and not bob.ask("Metadata", 12, Topics=None)["Topics"]

@@ -147,13 +147,6 @@ def transactions():
     consumer = Consumer(SETTINGS | {"group.id": TOPIC})
     consumer.assign([TopicPartition(TOPIC, 0, 0)])
     assert [message.value() for message in consumer.consume(2, WITHIN_S)] == [b"first", b"last"]
-    newer = Consumer(SETTINGS | {"group.id": TOPIC, "group.protocol": "consumer"})
-    newer.subscribe([TOPIC])
-    try:
-        refusal = newer.poll(WITHIN_S).error()
-    except KafkaException as error:
-        refusal = error
-    assert "version not supported" in str(refusal), refusal
 
 
 {

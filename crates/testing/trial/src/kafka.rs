@@ -8,6 +8,7 @@
 //! | `operator.rs` | creates, grows and deletes topics, and moves replicas | Raft's properties; every node learns the leaders |
 //! | `topics.rs` | runs the producers and consumers of `clients.rs` | their `history.rs`; replicas catch up and are equal |
 //! | `group.rs` | runs the members of `consumer.rs` | fencing, offsets, assignments; the group settles |
+//! | `owners.rs` | runs the members of `reader.rs`, with both group protocols | no partition has two owners; the group settles |
 //! | `transactions.rs` | runs transactional producers | consumers see all of a transaction or none; each one ends |
 //! | `files.rs` | runs the background threads on disks that fail | a sound disk loses nothing; removed replicas leave no data |
 
@@ -18,7 +19,9 @@ pub(crate) mod files;
 mod group;
 mod history;
 mod operator;
+mod owners;
 mod policy;
+mod reader;
 mod topics;
 mod transactions;
 
@@ -36,6 +39,7 @@ use crate::testbed::Testbed;
 use files::{FileFaults, Harm};
 use group::{Group, Scenario};
 use operator::Operator;
+use owners::Owners;
 use policy::Policy;
 use topics::Topics;
 use transactions::Transactions;
@@ -72,6 +76,8 @@ pub enum Focus {
     Failovers,
     /// The same, but one member dies with the first coordinator.
     Death,
+    /// A group whose members come and go, some classic and some with the consumer protocol.
+    Migration,
     /// Transactions over two partitions and a group's offsets, on disks that fail.
     Transactions,
     /// One transaction whose coordinator is recovered from a replica without the commit, without other faults.
@@ -191,7 +197,7 @@ impl Focus {
         // Without faults, consumers get much more done.
         let is_calm = match self {
             Focus::Partitions | Focus::LargePartitions => false,
-            Focus::Churn | Focus::Transactions => seed % 4 == 3,
+            Focus::Churn | Focus::Migration | Focus::Transactions => seed % 4 == 3,
             Focus::Failovers | Focus::Death | Focus::LostVerdict => true,
         };
         let calm = Plan { replay: plan.replay.clone(), ..Plan::calm(seed, &plan.bounds) };
@@ -200,7 +206,10 @@ impl Focus {
             let scenario = Transactions::of_lost_verdict(testbed.machines, mutants);
             setting.install_without_clients(&mut testbed, Ensemble::of(scenario), false)
         } else {
-            setting.install(&mut testbed, Ensemble::default())
+            let owners = Owners::new(testbed.machines);
+            setting
+                .install(&mut testbed, Ensemble::default())
+                .with_if(self == Focus::Migration, owners)
         };
         testbed.run(parts, &|config| {
             let raft = &mut config.raft;
@@ -227,6 +236,7 @@ impl Focus {
             Focus::Churn => group(Scenario::Churn),
             Focus::Failovers => group(Scenario::Failovers),
             Focus::Death => group(Scenario::Death),
+            Focus::Migration => (Vec::new(), 1, Harm::None, None),
             Focus::Transactions => (Policy::TRANSACTED.into(), 1, Harm::Errors, None),
             Focus::LostVerdict => (Policy::TRANSACTED.into(), 1, Harm::None, None),
         };

@@ -84,11 +84,11 @@ struct GroupTally {
     terms: BTreeSet<u64>,
 }
 
-fn request(command: Command) -> Request {
+pub(super) fn request(command: Command) -> Request {
     Request { shard: 0, group: "group".into(), command }
 }
 
-fn replica(node: &Node) -> Option<&GroupShard> {
+pub(super) fn replica(node: &Node) -> Option<&GroupShard> {
     node.coordinator(node.directory().coordinators().first()?.group())
 }
 
@@ -96,7 +96,20 @@ fn consumer(index: usize) -> Consumer {
     Consumer::new((index == CONSUMERS - 1).then(|| "static".into()))
 }
 
-fn pause(token: usize, clients: &mut Clients<'_, Node>) {
+/// As a broker does, a node takes no request before it knows the coordinators.
+pub(super) fn ask_any_node(
+    command: Command,
+    machines: Machines,
+    clients: &mut Clients<'_, Node>,
+) -> Option<RequestId> {
+    let (machine, cluster) = (clients.any_machine(), clients.cluster());
+    let node = cluster.state(machine).map(Node::directory).and_then(|directory| {
+        Some(loop_for(directory.coordinators().first()?, directory, machines, machine))
+    });
+    node.and_then(|node| ask(node, AskCoordinator(request(command)), clients))
+}
+
+pub(super) fn pause(token: usize, clients: &mut Clients<'_, Node>) {
     let pause = Duration::from_millis(clients.rng().below(200));
     clients.wake_after(pause, token as u64);
 }
@@ -180,18 +193,14 @@ impl Group {
         }
     }
 
-    /// Returns whether the request was sent. As a broker does, a node takes none before it knows the coordinators.
+    /// Returns whether the request was sent.
     fn ask(
         &mut self,
         command: Command,
         open: Option<Open>,
         clients: &mut Clients<'_, Node>,
     ) -> bool {
-        let (machine, cluster) = (clients.any_machine(), clients.cluster());
-        let node = cluster.state(machine).map(Node::directory).and_then(|directory| {
-            Some(loop_for(directory.coordinators().first()?, directory, self.machines, machine))
-        });
-        let id = node.and_then(|node| ask(node, AskCoordinator(request(command)), clients));
+        let id = ask_any_node(command, self.machines, clients);
         self.open.extend(id.zip(open));
         id.is_some()
     }

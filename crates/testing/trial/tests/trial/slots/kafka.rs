@@ -53,6 +53,13 @@ const DEATH: Trial = Trial {
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::Death.judge(mutants, plan),
 };
+const MIGRATION: Trial = Trial {
+    prefix: "GROUP_MIGRATION",
+    arguments: "--test trial kafka::no_partition",
+    seeds: 12,
+    bounds: Focus::bounds,
+    judge: |mutants, plan| Focus::Migration.judge(mutants, plan),
+};
 const TRANSACTIONS: Trial = Trial {
     prefix: "KAFKA_TRANSACTIONS",
     arguments: "--test trial kafka::consumers_see",
@@ -82,6 +89,9 @@ const MUTANTS: &[(&str, &Trial, &str)] = &[
     ("new_coordinator_starts_no_timers", &DEATH, "has not settled"),
     ("keeps_assignments_only_in_memory", &FAILOVERS, "has not settled"),
     ("takes_assignments_of_old_generation", &GROUP, "a wrong assignment"),
+    ("assigns_during_revocation", &MIGRATION, "has two owners"),
+    ("releases_without_acknowledgement", &MIGRATION, "has two owners"),
+    ("upgrade_forgets_classic_assignments", &MIGRATION, "has two owners"),
     ("ignores_the_last_stable_offset", &TRANSACTIONS, "which is open or aborted"),
     ("omits_aborted_ranges_of_later_segments", &TRANSACTIONS, "which is open or aborted"),
     ("old_marker_ends_the_next_transaction", &TRANSACTIONS, "a consumer misses offset"),
@@ -138,6 +148,11 @@ fn a_change_of_coordinator_causes_no_rebalance() {
 #[test]
 fn a_new_coordinator_removes_a_member_that_died_under_the_old_one() {
     DEATH.stand().into_iter().for_each(assert_all_seen);
+}
+
+#[test]
+fn no_partition_has_two_owners_while_a_group_changes_its_protocol() {
+    MIGRATION.stand().into_iter().for_each(assert_all_seen);
 }
 
 #[test]
