@@ -24,6 +24,9 @@
 //! *Servers.* A shard may name the only members that can serve its clients. They lead it, and come first for its new replicas.
 //! If none of them has a replica, one replica moves to them, whatever their zones.
 //!
+//! *Assignments.* A shard may name the members that are to have its replicas. That comes before zones and balance. Another member
+//! stands in for an assigned one that is lost or draining, until the assigned one can take the replica again.
+//!
 //! Omitted: the request load of shards, the capacity of members, and zones within zones.
 
 mod leaders;
@@ -99,6 +102,8 @@ pub struct Shard {
     pub is_splitting: bool,
     /// The only nodes that can serve its clients; empty if all can.
     pub servers: Vec<NodeId>,
+    /// The nodes that a user has chosen for a pinned shard, the leader first. The balancer chooses any further replicas.
+    pub assigned: Vec<NodeId>,
 }
 
 /// What the balancer aims at, and how fast.
@@ -113,7 +118,7 @@ pub struct Rules {
     /// How many copies one member may be receiving at a time.
     pub copies_max: usize,
     /// If not, the only steps are those that cancel a change, take a replica off a node that is draining or no member, or
-    /// add one to a shard that [must grow](Shard::must_grow).
+    /// add one to a shard that [must grow](Shard::must_grow). [Assignments](Shard::assigned) are followed too.
     pub is_balancing: bool,
 }
 
@@ -184,6 +189,11 @@ impl Shard {
     pub fn has_sure_majority(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
         let settled = self.nodes.iter().filter(|node| Some(**node) != self.joining);
         2 * settled.filter(|node| is_up(**node)).count() > self.nodes.len() + self.leaving.len()
+    }
+
+    /// The assigned nodes that have no replica.
+    fn awaited(&self) -> impl Iterator<Item = NodeId> {
+        self.assigned.iter().copied().filter(|node| !self.nodes.contains(node))
     }
 
     fn can_be_served_by(&self, node: NodeId) -> bool {

@@ -8,6 +8,7 @@
 //! A change names the version that it was made from. It counts only if that is still the newest one, so two nodes that change
 //! the directory at the same time never undo each other's changes. Root logs only the parts that differ (`records.rs`).
 
+mod assignments;
 mod catalog;
 mod keyspaces;
 mod placement;
@@ -32,6 +33,7 @@ use quorate_raft::{Member, Membership, Standing};
 
 use crate::EVENT_LOOPS_MAX;
 use crate::wire::WireError;
+use assignments::ReplicaAssignment;
 pub use keyspaces::{Keyspace, KeyspaceRef};
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{Halves, RANGE_GROUPS, RANGES_MAX};
@@ -152,6 +154,12 @@ pub struct ShardEntry {
     /// The group of a partition before its first recovery; else 0. Versions before level 17 may drop it, and never need it.
     #[prost(uint32, tag = "47")]
     first_group: u32,
+    /// The nodes that a user has chosen for a partition. Since level 18.
+    #[prost(message, optional, boxed, tag = "48")]
+    assignment: Option<Box<ReplicaAssignment>>,
+    /// The term whose leader a user has asked to yield to the preferred leader; else 0. Since level 18.
+    #[prost(uint64, tag = "49")]
+    yielding_term: u64,
 }
 
 /// A split that is to be made.
@@ -430,6 +438,7 @@ impl Directory {
         }
         next.change_shard(group, &mut |shard| {
             shard.begin(Step::Move { from, to });
+            shard.replace_assigned(from, to);
             shard.is_pinned = self.placement.is_some();
             shard.joining_node = shard.joining_node.filter(|_| self.placement.is_some());
         });
@@ -444,6 +453,7 @@ impl Directory {
             next.change_shard(*group, &mut |shard| {
                 shard.leaving.clear();
                 shard.joining_node = None;
+                shard.finish_reassignment();
             });
         }
         next.version += 1;

@@ -6,6 +6,7 @@
 //!
 //! The process collects the reports. They and the result travel between nodes, so fields are never renumbered.
 
+mod lag;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ use crate::host::Owners;
 use crate::model::StateMachine;
 use crate::recovery::Remains;
 use crate::{Context, Replica, member};
+use lag::{FollowerLags, FollowerProgress};
 
 /// The state of one replica.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -53,6 +55,9 @@ pub struct ReplicaReport {
     /// For the guest machine: whether the node has lost a disk, and is not known to have had all its keys since.
     #[prost(bool, tag = "9")]
     pub has_lost_keys: bool,
+    /// If it leads: the followers that answer, and lack committed entries. An idle shard has none.
+    #[prost(message, repeated, tag = "10")]
+    behind: Vec<FollowerProgress>,
 }
 
 /// The replicas of one event loop, and what the loop knows of the cluster.
@@ -137,6 +142,7 @@ pub struct ShardHealth {
 pub struct Assessor {
     election_time: Duration,
     leaderless_since: BTreeMap<GroupId, Duration>,
+    lags: FollowerLags,
 }
 
 /// All that is known of one shard.
@@ -144,6 +150,7 @@ struct Evidence<'a> {
     shard: &'a ShardEntry,
     nodes: &'a BTreeMap<NodeId, NodeReport>,
     replicas: BTreeMap<NodeId, &'a ReplicaReport>,
+    lagging: Vec<NodeId>,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -151,6 +158,8 @@ impl<S: StateMachine> Replica<S> {
         let (raft, config) = (&self.raft, &self.config.raft);
         let is_usable = self.why_unusable().is_none() && !self.is_stalled();
         let followers = raft.membership().voters().into_iter();
+        let followers =
+            Vec::from_iter(followers.filter(|it| raft.is_following(config, *it)).map(|it| it.0));
         ReplicaReport {
             group: group.0,
             term: raft.term().0,
@@ -160,10 +169,12 @@ impl<S: StateMachine> Replica<S> {
                 && !self.is_receiving_snapshot(),
             is_serving: is_usable && raft.is_leader(),
             leader: self.leader().map(|node| node.0),
-            followers: followers
-                .filter(|it| raft.is_following(config, *it))
-                .map(|it| it.0)
+            behind: followers
+                .iter()
+                .filter(|it| **it != config.me.0)
+                .filter_map(|it| FollowerProgress::if_behind(raft, *it))
                 .collect(),
+            followers,
             ..ReplicaReport::default()
         }
     }
@@ -217,7 +228,7 @@ impl Health {
 impl Assessor {
     /// A shard that could still elect a leader counts as available for `election_time`.
     pub fn new(election_time: Duration) -> Self {
-        Assessor { election_time, leaderless_since: BTreeMap::new() }
+        Assessor { election_time, leaderless_since: BTreeMap::new(), lags: FollowerLags::default() }
     }
 
     /// Assesses all shards. A node without an entry in `nodes` is down. `previous` may come from another node's assessor.
@@ -232,17 +243,21 @@ impl Assessor {
         let (was_unavailable, before) =
             (previous.unavailable(), std::mem::take(&mut self.leaderless_since));
         let mut health = Health::default();
+        self.lags.update(nodes, now);
         // A count decodes all members, and thousands of keyspaces ask for the same count.
         let mut counts = BTreeMap::new();
         for keyspace in directory.keyspaces() {
-            let count = || replica_count(directory, members, keyspace.replicas);
-            let wanted = *counts.entry(keyspace.replicas).or_insert_with(count);
             let (mut unavailable, mut under_replicated) = (Vec::new(), Vec::new());
             let is_reachable = |node| directory.is_reachable_at(keyspace.kind, NodeId(node));
             for shard in keyspace.shards {
                 let group = shard.group();
                 let replicas = reports.remove(&group).unwrap_or_default();
-                let evidence = Evidence { shard, nodes, replicas };
+                let evidence =
+                    Evidence { shard, nodes, replicas, lagging: self.lags.lagging(group) };
+                let asked = shard.assigned_replicas().unwrap_or(keyspace.replicas);
+                let wanted = *counts
+                    .entry(asked)
+                    .or_insert_with(|| replica_count(directory, members, asked));
                 let replicas = evidence.count_replicas(wanted.unwrap_or(shard.nodes().len()));
                 let is_unavailable = !evidence.has_leader(is_reachable) && {
                     let since = before.get(&group).copied().unwrap_or(now);
@@ -282,7 +297,7 @@ pub fn can_do_without(
     let mut reports = by_group(nodes);
     directory.placed().filter(|shard| shard.is_at(member)).all(|shard| {
         let replicas = reports.remove(&shard.group()).unwrap_or_default();
-        let evidence = Evidence { shard, nodes, replicas };
+        let evidence = Evidence { shard, nodes, replicas, lagging: Vec::new() };
         evidence.has_leader(|_| true)
             && shard.for_balancer().has_sure_majority(|it| it != member && evidence.works(it))
     })
@@ -318,6 +333,7 @@ impl Evidence<'_> {
     fn works(&self, node: NodeId) -> bool {
         let is_heard = self.leader().map(|leader| leader.followers.contains(&node.0));
         match self.node(node) {
+            _ if self.lagging.contains(&node) => false,
             NodeReport::Replicas(_) => {
                 self.replicas.get(&node).is_some_and(|it| it.is_sound) && is_heard != Some(false)
             }

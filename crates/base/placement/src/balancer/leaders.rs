@@ -21,6 +21,9 @@ impl Round<'_> {
         let mut has_changed = true;
         while std::mem::take(&mut has_changed) {
             for (shard, leader) in self.shards.iter().zip(&mut leaders) {
+                if shard.leader.is_some() && shard.leader.as_ref() == shard.assigned.first() {
+                    continue;
+                }
                 let settled = shard.nodes.iter().filter(|node| Some(**node) != shard.joining);
                 let servers = settled.filter(|node| shard.can_be_served_by(**node));
                 let members = servers.filter_map(|node| self.position(*node));

@@ -34,9 +34,16 @@ impl Round<'_> {
     }
 
     fn is_faulty(&self, shard: &Shard) -> bool {
+        let keeps_count = self.rules.is_balancing || !shard.assigned.is_empty();
         shard.nodes.iter().any(|node| self.is_unwanted(*node))
-            || (self.rules.is_balancing && shard.nodes.len() != self.replicas_of(shard))
+            || self.next_assigned(shard).is_some()
+            || (keeps_count && shard.nodes.len() != self.replicas_of(shard))
             || (shard.must_grow && shard.nodes.len() < self.replicas_of(shard))
+    }
+
+    /// The first assigned node that has no replica, and can take one.
+    fn next_assigned(&self, shard: &Shard) -> Option<NodeId> {
+        shard.awaited().find(|node| self.member(*node).is_some_and(takes_replicas))
     }
 
     fn is_misplaced(&self, shard: &Shard) -> bool {
@@ -85,11 +92,19 @@ impl Round<'_> {
             (
                 self.is_departing(*node),
                 self.is_unwanted(*node),
+                !shard.assigned.contains(node),
                 !self.is_up(*node),
                 !is_only_server,
                 burden(*node),
             )
         })?;
+        if let Some(to) = self.next_assigned(shard) {
+            let step = match shard.nodes.len() < self.replicas_of(shard) {
+                true => Step::Add(to),
+                false => Step::Move { from: worst, to },
+            };
+            return self.has_time(self.position(to)?).then_some(step);
+        }
         if shard.nodes.len() > self.replicas_of(shard) {
             let rest = shard.nodes.iter().filter(|node| **node != worst);
             return self.has_majority(rest).then_some(Step::Remove(worst));

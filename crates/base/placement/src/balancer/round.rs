@@ -146,7 +146,12 @@ impl<'a> Round<'a> {
 
     /// How many replicas a shard should have.
     pub(super) fn replicas_of(&self, shard: &Shard) -> usize {
-        self.staying.replicas(shard.replicas)
+        if shard.assigned.is_empty() {
+            return self.staying.replicas(shard.replicas);
+        }
+        // A shard shrinks only once all its assigned nodes have a replica.
+        let least = if shard.awaited().next().is_some() { shard.nodes.len() } else { 0 };
+        shard.replicas.max(least).min(self.staying.members())
     }
 
     /// Whether a node should have no replicas.
@@ -160,7 +165,7 @@ impl<'a> Round<'a> {
         self.member(node).is_none_or(|member| member.is_draining)
     }
 
-    fn member(&self, node: NodeId) -> Option<&Member> {
+    pub(super) fn member(&self, node: NodeId) -> Option<&Member> {
         self.position(node).map(|member| &self.members[member])
     }
 

@@ -253,3 +253,35 @@ fn without_balancing_only_a_shard_that_must_grow_gets_more_replicas() {
     assert_eq!(cluster.settle(), 2);
     assert_eq!([0, 1].map(|it| cluster.shards[it].nodes.len()), [5, 3]);
 }
+
+#[test]
+fn an_assignment_is_followed_and_other_members_stand_in_for_lost_and_draining_ones() {
+    let mut cluster = Cluster::new(6, 12, 3);
+    let assign = |cluster: &mut Cluster, nodes: &[u64]| {
+        let shard = &mut cluster.shards[0];
+        shard.assigned = nodes.iter().copied().map(NodeId).collect();
+        (shard.replicas, shard.is_pinned) = (nodes.len(), true);
+    };
+    let settled = |cluster: &mut Cluster| {
+        cluster.settle();
+        Vec::from_iter(cluster.shards[0].nodes.iter().map(|node| node.0))
+    };
+    for is_balancing in [false, true] {
+        cluster.rules.is_balancing = is_balancing;
+        for nodes in [&[1, 2, 3][..], &[6], &[1, 2, 3, 4, 5], &[4, 5, 6]] {
+            assign(&mut cluster, nodes);
+            assert_eq!(settled(&mut cluster), nodes);
+        }
+    }
+    (cluster.member(4).health, cluster.member(5).is_draining) = (Health::Lost, true);
+    assert!(matches!(settled(&mut cluster)[..], [1..=3, 1..=3, 6]));
+    (cluster.member(4).health, cluster.member(5).is_draining) = (Health::Up, false);
+    assert_eq!(settled(&mut cluster), [4, 5, 6]);
+    cluster.member(1).health = Health::Down;
+    assign(&mut cluster, &[1]);
+    assert_eq!(
+        settled(&mut cluster),
+        [4, 5, 6],
+        "no replica goes before the assigned one is there"
+    );
+}

@@ -26,8 +26,12 @@ impl Capacities {
 
     /// The largest replica count up to `wanted` that survives the loss of any zone. If none does, the largest that fits.
     pub(super) fn replicas(&self, wanted: usize) -> usize {
-        let most = wanted.min(self.0.last().copied().unwrap_or(0));
+        let most = wanted.min(self.members());
         (3..=most).rfind(|count| 2 * self.limit(*count) < *count).unwrap_or(most)
+    }
+
+    pub(super) fn members(&self) -> usize {
+        self.0.last().copied().unwrap_or(0)
     }
 
     fn limit(&self, replicas: usize) -> usize {

@@ -185,7 +185,7 @@ impl Directory {
         Some(next)
     }
 
-    /// The next directory, in which a keyspace has another replica count. The error completes the words "refused:".
+    /// The next directory, in which a keyspace has another replica count and no assignments. The error completes the words "refused:".
     pub fn set_replicas(&self, name: &str, replicas: u32) -> Result<Directory, &'static str> {
         let mut next = self.clone();
         let mut named = self.keyspace(name).cloned();
@@ -196,6 +196,7 @@ impl Directory {
         };
         let count = count.ok_or("a keyspace that does not exist; see quorate shards topology")?;
         *count = checked_replicas(replicas)?;
+        named.iter_mut().flat_map(|it| &mut it.shards).for_each(|shard| shard.assignment = None);
         named.into_iter().for_each(|keyspace| next.put_keyspace(keyspace));
         next.version += 1;
         Ok(next.with_chosen_count(name))

@@ -50,7 +50,7 @@ pub enum PlacementChange {
     Drain(NodeId),
     /// A member may have replicas again.
     Undrain(NodeId),
-    /// The balancer may again move the replicas of a shard that was moved by hand.
+    /// The balancer may again move the replicas of a shard that was moved by hand, or assigned.
     Unpin(GroupId),
 }
 
@@ -138,7 +138,9 @@ impl Directory {
             PlacementChange::Undrain(node) => placement.draining.retain(|other| *other != node.0),
             PlacementChange::Unpin(group) => {
                 self.placed_shard(group).ok_or("a shard that does not exist")?;
-                next.change_shard(group, &mut |shard| shard.is_pinned = false);
+                next.change_shard(group, &mut |shard| {
+                    (shard.is_pinned, shard.assignment) = (false, None)
+                });
             }
         }
         next.version += 1;
@@ -148,10 +150,9 @@ impl Directory {
     /// The [placed](Directory::placed) shards, as the balancer sees them.
     pub fn for_balancer(&self) -> Vec<balancer::Shard> {
         let shards = self.keyspaces().flat_map(|keyspace| {
-            let (replicas, servers) =
-                (keyspace.replicas as usize, self.catalog().servers_of(keyspace.kind));
+            let (replicas, servers) = (keyspace.replicas, self.catalog().servers_of(keyspace.kind));
             keyspace.shards.iter().map(move |it| balancer::Shard {
-                replicas,
+                replicas: it.assigned_replicas().unwrap_or(replicas) as usize,
                 must_grow: keyspace.is_count_raised,
                 servers: servers.clone(),
                 ..it.for_balancer()
@@ -266,12 +267,13 @@ impl ShardEntry {
 
     /// The node that should lead it.
     pub fn preferred_leader(&self) -> Option<NodeId> {
-        self.leader.map(NodeId)
+        let is_settled = |node: &u64| self.nodes.contains(node) && self.joining_node != Some(*node);
+        self.assigned().next().map(|it| it.0).filter(is_settled).or(self.leader).map(NodeId)
     }
 
-    /// Whether a replica was moved by hand, so that the balancer moves none for the sake of balance.
+    /// Whether a replica was moved by hand or assigned, so that the balancer moves none for the sake of balance.
     pub fn is_pinned(&self) -> bool {
-        self.is_pinned
+        self.is_pinned || self.assignment.is_some()
     }
 
     /// The size of a replica, as its leader has last reported it. Small shards report none.
@@ -291,12 +293,13 @@ impl ShardEntry {
             joining: self.joining(),
             leaving: self.leaving().collect(),
             leader: self.preferred_leader(),
-            is_pinned: self.is_pinned,
+            is_pinned: self.is_pinned(),
             is_splitting: self.plan.is_some()
                 || self.halves.is_some()
                 || self.parent != 0
                 || self.recovery.is_some(),
             servers: Vec::new(),
+            assigned: self.assigned().collect(),
         }
     }
 

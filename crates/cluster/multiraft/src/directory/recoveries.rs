@@ -129,6 +129,7 @@ impl Directory {
             start: shard.start.clone(),
             nodes: vec![member.node],
             bytes: shard.bytes,
+            assignment: shard.assignment.clone(),
             epoch_base: shard.next_epoch_base(kind, 0),
             recovery: Some(Recovery { member, copied, kept, floor }),
             ..ShardEntry::default()
@@ -141,7 +142,10 @@ impl Directory {
     pub(crate) fn complete_recoveries(&self, groups: &BTreeSet<GroupId>) -> Directory {
         let mut next = self.clone();
         for group in groups {
-            next.change_shard(*group, &mut |shard| shard.recovery = None);
+            next.change_shard(*group, &mut |shard| {
+                shard.recovery = None;
+                shard.finish_reassignment();
+            });
         }
         next.version += 1;
         next

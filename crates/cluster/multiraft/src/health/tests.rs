@@ -148,3 +148,23 @@ fn a_member_that_still_takes_part_does_not_count_for_the_majority_without_it() {
         assert_eq!(is_spare, expected, "{nodes:?}");
     }
 }
+
+#[test]
+fn a_follower_that_takes_half_a_minute_to_catch_up_does_not_work() {
+    let (mut cluster, lags) = (Cluster::new(3), "under-replicated 2/3 [3]");
+    for (seconds, acknowledged, commit, expected) in [
+        (0, 5, 10, "healthy"),
+        (40, 10, 20, "healthy"),
+        (69, 19, 30, "healthy"),
+        (70, 19, 40, lags),
+        (71, 20, 50, lags),
+        (72, 49, 60, lags),
+        (73, 50, 70, "healthy"),
+    ] {
+        let behind = vec![FollowerProgress { node: 3, acknowledged, commit }];
+        let leader =
+            ReplicaReport { is_serving: true, followers: vec![1, 2, 3], behind, ..voter(Some(1)) };
+        let reports = [NodeReport::Replicas(vec![leader]), follows(1), follows(1)];
+        assert_eq!(cluster.assess(seconds, reports), expected, "{seconds}");
+    }
+}

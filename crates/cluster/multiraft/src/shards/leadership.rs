@@ -29,6 +29,8 @@ pub(super) struct Leadership {
     started_at: u64,
     transferred_at: u64,
     pause: u64,
+    /// The last term in which a user's request for an election has ended the pause.
+    requested_in: Term,
     leaving: Leaving,
 }
 
@@ -113,8 +115,8 @@ impl<M: Model> Shards<M> {
                 self.wake(group);
             } else if !self.is_fit_to_lead(self.config.raft.me, host) {
                 self.transfer_to_server(group, host);
-            } else if placement.is_some_and(|it| it.is_balancing) && shard.is_idle() {
-                self.transfer_to_preferred(shard, host);
+            } else if let Some(placement) = placement.filter(|_| shard.is_idle()) {
+                self.transfer_to_preferred(shard, placement.is_balancing, host);
             }
         }
     }
@@ -230,9 +232,13 @@ impl<M: Model> Shards<M> {
         }
     }
 
-    fn transfer_to_preferred(&mut self, shard: &ShardEntry, host: &Host) {
+    fn transfer_to_preferred(&mut self, shard: &ShardEntry, is_balancing: bool, host: &Host) {
         let group = shard.group();
-        if self.raft(group).is_some_and(|raft| raft.has_follower_catching_up()) {
+        let Some(raft) = self.raft(group).filter(|raft| !raft.has_follower_catching_up()) else {
+            return;
+        };
+        let (term, is_requested) = (raft.term(), shard.is_election_requested(raft.term().0));
+        if !is_balancing && !is_requested && shard.assigned_replicas().is_none() {
             return;
         }
         let Some(to) = shard.preferred_leader().filter(|it| self.can_take_over(group, *it, host))
@@ -240,6 +246,9 @@ impl<M: Model> Shards<M> {
             return;
         };
         let leadership = self.leadership.entry(group).or_default();
+        if is_requested && leadership.requested_in != term {
+            (leadership.requested_in, leadership.pause) = (term, 0);
+        }
         let since = self.ticks - leadership.transferred_at;
         if since >= leadership.pause {
             let pause = if since < 2 * PAUSE_MAX { 2 * leadership.pause } else { 0 };
