@@ -24,6 +24,7 @@ sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("t
 
 import oracle_access
 import oracle_configs  # noqa: F401 (it adds its cases to CASES)
+import oracle_placement  # noqa: F401 (it adds its cases to CASES)
 import oracle_transactions  # noqa: F401 (it adds its cases to CASES)
 from clusters import Cluster
 from kafka_connection import SECRET, Connection
@@ -42,7 +43,6 @@ KNOWN = {
     r"^(produce|idempotence|txn_produce).*/LogStartOffset: Kafka 0, Quorate -1": "A refused batch gets no offsets at all.",
     r"^(idempotence|txn_produce)/.*/LogAppendTimeMs: Kafka \d+, Quorate -1": "Kafka calls a duplicate's own time the broker's.",
     r"^(fetch/unknown|as_user_Fetch).*/AbortedTransactions: Kafka \[\], Quorate None": "Both mean that there are none.",
-    r"^(log_dirs|as_user_DescribeLogDirs)/.*/(Total|Usable)Bytes: .* Quorate -1": "The size of the disk is reported as unknown.",
     r"^(create_topics/only validated|as_user_CreateTopics/.*)/Topics/0/TopicId": "A topic that is not created gets no id.",
     r"^as_user_JoinGroup/.*/MemberId: Kafka ''": "A refusal repeats the id that the member has sent.",
     r"^as_user_DescribeUserScram.*/User: Kafka '', Quorate 'unknown'": "A refusal repeats the name that was asked for.",

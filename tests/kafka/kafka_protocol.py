@@ -18,7 +18,7 @@ from typing import Any
 from kafka_programs import python_clients
 
 Message = dict[str, Any]
-NUMBERS = {"bool": ">?", "int8": ">b", "int16": ">h", "int32": ">i", "int64": ">q", "float64": ">d"}
+NUMBERS = {"bool": ">?", "int8": ">b", "int16": ">h", "uint16": ">H", "int32": ">i", "int64": ">q", "float64": ">d"}
 EMPTY = {"string": "", "bytes": b"", "records": b"", "uuid": bytes(16)}
 NO_ID = bytes(16)
 # The part of a batch's header that its CRC covers.
@@ -104,6 +104,8 @@ class Codec:
         if kind == "uuid":
             return value
         if kind[0].isupper():
+            if kind == field["type"] and includes(field.get("nullableVersions", "none"), self.version):
+                return b"\xff" if value is None else b"\1" + self.write_struct(field, value)
             return self.write_struct(field, value)
         value = value.encode() if isinstance(value, str) else value
         count = -1 if value is None else len(value)

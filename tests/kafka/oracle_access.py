@@ -90,6 +90,12 @@ def requests(name: str, topic_id: bytes) -> dict[str, Message]:
         "AlterClientQuotas": {"Entries": [{"Entity": [{"EntityType": "user", "EntityName": name}]}], "ValidateOnly": True},
         "DescribeUserScramCredentials": {"Users": [{"Name": "unknown"}]},
         "AlterUserScramCredentials": {"Deletions": [{"Name": "unknown", "Mechanism": 1}]},
+        "AlterPartitionReassignments": {"Topics": [partition]},
+        "ListPartitionReassignments": {},
+        "ElectLeaders": {"TopicPartitions": [{"Topic": name, "Partitions": [0]}]},
+        "AlterReplicaLogDirs": {"Dirs": [{"Path": "/unknown", "Topics": [{"Name": name, "Partitions": [0]}]}]},
+        "DescribeQuorum": {"Topics": [{"TopicName": name, "Partitions": [{}]}]},
+        "DescribeTopicPartitions": {"Topics": [{"Name": name}]},
         "DeleteGroups": {"GroupsNames": [name]},
         "DeleteTopics": {"TopicNames": [name], "Topics": [{"Name": name}], "TimeoutMs": 60_000},
     }

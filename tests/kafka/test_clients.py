@@ -1,5 +1,6 @@
 """Stock clients against three nodes. The programs in `applications` and `go-clients` check their own results."""
 
+import json
 import os
 import subprocess
 from contextlib import closing
@@ -92,3 +93,30 @@ def test_the_java_client_through_the_tools_of_kafka(broker):
     assert "successful" in tool(broker, "consumer.group.ConsumerGroupCommand", "--delete --group java")
     tool(broker, "TopicCommand", "--delete --topic java")
     until("the topic is gone", lambda: "java" not in tool(broker, "TopicCommand", "--list").split())
+
+
+@pytest.mark.full
+def test_the_tools_of_kafka_for_operators(broker, tmp_path):
+    def reassign(words):
+        return tool(broker, "reassign.ReassignPartitionsCommand", words)
+
+    until("all are brokers", lambda: "3 brokers" in run(kcat(), "-b", broker, "-L"))
+    tool(broker, "TopicCommand", "--create --topic placed --replica-assignment 2,3")
+    tool(broker, "ConsoleProducer", "--topic placed", "record")
+    topics, plan = tmp_path / "topics.json", tmp_path / "plan.json"
+    topics.write_text(json.dumps({"version": 1, "topics": [{"topic": "placed"}]}))
+    assert '"replicas":[3]' in reassign(f"--generate --topics-to-move-json-file {topics} --broker-list 1")
+    moves = [{"topic": "placed", "partition": index, "replicas": [3, 1, 2]} for index in (0, 1)]
+    plan.write_text(json.dumps({"version": 1, "partitions": moves}))
+    assert "Successfully started" in reassign(f"--execute --reassignment-json-file {plan} --throttle 1000000")
+    until("the replicas have moved", lambda: "No partition reassignments" in reassign("--list"))
+    assert reassign(f"--verify --reassignment-json-file {plan}").count("is completed") == 2
+    describe = "--describe --topic placed --partition-size-limit-per-response 1"
+    until("all are in sync", lambda: tool(broker, "TopicCommand", describe).count("Isr: 3,1,2") == 2)
+    assert "placed-0" in tool(broker, "LeaderElectionCommand", "--election-type preferred --topic placed --partition 0")
+    assert tool(broker, "LogDirsCommand", "--describe --topic-list placed").count("placed-0") == 3
+    assert tool(broker, "MetadataQuorumCommand", "describe --status").count("CONTROLLER://") == 3
+    assert tool(broker, "MetadataQuorumCommand", "describe --replication").count("Follower") == 2
+    assert "4.0-IV3" in tool(broker, "FeatureCommand", "describe")
+    assert "TransactionalId" in tool(broker, "TransactionsCommand", "list")
+    assert len(tool(broker, "TransactionsCommand", "find-hanging --broker-id 1").splitlines()) == 1

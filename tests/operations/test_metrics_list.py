@@ -3,9 +3,11 @@
 import os
 import re
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
 from clusters import http
+from kafka_connection import Connection
 from local_cluster import free_base_port
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -33,6 +35,14 @@ def names_in_source():
     return {name for path in sources for name in re.findall(pattern, path.read_text())}
 
 
+def commit_in_many_groups(node):
+    """The node coordinates some of these groups, and then reports their lag."""
+    with closing(Connection(node.kafka_port)) as broker:
+        for number in range(32):
+            broker.ask("OffsetCommit", 8, GroupId=f"group{number}", Topics=[{"Name": "changes", "Partitions": [{}]}])
+    return "quorate_kafka_group_lag{" in http(node, "/metrics")[1]
+
+
 def test_the_page_lists_all_metrics(cluster):
     quotas = ["--quota-backend-bytes", "1000000000", "--redis-quota-bytes", "1000000000"]
     apis = ["--redis", "--kafka", "--kafka-port-offset", "6", "--consul"]
@@ -47,8 +57,9 @@ def test_the_page_lists_all_metrics(cluster):
     cluster.until("there is a feed", lambda: node.command(*feed) or "changes" in (node.command("feed", "list") or ""))
     lost.kill()
     cluster.until("a shard is unhealthy", lambda: node.metric("quorate_shard_unhealthy") > 0)
-    texts = []
-    cluster.until("the feed's lag is known", lambda: texts.append(http(node, "/metrics")[1]) or "quorate_feed_lag{" in texts[-1])
+    cluster.until("a group has a lag", lambda: commit_in_many_groups(node))
+    texts, lags = [], ("quorate_feed_lag{", "quorate_kafka_group_lag{")
+    cluster.until("the lags are known", lambda: texts.append(http(node, "/metrics")[1]) or all(it in texts[-1] for it in lags))
     text = texts[-1]
     found = families(text)
     assert sorted(found) == sorted(re.findall(r"^# HELP (\w+)", text, re.MULTILINE)), "each family has a sample"

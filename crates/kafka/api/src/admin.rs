@@ -3,6 +3,7 @@
 mod console;
 mod feed_metrics;
 mod feeds;
+mod topic_metrics;
 mod transactions;
 
 use std::fmt;
@@ -11,12 +12,13 @@ use bytes::Bytes;
 use prometheus_client::encoding::DescriptorEncoder;
 use quorate_admin::command::{Command, CommandCall, Executing};
 use quorate_admin::endpoints::Endpoints;
-use quorate_admin::keyspace::{KeyspaceAdmin, MetricsSection, PrivateNames};
+use quorate_admin::keyspace::{Collecting, KeyspaceAdmin, MetricsSection, PrivateNames};
 use quorate_admin::{private_names, wire};
 use quorate_feed::FeedSurvey;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kafka_catalog::{FeedDirectory, TOPIC_PREFIX};
 use quorate_kafka_keyspace::KafkaClient;
+use quorate_kv::request::Level;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::health::ShardHealth;
 use quorate_root::error::Error;
@@ -30,6 +32,8 @@ pub use transactions::TransactionMetrics;
 pub struct KafkaAdmin {
     /// The feeds as this node last found them.
     pub feeds: FeedSurvey,
+    /// `--kafka-metrics-names`
+    pub metrics_names: Option<usize>,
 }
 
 impl KeyspaceAdmin for KafkaAdmin {
@@ -53,6 +57,10 @@ impl KeyspaceAdmin for KafkaAdmin {
             Command::FeedDelete => call.run(|it| feeds::delete(call.node, it)),
             _ => return None,
         })
+    }
+
+    fn shard_metrics<'a>(&self, endpoints: &'a Endpoints, _: Level) -> Option<Collecting<'a>> {
+        Some(Box::pin(topic_metrics::collect(&endpoints.node, self.metrics_names)))
     }
 
     fn encode_metrics(

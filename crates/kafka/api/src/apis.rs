@@ -15,6 +15,7 @@ use crate::access::{acls, credentials, quotas, sasl};
 use crate::context::{Context, Reply};
 use crate::errors::Close;
 use crate::groups::unsupported;
+use crate::tools::{self, elections, log_dirs, pages, quorum, reassignments};
 use crate::{configs, fetch, groups, metadata, offsets, produce, topics, transactions};
 
 /// The rest of a request that was begun. It gives no reply if the client wants none.
@@ -105,7 +106,7 @@ static APIS: &[Api] = &[
     api!(DeleteAclsRequest, 1..=3, acls::delete, |it| it.filters.len() * acls::FILTER_WEIGHT),
     api!(DescribeConfigsRequest, 1..=4, configs::describe, |it| it.resources.len() * configs::WEIGHT),
     api!(AlterConfigsRequest, 0..=2, configs::replace, |it| it.resources.len()),
-    api!(DescribeLogDirsRequest, 1..=4, metadata::log_dirs, |it| it.topics.as_ref().map_or(0, Vec::len)),
+    api!(DescribeLogDirsRequest, 1..=4, log_dirs::describe, |it| it.topics.as_ref().map_or(0, Vec::len)),
     api!(SaslAuthenticateRequest, 0..=2, sasl::authenticate),
     api!(CreatePartitionsRequest, 0..=3, topics::grow, |it| it.topics.len()),
     api!(DeleteGroupsRequest, 0..=2, groups::delete_groups, |it| it.groups_names.len()),
@@ -116,6 +117,13 @@ static APIS: &[Api] = &[
     api!(DescribeUserScramCredentialsRequest, 0..=0, credentials::describe, |it| it.users.as_ref().map_or(0, Vec::len)),
     api!(AlterUserScramCredentialsRequest, 0..=0, credentials::alter, |it| it.deletions.len() + it.upsertions.len()),
     api!(DescribeClusterRequest, 0..=2, metadata::describe_cluster),
+    api!(AlterReplicaLogDirsRequest, 1..=2, log_dirs::alter, |it| items(&it.dirs, |it| tools::items(Some(&it.topics)))),
+    api!(ElectLeadersRequest, 0..=2, elections::elect, |it| tools::items(it.topics.as_deref())),
+    api!(AlterPartitionReassignmentsRequest, 0..=1, reassignments::alter, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(ListPartitionReassignmentsRequest, 0..=0, reassignments::list, |it| tools::items(it.topics.as_deref())),
+    api!(SetReplicaCountRequest, 0..=0, reassignments::set_count),
+    api!(DescribeQuorumRequest, 0..=2, quorum::describe, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(DescribeTopicPartitionsRequest, 0..=0, pages::describe, |it| it.topics.len()),
     api!(CopyRecordsRequest, 0..=0, crate::copies::copy, |it| it.partitions.len()),
     api!(DescribeProducersRequest, 0..=0, transactions::describe_producers,
         |it| items(&it.topics, |it| it.partition_indexes.len())),

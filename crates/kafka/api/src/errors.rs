@@ -161,6 +161,17 @@ impl From<TopicRefusal> for Refused {
                 ErrorCode::INVALID_CONFIG,
                 "the topic of a Redis feed cannot be compacted, because its records build on earlier ones",
             ),
+            TopicRefusal::InvalidAssignment(what) => {
+                Refused::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, format!("refused: {what}"))
+            }
+            TopicRefusal::InvalidReplicaChange(what) => {
+                Refused::new(ErrorCode::INVALID_REPLICATION_FACTOR, format!("refused: {what}"))
+            }
+            TopicRefusal::NoReassignment => ErrorCode::NO_REASSIGNMENT_IN_PROGRESS.into(),
+            TopicRefusal::NoAssignmentsYet => Refused::new(
+                ErrorCode::INVALID_REQUEST,
+                "assignments and elections need feature level 18; upgrade all members",
+            ),
             TopicRefusal::SettingsTooLarge => {
                 Refused::new(ErrorCode::INVALID_CONFIG, "the configs are too long")
             }

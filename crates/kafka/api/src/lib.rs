@@ -14,6 +14,7 @@
 //! | `produce.rs`, `backpressure.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
 //! | `copies.rs`, `closed.rs` | write the topics that follow another cluster, and keep producers out |
 //! | `groups/`, `transactions/` | consumer groups and transactions |
+//! | `tools/` | reassignments, elections, log directories, the quorum, and metadata in pages |
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
 //! | `access/` | logs a connection in, says what it may do, and changes ACLs, SCRAM verifiers and quotas |
 //! | `properties/` | reads the `KAFKA_…` variables and a `server.properties` |
@@ -48,6 +49,7 @@ mod properties;
 mod serve;
 mod service;
 mod throttle;
+mod tools;
 mod topics;
 mod transactions;
 

@@ -1,16 +1,15 @@
-//! Metadata, DescribeCluster and DescribeLogDirs. Every broker takes the requests for a controller, so each names itself.
+//! Metadata and DescribeCluster. Every broker takes the requests for a controller, so each names itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::{CollectMap, GroupId, NodeId};
+use quorate_core::{GroupId, NodeId};
 use quorate_kafka_catalog::is_topic_name;
 use quorate_kafka_keyspace::{CatalogBroker, CatalogTopic, KafkaLeader, KafkaShard, TopicCatalog};
 use quorate_kafka_wire::messages::{
-    DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
-    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeLogDirsResult, DescribeLogDirsTopic, MetadataRequest, MetadataRequestTopic,
-    MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+    DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse, MetadataRequest,
+    MetadataRequestTopic, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
+    MetadataResponseTopic,
 };
 use quorate_kafka_wire::{ErrorCode, Uuid};
 
@@ -21,8 +20,6 @@ use crate::topics;
 
 const BROKER_ENDPOINTS: i8 = 1;
 const CONTROLLER_ENDPOINTS: i8 = 2;
-/// The name of the only log directory. Clients have no use for a node's real paths.
-const LOG_DIR: &str = "/partitions";
 
 pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> MetadataResponse {
     // In version 0, an empty list stands for all topics.
@@ -125,15 +122,15 @@ fn find<'a>(
     }
 }
 
-/// The replicas that the last survey found not to work, such as those that are getting a snapshot.
-fn broken_replicas(cx: &Context) -> BTreeSet<(GroupId, NodeId)> {
+/// The replicas that the last survey found not to work, such as those that lag or are getting a snapshot.
+pub(crate) fn broken_replicas(cx: &Context) -> BTreeSet<(GroupId, NodeId)> {
     let survey = cx.config().vitals.survey.borrow();
     let keyspaces = survey.troubled.keyspaces.iter();
     let shards = keyspaces.flat_map(|it| it.under_replicated.iter().chain(&it.unavailable));
     shards.flat_map(|it| it.missing.iter().map(|node| (GroupId(it.group), NodeId(*node)))).collect()
 }
 
-fn describe(
+pub(crate) fn describe(
     cx: &Context,
     catalog: &TopicCatalog,
     topic: &CatalogTopic,
@@ -148,20 +145,11 @@ fn describe(
             None => (answer.leader_id, answer.error_code) = (-1, ErrorCode::LEADER_NOT_AVAILABLE),
         }
         cx.count(answer.error_code);
-        let mut replicas: Vec<_> =
-            shard.replicas.iter().filter_map(|node| catalog.broker_of(*node)).collect();
-        // To Kafka's tools, the first replica is the preferred leader.
-        let order = |it: &CatalogBroker| (Some(it.node) != shard.preferred_leader, it.id);
         let works = |it: &CatalogBroker| {
-            let is_broken = broken.contains(&(shard.group, it.node));
-            is_up(cx, it) && shard.joining != Some(it.node) && !is_broken
+            let is_whole = shard.replicas.contains(&it.node) && shard.joining != Some(it.node);
+            is_up(cx, it) && is_whole && !broken.contains(&(shard.group, it.node))
         };
-        if topic.has_spare_replicas {
-            replicas.sort_by_key(|it| (it.id != answer.leader_id, !works(it), order(it)));
-            replicas.truncate(topic.replicas as usize);
-        }
-        replicas.sort_by_key(|it| order(it));
-        for broker in replicas {
+        for broker in shown_replicas(catalog, topic, shard, answer.leader_id, &works) {
             answer.replica_nodes.push(broker.id);
             if broker.id == answer.leader_id || works(broker) {
                 answer.isr_nodes.push(broker.id);
@@ -177,6 +165,42 @@ fn describe(
         partitions: (0..).zip(&topic.partitions).map(partition).collect(),
         ..Default::default()
     }
+}
+
+/// The replicas that clients see. To Kafka's tools, the first one is the preferred leader.
+fn shown_replicas<'a>(
+    catalog: &'a TopicCatalog,
+    topic: &CatalogTopic,
+    shard: &KafkaShard,
+    leader_id: i32,
+    works: &dyn Fn(&CatalogBroker) -> bool,
+) -> Vec<&'a CatalogBroker> {
+    let is_reassigning = !shard.original.is_empty();
+    let is_shown = |it: &&CatalogBroker| match is_reassigning {
+        true => {
+            shard.assigned.contains(&it.node)
+                || shard.original.contains(&it.node)
+                || it.id == leader_id
+        }
+        false => shard.replicas.contains(&it.node),
+    };
+    let mut replicas = Vec::from_iter(catalog.brokers.iter().filter(is_shown));
+    let order = |it: &CatalogBroker| {
+        let place = shard.assigned.iter().take_while(|node| **node != it.node).count();
+        (place, Some(it.node) != shard.preferred_leader, it.id)
+    };
+    let count = match shard.assigned.len() {
+        0 => topic.has_spare_replicas.then_some(topic.replicas as usize),
+        assigned => (!is_reassigning).then_some(assigned),
+    };
+    if let Some(count) = count {
+        replicas.sort_unstable_by_key(|it| {
+            (it.id != leader_id, !shard.assigned.contains(&it.node), !works(it), order(it))
+        });
+        replicas.truncate(count);
+    }
+    replicas.sort_unstable_by_key(|it| order(it));
+    replicas
 }
 
 pub(crate) async fn describe_cluster(
@@ -207,45 +231,6 @@ pub(crate) async fn describe_cluster(
         response.cluster_authorized_operations = cx.authorized_operations(Resource::Cluster);
     }
     response
-}
-
-/// A size includes the records that are only in the write-ahead log so far.
-pub(crate) async fn log_dirs(
-    cx: &Context,
-    request: DescribeLogDirsRequest,
-) -> DescribeLogDirsResponse {
-    if let Err(error_code) = cx.check(Operation::Describe, Resource::Cluster) {
-        cx.count(error_code);
-        return DescribeLogDirsResponse { error_code, ..Default::default() };
-    }
-    let named = request.topics.as_ref().map(|topics| {
-        let mut named = BTreeMap::<&str, BTreeSet<i32>>::new();
-        for topic in topics {
-            named.entry(&topic.topic).or_default().extend(&topic.partitions);
-        }
-        named
-    });
-    let replicas = cx.node().replicas().await.unwrap_or_default().into_iter();
-    let sizes = replicas.map(|it| (it.info.group, it.info.size)).collect_map();
-    let mut result = DescribeLogDirsResult { log_dir: LOG_DIR.into(), ..Default::default() };
-    for topic in cx.cluster().await.topics.values() {
-        let is_named = |number| {
-            let has = |numbers: &BTreeSet<i32>| numbers.contains(&number);
-            named.as_ref().is_none_or(|named| named.get(&*topic.name).is_some_and(has))
-        };
-        let here = (0..).zip(&topic.partitions);
-        let here =
-            here.filter(|(number, it)| is_named(*number) && it.replicas.contains(&cx.config().me));
-        let partitions = Vec::from_iter(here.map(|(partition_index, shard)| {
-            let partition_size =
-                sizes.get(&shard.group).map_or(0, |it| it.disk_bytes + it.unflushed_bytes) as i64;
-            DescribeLogDirsPartition { partition_index, partition_size, ..Default::default() }
-        }));
-        if !partitions.is_empty() {
-            result.topics.push(DescribeLogDirsTopic { name: topic.name.clone(), partitions });
-        }
-    }
-    DescribeLogDirsResponse { results: vec![result], ..Default::default() }
 }
 
 fn is_up(cx: &Context, broker: &CatalogBroker) -> bool {

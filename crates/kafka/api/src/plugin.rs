@@ -14,7 +14,7 @@ use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::ports::{BoundPort, NodeSockets, PortError, listen};
 use quorate_kafka_catalog::SettingValues;
 use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
-use quorate_kafka_keyspace::{KafkaClient, verdicts};
+use quorate_kafka_keyspace::{KafkaClient, progress, verdicts};
 use quorate_kv::store::AuthTable;
 use quorate_plugin::{KeyspacePlugin, NodeParts, PluginHost, PluginNeeds, RedisAccess};
 use quorate_root::levels;
@@ -133,6 +133,7 @@ impl KeyspacePlugin for KafkaPlugin {
     fn start(&mut self, node: &PluginHost, parts: &mut NodeParts) {
         KafkaClient::new(&node.client).limit_partitions(node.client.memory().bytes());
         verdicts::start(&node.client);
+        progress::serve(&node.client, &mut parts.peer_services);
         let broker = self.config.api.as_ref().map(|api| BrokerSettings {
             host: api.advertised.host.clone(),
             port: api.advertised.port,
@@ -146,7 +147,7 @@ impl KeyspacePlugin for KafkaPlugin {
             redis.keeps_reader(table, feed.redis_user.clone(), feed.creator.clone(), &feed.prefix)
         });
         let feeds = quorate_feed::start(&node.client, may_read);
-        parts.admins.push(Arc::new(KafkaAdmin { feeds }));
+        parts.admins.push(Arc::new(KafkaAdmin { feeds, metrics_names: self.config.metrics_names }));
         parts.grant_languages.push(Arc::new(KafkaGrants));
         self.serve(node, parts);
     }

@@ -9,8 +9,9 @@ use quorate_kafka_keyspace::{
 };
 use quorate_kafka_wire::messages::{
     CreatableTopic, CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse,
-    CreatePartitionsTopicResult, CreateTopicsRequest, CreateTopicsResponse, DeletableTopicResult,
-    DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse, FOLLOWS_CONFIG,
+    CreatePartitionsTopic, CreatePartitionsTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+    DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
+    FOLLOWS_CONFIG,
 };
 use quorate_kafka_wire::{ErrorCode, Uuid};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -70,9 +71,7 @@ async fn create_one(
     wanted: &CreatableTopic,
     validate_only: bool,
 ) -> Result<Arc<CatalogTopic>, Refused> {
-    if !wanted.assignments.is_empty() {
-        return Err(no_assignments());
-    }
+    let brokers = assigned_brokers(wanted)?;
     let count = |given: i32, default| if given == DEFAULT { default } else { given.max(0) as u32 };
     let factor = i32::from(wanted.replication_factor);
     let catalog = current_catalog(cx).await?;
@@ -82,11 +81,14 @@ async fn create_one(
         replicas: count(factor, catalog.default_replicas()),
         settings: BTreeMap::new(),
     };
+    if let Some(first) = brokers.first() {
+        (topic.partitions, topic.replicas) = (brokers.len() as u32, first.len() as u32);
+    }
     if topic.replicas == 0 {
         return Err(TopicRefusal::InvalidReplicas.into());
     }
     // A cluster with too few nodes gives a topic fewer replicas. Only the default may be lowered so.
-    let possible = replicas(&*cx.node().create_topic(&topic, true).await?);
+    let possible = replicas(&*cx.node().create_topic_on(&topic, &brokers, true).await?);
     if factor > possible as i32 {
         let why =
             format!("{factor} replicas need more nodes than the {possible} that can have one");
@@ -102,7 +104,7 @@ async fn create_one(
         }
         topic.settings.insert(name.into(), origin.unwrap_or_default().into());
     }
-    Ok(cx.node().create_topic(&topic, validate_only).await?)
+    Ok(cx.node().create_topic_on(&topic, &brokers, validate_only).await?)
 }
 
 /// Creates the topics that a Metadata request names. Returns the codes for those that it could not create.
@@ -204,11 +206,11 @@ pub(crate) async fn grow(
         let outcome = attempt(cx, audit, deadline, async {
             check_once(repeated.contains(&topic.name))?;
             cx.check(Operation::Alter, Resource::Topic(&topic.name))?;
-            let id = named(&catalog, &topic.name)?.id;
-            if topic.assignments.as_ref().is_some_and(|it| !it.is_empty()) {
-                return Err(no_assignments());
-            }
-            cx.node().grow_topic(id, topic.count.max(0) as u32, request.validate_only).await?;
+            let known = named(&catalog, &topic.name)?;
+            let (id, brokers) = (known.id, added_brokers(topic, &known)?);
+            cx.node()
+                .grow_topic(id, topic.count.max(0) as u32, &brokers, request.validate_only)
+                .await?;
             grown.extend(cx.node().cached_catalog().topic_with_id(id).cloned());
             Ok(())
         });
@@ -291,7 +293,38 @@ async fn await_leaders(cx: &Context, topics: &[Arc<CatalogTopic>]) {
     }
 }
 
-fn no_assignments() -> Refused {
-    let why = "the cluster places replicas itself; give only their number";
-    Refused::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why)
+/// The brokers of each partition of a new topic; none if the cluster is to choose.
+fn assigned_brokers(wanted: &CreatableTopic) -> Result<Vec<Vec<i32>>, Refused> {
+    let Some(first) = wanted.assignments.first() else { return Ok(Vec::new()) };
+    if (wanted.num_partitions, i32::from(wanted.replication_factor)) != (DEFAULT, DEFAULT) {
+        let why = "with assigned replicas, the numbers of partitions and replicas must be -1";
+        return Err(Refused::new(ErrorCode::INVALID_REQUEST, why));
+    }
+    let mut brokers = vec![Vec::new(); wanted.assignments.len()];
+    for given in &wanted.assignments {
+        let place = usize::try_from(given.partition_index).ok().and_then(|it| brokers.get_mut(it));
+        let gap = TopicRefusal::InvalidAssignment(
+            "partitions that are not numbered from 0 without a gap",
+        );
+        *place.ok_or(gap)? = given.broker_ids.clone();
+    }
+    with_count(brokers, first.broker_ids.len())
+}
+
+/// The brokers of each partition that a topic gains; none if the cluster is to choose.
+fn added_brokers(
+    wanted: &CreatePartitionsTopic,
+    topic: &CatalogTopic,
+) -> Result<Vec<Vec<i32>>, Refused> {
+    let brokers = wanted.assignments.iter().flatten().map(|it| it.broker_ids.clone()).collect();
+    let assigned = topic.partitions.first().map_or(0, |it| it.assigned.len());
+    with_count(brokers, if assigned > 0 { assigned } else { replicas(topic) })
+}
+
+fn with_count(brokers: Vec<Vec<i32>>, count: usize) -> Result<Vec<Vec<i32>>, Refused> {
+    if brokers.iter().any(|it| it.is_empty() || it.len() != count) {
+        let what = "a partition without replicas, or with another number of them than the others";
+        return Err(TopicRefusal::InvalidAssignment(what).into());
+    }
+    Ok(brokers)
 }

@@ -1,5 +1,7 @@
 //! The limits on all topics together. The node that a client asks checks them before it proposes a change.
 
+use std::collections::BTreeMap;
+
 use quorate_multiraft::directory::{Directory, Kind};
 use thiserror::Error;
 
@@ -74,7 +76,30 @@ impl TopicCapacity {
         } else if partitions > PARTITIONS_MAX {
             return Err(CapacityRefusal::Partitions);
         }
-        let of_replicas = next.loads().replicas_max() * REPLICA_BYTES;
+        self.check_memory(next, next.loads().replicas_max())
+    }
+
+    /// Checks a change after which the balancer adds or moves replicas, among so many members.
+    ///
+    /// # Errors
+    /// If the fullest member will have more replicas than before, and than the budget carries.
+    pub fn check_planned(
+        self,
+        before: &Directory,
+        next: &Directory,
+        members: usize,
+    ) -> Result<(), CapacityRefusal> {
+        self.check(before, next)?;
+        let replicas = planned_replicas_max(next, members);
+        match self.check_memory(next, replicas) {
+            Err(_) if replicas <= planned_replicas_max(before, members) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    fn check_memory(self, next: &Directory, replicas: usize) -> Result<(), CapacityRefusal> {
+        let (partitions, bytes) = (next.partition_count(Kind::TOPIC), next.partitioned_bytes());
+        let of_replicas = replicas * REPLICA_BYTES;
         let of_partition =
             PARTITION_BYTES + ClusterSettings::of(next).topic_default_count() * DEFAULT_BYTES;
         let needed =
@@ -87,4 +112,16 @@ impl TopicCapacity {
             _ => Ok(()),
         }
     }
+}
+
+/// The replicas of the fullest member once the balancer is done: an even share, unless a member was assigned more.
+fn planned_replicas_max(directory: &Directory, members: usize) -> usize {
+    let (mut assigned, mut total) = (BTreeMap::<_, usize>::new(), 0);
+    for keyspace in directory.keyspaces() {
+        for shard in keyspace.shards {
+            total += members.min(shard.assigned_replicas().unwrap_or(keyspace.replicas) as usize);
+            shard.assigned().for_each(|node| *assigned.entry(node).or_default() += 1);
+        }
+    }
+    assigned.into_values().fold(usize::div_ceil(total, members.max(1)), usize::max)
 }

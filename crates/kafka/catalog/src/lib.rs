@@ -3,6 +3,7 @@
 //! | trait | what it reads and changes |
 //! |---|---|
 //! | [`TopicDirectory`] | topics, coordinators and producer ids |
+//! | [`PlacementDirectory`] | the replicas that clients choose for partitions |
 //! | [`BrokerDirectory`] | the members that serve Kafka clients |
 //! | [`FeedDirectory`] | change feeds |
 //! | [`SettingsDirectory`] | the defaults of topic configs, and the limits of coordinators |
@@ -14,6 +15,7 @@
 mod brokers;
 mod capacity;
 mod feeds;
+mod placement;
 mod settings;
 mod topics;
 
@@ -26,6 +28,7 @@ pub use quorate_catalog::topics::{
 pub use brokers::BrokerDirectory;
 pub use capacity::{CapacityRefusal, TopicCapacity};
 pub use feeds::{FEED_SETTING, FORMER_REDIS_FEED_SETTING, FeedDirectory, FeedRefusal};
+pub use placement::{PlacementDirectory, Reassignment};
 pub use settings::{ClusterSettings, SettingValues, SettingsDirectory, topic_key};
 pub use topics::{
     COORDINATORS, NewTopic, PRODUCER_ID_BLOCK, SETTINGS_BYTES_MAX, TOPIC_PARTITIONS_MAX,

@@ -63,6 +63,14 @@ pub enum TopicRefusal {
     SettingsTooLarge,
     /// The topic of a Redis feed is to be compacted.
     CompactsFeed,
+    /// The chosen brokers cannot have the replicas. The text completes the words "refused:".
+    InvalidAssignment(&'static str),
+    /// The replica count cannot change so. The text completes the same words.
+    InvalidReplicaChange(&'static str),
+    /// There is no reassignment to cancel.
+    NoReassignment,
+    /// The cluster's feature level has no assignments and elections yet.
+    NoAssignmentsYet,
 }
 
 /// A keyspace that may be a topic.
@@ -298,7 +306,10 @@ impl TopicDirectory for Directory {
     }
 }
 
-fn topic_with_id(directory: &Directory, id: [u8; 16]) -> Result<&Keyspace, TopicRefusal> {
+pub(crate) fn topic_with_id(
+    directory: &Directory,
+    id: [u8; 16],
+) -> Result<&Keyspace, TopicRefusal> {
     directory.keyspace_with_id(&id).ok_or(TopicRefusal::NotFound)
 }
 

@@ -15,6 +15,7 @@ use quorate_kafka_wire::messages::{
     CreatableTopic, CreatableTopicConfig, CreatePartitionsRequest, CreatePartitionsTopic,
     CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest, DescribeConfigsResource,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
+    SetReplicaCountRequest,
 };
 use quorate_terminal::table::{self, Align};
 use serde_json::{Value, json};
@@ -56,7 +57,7 @@ enum TopicCommand {
         #[command(flatten)]
         format: RowFormat,
     },
-    /// Add partitions to a topic, or change its configs
+    /// Add partitions to a topic, or change its replica count or its configs
     Alter(AlterArgs),
     /// Show or change the cluster's settings: the defaults of topics, and the limits of groups and transactions
     Settings(settings::SettingsArgs),
@@ -106,8 +107,12 @@ struct AlterArgs {
 
     /// The new number of partitions. It can only grow, and most keys then go to another partition
     #[arg(long, value_name = "N", value_parser = value_parser!(i32).range(1..))]
-    #[arg(required_unless_present_any = ["config", "delete_config"])]
+    #[arg(required_unless_present_any = ["config", "delete_config", "replicas"])]
     partitions: Option<i32>,
+
+    /// The new number of replicas. The cluster chooses their nodes, also for partitions that were assigned to brokers
+    #[arg(long, value_name = "N", value_parser = value_parser!(i16).range(1..))]
+    replicas: Option<i16>,
 
     /// Set a config; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
@@ -240,7 +245,7 @@ async fn configs(
 }
 
 async fn alter(brokers: &mut Brokers, args: AlterArgs) -> Result<(), CliError> {
-    let AlterArgs { topic: name, partitions, config, delete_config } = args;
+    let AlterArgs { topic: name, partitions, replicas, config, delete_config } = args;
     let what = format!("topic {name}");
     let change = |name, config_operation, value| IncrementalAlterableConfig {
         name,
@@ -250,17 +255,30 @@ async fn alter(brokers: &mut Brokers, args: AlterArgs) -> Result<(), CliError> {
     let set = config.into_iter().map(|(name, value)| change(name, SET, Some(value)));
     let configs: Vec<_> =
         set.chain(delete_config.into_iter().map(|name| change(name, DELETE, None))).collect();
-    if !configs.is_empty() {
-        // A number that is refused must not leave half of the change made.
-        if let Some(count) = partitions {
-            add_partitions(brokers, &name, count, true).await?;
+    let has_configs = !configs.is_empty();
+    let resources = vec![IncrementalAlterConfigsResource {
+        resource_type: TOPIC_RESOURCE,
+        resource_name: name.clone(),
+        configs,
+    }];
+    let mut request = IncrementalAlterConfigsRequest { resources, validate_only: true };
+    // A part that is refused must not leave the other parts made.
+    if let Some(count) = partitions.filter(|_| has_configs || replicas.is_some()) {
+        add_partitions(brokers, &name, count, true).await?;
+    }
+    if let Some(replicas) = replicas {
+        if has_configs {
+            let result = brokers.any(1, &request).await?.responses.pop().unwrap_or_default();
+            check_message(result.error_code, result.error_message, &what)?;
         }
-        let resources = vec![IncrementalAlterConfigsResource {
-            resource_type: TOPIC_RESOURCE,
-            resource_name: name.clone(),
-            configs,
-        }];
-        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        let request =
+            SetReplicaCountRequest { topic: name.clone(), replicas, timeout_ms: TIMEOUT_MS };
+        let result = brokers.any(0, &request).await?;
+        check_message(result.error_code, result.error_message, &what)?;
+        print(&format!("The replica count of topic {name} is changing to {replicas}\n"))?;
+    }
+    if has_configs {
+        request.validate_only = false;
         let result = brokers.any(1, &request).await?.responses.pop().unwrap_or_default();
         check_message(result.error_code, result.error_message, &what)?;
         print(&format!("Configs of topic {name} changed\n"))?;

@@ -164,7 +164,7 @@ impl Coordinators {
     }
 
     /// The shards that are led from here, with their times.
-    fn led(&self) -> impl Iterator<Item = (GroupId, &Store, u64)> {
+    pub(crate) fn led(&self) -> impl Iterator<Item = (GroupId, &Store, u64)> {
         let leaders = self.leaders.iter();
         leaders.filter_map(|(shard, it)| {
             Some((*shard, &self.shards.get(*shard)?.state.store, it.now_ms))

@@ -24,6 +24,7 @@ mod group;
 pub mod limits;
 mod machine;
 mod offsets;
+mod progress;
 mod rebalance;
 mod reply;
 mod settings;
@@ -42,6 +43,7 @@ pub use command::{
 pub use coordinators::{Coordinators, GroupShard, Options};
 pub use group::Phase;
 pub use machine::{Client, GroupState};
+pub use progress::GroupProgress;
 pub use reply::{
     Assigned, Description, Joined, Listing, MemberDescription, Offsets, Outcomes, Refusal, Reply,
     Summary,

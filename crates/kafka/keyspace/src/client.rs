@@ -6,11 +6,13 @@
 //! | `client/catalog.rs` | the topics and brokers at one moment |
 //! | `client/changes.rs` | changes of topics, the registration of brokers, and producer ids |
 //! | `client/feeds.rs` | changes of feeds |
+//! | `client/placement.rs` | reassignments, replica counts and elections |
 //! | `client/settings.rs` | changes of the cluster's settings |
 
 mod catalog;
 mod changes;
 mod feeds;
+mod placement;
 mod settings;
 
 use std::collections::BTreeMap;

@@ -51,6 +51,7 @@ pub fn call(
         };
         Some(groups.into_iter().filter_map(|group| Some((group, leader(group)?))).collect())
     });
+    crate::progress::call(partitions, coordinators, call);
     call.on(|GetUnfinished { with_doubts }| {
         let doubts = match with_doubts {
             true => with_participants(

@@ -5,6 +5,7 @@
 //! | `calls.rs` | the calls to partitions and coordinators |
 //! | [`hosting`] | executes those calls in an event loop |
 //! | `client.rs` | sends them for the Kafka API, and changes topics |
+//! | [`progress`] | reads how far replicas and groups are, for tools and metrics |
 //! | [`verdicts`] | the duty that finishes transactions |
 //! | `backup.rs` | holds commits, and orders the views of a backup |
 //! | [`brokers`] | the duty that registers a node as a broker |
@@ -19,6 +20,7 @@ pub mod brokers;
 mod calls;
 mod client;
 pub mod hosting;
+pub mod progress;
 mod quota;
 pub mod verdicts;
 

@@ -48,6 +48,16 @@ impl Partition {
         self.volume.log().end_offset
     }
 
+    /// The size of its record batches.
+    pub fn record_bytes(&self) -> u64 {
+        self.volume.log().segments.iter().map(|it| it.span.bytes).sum()
+    }
+
+    pub(crate) fn producers(&self) -> Reply {
+        let log = self.volume.log();
+        Reply::Producers(log.producers.describe(|id| log.transactions.first_offset_of(id)))
+    }
+
     /// The last stable offset: all transactions below it have ended.
     pub fn stable_offset(&self) -> i64 {
         self.volume.log().stable_offset()
@@ -86,9 +96,7 @@ impl Partition {
             Question::Offset(Target::Earliest) => at(start_offset),
             Question::Offset(Target::Latest) => at(end_offset),
             Question::Offset(Target::Stable) => at(log.stable_offset()),
-            Question::Producers => {
-                Reply::Producers(log.producers.describe(|id| log.transactions.first_offset_of(id)))
-            }
+            Question::Producers => self.producers(),
             Question::Offset(Target::MaxTimestamp) => Reply::Search(Search::new(log, None)),
             Question::Offset(Target::Time(time)) => Reply::Search(Search::new(log, Some(time))),
             Question::EpochEnd(epoch) => {

@@ -299,7 +299,15 @@ impl Partitions {
             }
             _ => (None, false),
         };
-        let replica = self.leader(group).ok_or(Failure::Unavailable)?;
+        let Some(replica) = self.leader(group) else {
+            // The search for hanging transactions asks one broker about all its replicas.
+            let follower = self
+                .shards
+                .get(group)
+                .filter(|it| it.leader().is_some() && it.why_unusable().is_none());
+            let asked = follower.filter(|_| matches!(command, Command::Producers));
+            return asked.map(|it| Some(it.state.producers())).ok_or(Failure::Unavailable);
+        };
         let (question, leader_epoch) = match command {
             Command::Append(_) | Command::AppendInTransaction { .. } if replica.is_full() => {
                 return Err(Failure::NoSpace);

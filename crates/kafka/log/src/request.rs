@@ -48,7 +48,7 @@ pub enum Command {
     /// Gives [`Reply::Waited`] once so many replicas hold all that is committed now, or all voters if they are fewer.
     /// It fails if that takes long.
     AwaitReplicas(usize),
-    /// Lists the producers, linearizably.
+    /// Lists the producers, linearizably. A follower answers too, from the entries that it has applied.
     Producers,
     /// Finds the records from an offset on. It does not wait for new ones.
     Fetch {

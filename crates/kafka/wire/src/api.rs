@@ -138,6 +138,7 @@ macro_rules! throttle_time {
     (SaslHandshake) => {};
     (SaslAuthenticate) => {};
     (CopyRecords) => {};
+    (DescribeQuorum) => {};
     ($name:ident) => {
         fn set_throttle_time_ms(&mut self, time_ms: i32) {
             self.throttle_time_ms = time_ms;
@@ -176,24 +177,31 @@ apis! {
     DeleteAcls = 31, 1..=3, Some(2), DeleteAclsRequest => DeleteAclsResponse;
     DescribeConfigs = 32, 1..=4, Some(4), DescribeConfigsRequest => DescribeConfigsResponse;
     AlterConfigs = 33, 0..=2, Some(2), AlterConfigsRequest => AlterConfigsResponse;
+    AlterReplicaLogDirs = 34, 1..=2, Some(2), AlterReplicaLogDirsRequest => AlterReplicaLogDirsResponse;
     DescribeLogDirs = 35, 1..=4, Some(2), DescribeLogDirsRequest => DescribeLogDirsResponse;
     SaslAuthenticate = 36, 0..=2, Some(2), SaslAuthenticateRequest => SaslAuthenticateResponse;
     CreatePartitions = 37, 0..=3, Some(2), CreatePartitionsRequest => CreatePartitionsResponse;
     DeleteGroups = 42, 0..=2, Some(2), DeleteGroupsRequest => DeleteGroupsResponse;
+    ElectLeaders = 43, 0..=2, Some(2), ElectLeadersRequest => ElectLeadersResponse;
     IncrementalAlterConfigs = 44, 0..=1, Some(1), IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse;
+    AlterPartitionReassignments = 45, 0..=1, Some(0), AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse;
+    ListPartitionReassignments = 46, 0..=0, Some(0), ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse;
     OffsetDelete = 47, 0..=0, None, OffsetDeleteRequest => OffsetDeleteResponse;
     DescribeClientQuotas = 48, 0..=1, Some(1), DescribeClientQuotasRequest => DescribeClientQuotasResponse;
     AlterClientQuotas = 49, 0..=1, Some(1), AlterClientQuotasRequest => AlterClientQuotasResponse;
     DescribeUserScramCredentials = 50, 0..=0, Some(0), DescribeUserScramCredentialsRequest
         => DescribeUserScramCredentialsResponse;
     AlterUserScramCredentials = 51, 0..=0, Some(0), AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse;
+    DescribeQuorum = 55, 0..=2, Some(0), DescribeQuorumRequest => DescribeQuorumResponse;
     DescribeCluster = 60, 0..=2, Some(0), DescribeClusterRequest => DescribeClusterResponse;
     DescribeProducers = 61, 0..=0, Some(0), DescribeProducersRequest => DescribeProducersResponse;
     DescribeTransactions = 65, 0..=0, Some(0), DescribeTransactionsRequest => DescribeTransactionsResponse;
     ListTransactions = 66, 0..=1, Some(0), ListTransactionsRequest => ListTransactionsResponse;
     ConsumerGroupHeartbeat = 68, 0..=1, Some(0), ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse;
+    DescribeTopicPartitions = 75, 0..=0, Some(0), DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse;
     ShareGroupHeartbeat = 76, 1..=1, Some(0), ShareGroupHeartbeatRequest => ShareGroupHeartbeatResponse;
     CopyRecords = 10100, 0..=0, Some(0), CopyRecordsRequest => CopyRecordsResponse;
+    SetReplicaCount = 10101, 0..=0, Some(0), SetReplicaCountRequest => SetReplicaCountResponse;
 }
 
 impl ApiKey {

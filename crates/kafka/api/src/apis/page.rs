@@ -25,14 +25,9 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     ("streams groups", "StreamsGroupHeartbeat StreamsGroupDescribe"),
     ("client telemetry", "GetTelemetrySubscriptions PushTelemetry ListConfigResources"),
-    ("metadata in pages; clients use Metadata instead", "DescribeTopicPartitions"),
     (
-        "placement; use `quorate shards`",
-        "ElectLeaders AlterPartitionReassignments ListPartitionReassignments AlterReplicaLogDirs",
-    ),
-    (
-        "the controller quorum; use `quorate member`",
-        "DescribeQuorum AddRaftVoter RemoveRaftVoter UnregisterBroker UpdateFeatures",
+        "changes of the controller quorum; use `quorate member`",
+        "AddRaftVoter RemoveRaftVoter UnregisterBroker UpdateFeatures",
     ),
 ];
 

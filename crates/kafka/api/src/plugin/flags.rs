@@ -26,6 +26,10 @@ pub struct KafkaFlags {
     #[arg(long, value_name = "BYTES", env = "QUORATE_KAFKA_QUOTA_BYTES", default_value_t = 0)]
     pub kafka_quota_bytes: u64,
 
+    /// How many topics, and how many consumer groups, /metrics names [default: 1000, or 0 while authentication is on]
+    #[arg(long, value_name = "N", env = "QUORATE_KAFKA_METRICS_NAMES")]
+    pub kafka_metrics_names: Option<usize>,
+
     /// Serve the Kafka API too, beside each port for clients: at 9092, if that is 2379
     #[arg(long, env = "QUORATE_KAFKA", action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -102,6 +106,8 @@ pub struct KafkaKeyspaceConfig {
     pub api: Option<KafkaConfig>,
     /// The largest total size of this node's replicas of partitions.
     pub quota_bytes: Option<u64>,
+    /// How many topics and groups have metrics of their own.
+    pub metrics_names: Option<usize>,
 }
 
 /// The Kafka API of a node.
@@ -136,7 +142,7 @@ impl KafkaFlags {
             warnings
                 .push("KAFKA_… variables and --kafka-config have no effect without --kafka".into());
         }
-        Ok(KafkaKeyspaceConfig { api, quota_bytes })
+        Ok(KafkaKeyspaceConfig { api, quota_bytes, metrics_names: self.kafka_metrics_names })
     }
 }
 

@@ -4,7 +4,9 @@ use quorate_multiraft::backup::StateInfo;
 use quorate_multiraft::directory::DirectoryRecords;
 
 use super::*;
-use crate::{BrokerDirectory, FeedDirectory, FeedEntry, TopicCapacity};
+use crate::{
+    BrokerDirectory, FeedDirectory, FeedEntry, PlacementDirectory, Reassignment, TopicCapacity,
+};
 
 fn root(nodes: impl IntoIterator<Item = u64>) -> Membership {
     Membership::of_voters(nodes.into_iter().map(NodeId))
@@ -240,4 +242,44 @@ fn new_shards_begin_with_their_counts_and_a_chosen_count_stays() {
     assert!(grown.topic("t2").unwrap().shards.iter().all(|it| it.nodes().len() == 3));
     let chosen = grown.set_replicas(COORDINATOR_KEYSPACE, 3).unwrap();
     assert_eq!(counts(&chosen.with_chosen_count("topic/t4")), [3, 1, 3, 3, 3]);
+}
+
+#[test]
+fn a_reassignment_lasts_until_the_replicas_have_moved_or_it_is_cancelled()
+-> Result<(), TopicRefusal> {
+    let (root, id, mut empty) = (root(1..=3), [1; 16], first(1));
+    for node in (1..=3).map(NodeId) {
+        empty = empty.register_broker(node, ("host", 1), &root).expect("it is new");
+    }
+    let created = empty.create_topic(&topic("a", 1), id, &root)?.with_assignments(
+        &empty,
+        id,
+        &[vec![2]],
+        &root,
+    )?;
+    let shard =
+        |it: &Directory| through_records(it).topic("a").expect("it exists").shards[0].clone();
+    let change = |it: &Directory, brokers| {
+        let (next, refusals) = it.reassign(
+            id,
+            &[Reassignment { partition: 0, brokers, may_change_count: true }],
+            &root,
+        )?;
+        refusals[0].map_or(Ok(next), Err)
+    };
+    assert!(shard(&created).nodes().eq([NodeId(2)]));
+    for brokers in [vec![], vec![1, 1], vec![4]] {
+        assert!(matches!(change(&created, Some(brokers)), Err(TopicRefusal::InvalidAssignment(_))));
+    }
+    let step = quorate_placement::balancer::Step::Move { from: NodeId(2), to: NodeId(3) };
+    let moving = change(&created, Some(vec![3]))?
+        .begin_steps(&[(COORDINATORS as usize, step)], &root)
+        .expect("it moves");
+    assert!(shard(&moving).original().eq([NodeId(2)]));
+    assert!(shard(&change(&moving, None)?).nodes().eq([NodeId(2)]));
+    let moved = moving.complete_moves(&[shard(&moving).group()].into());
+    assert_eq!(shard(&moved).preferred_leader(), Some(NodeId(3)));
+    assert_eq!(change(&moved, None), Err(TopicRefusal::NoReassignment));
+    assert!(!shard(&moved.set_topic_replicas(id, 3, &root)?).is_pinned());
+    Ok(())
 }

@@ -87,6 +87,10 @@ pub struct KafkaShard {
     pub preferred_leader: Option<NodeId>,
     /// The node that is getting a replica.
     pub joining: Option<NodeId>,
+    /// The nodes that a client has chosen, in its order; none if the cluster chooses.
+    pub assigned: Box<[NodeId]>,
+    /// The nodes from before a reassignment that is in progress; else none.
+    pub original: Box<[NodeId]>,
     pub(super) epoch_base: u64,
 }
 
@@ -234,6 +238,8 @@ impl KafkaShard {
             replicas: entry.nodes().chain(entry.leaving()).collect(),
             preferred_leader: entry.preferred_leader(),
             joining: entry.joining(),
+            assigned: entry.assigned().collect(),
+            original: entry.original().collect(),
             epoch_base: entry.epoch_base(),
         }
     }

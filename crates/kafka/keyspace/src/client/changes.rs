@@ -14,6 +14,7 @@ use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
 use quorate_root::levels::{KAFKA, MANY_PARTITIONS, REPLICA_COUNTS};
 
+use super::placement::with_assignments;
 use super::{CatalogTopic, TopicId};
 use crate::KafkaClient;
 
@@ -57,9 +58,23 @@ impl KafkaClient {
         topic: &NewTopic,
         validate_only: bool,
     ) -> Result<Arc<CatalogTopic>, TopicError> {
+        self.create_topic_on(topic, &[], validate_only).await
+    }
+
+    /// The same, with the brokers of each partition. Without any, the cluster chooses.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn create_topic_on(
+        &self,
+        topic: &NewTopic,
+        brokers: &[Vec<i32>],
+        validate_only: bool,
+    ) -> Result<Arc<CatalogTopic>, TopicError> {
         let id = draw_topic_id(self);
         self.change_topics(validate_only, |cluster| {
             let next = cluster.directory.create_topic(topic, id, &cluster.members)?;
+            let next = with_assignments(next, cluster, id, brokers)?;
             let created =
                 next.topic(&topic.name).and_then(|it| CatalogTopic::of(it, &next, cluster));
             Ok((next, created.ok_or(TopicRefusal::NotFound)?))
@@ -81,7 +96,7 @@ impl KafkaClient {
         .await
     }
 
-    /// Adds partitions to a topic, so that it has so many in all.
+    /// Adds partitions to a topic, so that it has so many in all. Without `brokers` for each new one, the cluster chooses.
     ///
     /// # Errors
     /// See [`TopicError`].
@@ -89,10 +104,12 @@ impl KafkaClient {
         &self,
         id: TopicId,
         partitions: u32,
+        brokers: &[Vec<i32>],
         validate_only: bool,
     ) -> Result<(), TopicError> {
-        self.change_topics(validate_only, |ClusterView { directory, members, .. }| {
-            Ok((directory.grow_topic(id, partitions, members)?, ()))
+        self.change_topics(validate_only, |cluster| {
+            let next = cluster.directory.grow_topic(id, partitions, &cluster.members)?;
+            Ok((with_assignments(next, cluster, id, brokers)?, ()))
         })
         .await
     }
@@ -193,11 +210,14 @@ impl KafkaClient {
         cluster: &ClusterView,
         next: &Directory,
     ) -> Result<(), TopicRefusal> {
-        let capacity = TopicCapacity {
+        self.capacity(cluster).check(&cluster.directory, next).map_err(TopicRefusal::Capacity)
+    }
+
+    pub(super) fn capacity(&self, cluster: &ClusterView) -> TopicCapacity {
+        TopicCapacity {
             has_level: cluster.level >= MANY_PARTITIONS.0,
             memory_bytes: self.kafka.memory_bytes.get().copied(),
-        };
-        capacity.check(&cluster.directory, next).map_err(TopicRefusal::Capacity)
+        }
     }
 
     async fn change_topics<T>(
