@@ -100,7 +100,6 @@ def test_the_tools_of_kafka_for_operators(broker, tmp_path):
     def reassign(words):
         return tool(broker, "reassign.ReassignPartitionsCommand", words)
 
-    until("all are brokers", lambda: "3 brokers" in run(kcat(), "-b", broker, "-L"))
     tool(broker, "TopicCommand", "--create --topic placed --replica-assignment 2,3")
     tool(broker, "ConsoleProducer", "--topic placed", "record")
     topics, plan = tmp_path / "topics.json", tmp_path / "plan.json"

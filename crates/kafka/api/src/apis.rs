@@ -18,6 +18,9 @@ use crate::groups::unsupported;
 use crate::tools::{self, elections, log_dirs, pages, quorum, reassignments};
 use crate::{configs, fetch, groups, metadata, offsets, produce, topics, transactions};
 
+/// Consoles show this feature as the cluster's version. Its levels stand for Kafka 3.3 and 4.0.
+const METADATA_VERSION: (&str, i16, i16) = ("metadata.version", 7, 25);
+
 /// The rest of a request that was begun. It gives no reply if the client wants none.
 pub(crate) type Replying = BoxFuture<'static, Result<Option<Reply>, Close>>;
 
@@ -164,16 +167,24 @@ async fn api_versions(cx: &Context, request: ApiVersionsRequest) -> ApiVersionsR
     let name = &request.client_software_name;
     cx.session.is_java.store(name == "apache-kafka-java", Relaxed);
     let is_librdkafka = name.contains("rdkafka") || name.starts_with("confluent-kafka");
-    let name = || TRANSACTION_VERSION.to_owned();
-    let supported = SupportedFeatureKey { name: name(), min_version: 0, max_version: 2 };
+    // Each feature has its name, its lowest level and its present one.
+    let features = [METADATA_VERSION, (TRANSACTION_VERSION, 0, 2)];
+    // Older clients cannot read a feature whose lowest level is 0.
+    let supported = features.into_iter().filter(|it| cx.version >= 4 || it.1 > 0).map(
+        |(name, min_version, max_version)| SupportedFeatureKey {
+            name: name.into(),
+            min_version,
+            max_version,
+        },
+    );
+    let finalized = features.into_iter().map(|(name, _, level)| FinalizedFeatureKey {
+        name: name.into(),
+        min_version_level: level,
+        max_version_level: level,
+    });
     ApiVersionsResponse {
-        // Older clients cannot read a feature whose lowest level is 0.
-        supported_features: Vec::from_iter((cx.version >= 4).then_some(supported)),
-        finalized_features: vec![FinalizedFeatureKey {
-            name: name(),
-            min_version_level: 2,
-            max_version_level: 2,
-        }],
+        supported_features: supported.collect(),
+        finalized_features: finalized.collect(),
         finalized_features_epoch: 1,
         ..versions(is_librdkafka)
     }
