@@ -197,7 +197,10 @@ where
     };
     if is_unseen && answer.as_ref().is_err_and(Error::asks_for_user) {
         caller = face.on_behalf_of(method, metadata).await?;
-        answer = carry_out(&caller, method, metadata, request.clone()).await;
+        answer = match method.endangers_redis_data() {
+            true => boxed(|| carry_out_guarded(&caller, method, metadata, request.clone())).await,
+            false => carry_out(&caller, method, metadata, request.clone()).await,
+        };
     }
     if let Err(error) = &answer {
         denials::log_call(&caller, method, metadata, Some(request), error);

@@ -251,13 +251,15 @@ impl Method {
         }
     }
 
-    /// Whether the call could give Redis data away, destroy it or shut its operator out. A backup has a check of its own.
+    /// Whether the call could give Redis data away, destroy or stall it, or shut its operator out. A backup has its own check.
     pub(crate) fn endangers_redis_data(self) -> bool {
         match self {
             Method::MemberAdd
             | Method::MemberRemove
             | Method::MemberUpdate
             | Method::MemberPromote
+            | Method::MoveLeader
+            | Method::Defragment
             | Method::Alarm
             | Method::AuthEnable
             | Method::UserAdd
