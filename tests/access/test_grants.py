@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 from kafka_connection import SECRET, WITHIN_S, Connection, error_codes, produce_request
 from kafka_protocol import batch
-from restoring import at, restore, run
+from restoring import at, await_ranges, restore, run
 from test_acl import CLOSED, OK, WRONG, ask
 
 FLAGS = ("--redis", "--redis-shards", "1", "--bcrypt-cost", "4")
@@ -75,6 +75,13 @@ def test_one_command_opens_all_apis_and_one_closes_them(cluster):
         assert do(cluster, f"user can shop {kind} write other", code=1).startswith("no: ")
     assert "permission denied" in do(cluster, "user can root topic read orders", SHOP, code=1)
 
+    do(cluster, "grant shop --certificate CN=web")
+    run(cluster, "acl", "add", "CN=web", "--allow=read", "--topic=logs", ROOT, "-b", f"127.0.0.1:{node.kafka_port}")
+    assert "certificate CN=web" in do(cluster, "user can shop topic read logs")
+    do(cluster, "revoke shop --certificate CN=web")
+    do(cluster, "user can shop topic read logs", code=1)
+    keys, topics = redis(cluster), cluster.cleanup.enter_context(closing(Connection(node.kafka_port, "shop")))
+
     assert "nothing was revoked" in do(cluster, "revoke shop --topic orders --group misspelt", code=1)
     do(cluster, f"revoke shop {EVERYTHING}")
     assert (listed(cluster), produce("orders"), register(node, "web")) == (set(), {TOPIC_REFUSED}, 403)
@@ -127,3 +134,52 @@ def test_an_etcd_cluster_rises_for_its_first_grant_and_a_backup_keeps_it(cluster
     do(cluster, "get a/ --prefix", SHOP, node=node)
     do(cluster, "put a/1 x", SHOP, code=1, node=node)
     assert "subject" in do(cluster, "user get shop", SHOP, node=node)
+
+
+@pytest.mark.full
+def test_grants_hold_in_shards_of_etcd_and_a_revocation_ends_a_watch(cluster):
+    [node] = cluster.start(1, ("--shards", "2", "--bcrypt-cost", "4"))
+    await_ranges(cluster, node, 2, 1)
+    add_users(cluster)
+    do(cluster, "grant shop --etcd ! --etcd ~")
+    for line, code in ("put !a 1", 0), ("put ~a before", 0), ("get ~ --prefix", 0), ("put a 1", 1), ("get ! ~b", 1):
+        do(cluster, line, SHOP, code)
+    events = cluster.directory / "events"
+    with events.open("w") as output:
+        watch = subprocess.Popen([cluster.binary, "watch", "~a", "--rev=1", SHOP, *at(node)], stdout=output)
+    cluster.cleanup.enter_context(watch)
+    cluster.cleanup.callback(watch.kill)
+    cluster.until("the watch has an event", lambda: "before" in events.read_text())
+    do(cluster, "revoke shop --etcd ~")
+    do(cluster, "put ~a after")
+    do(cluster, "put ~a 1", SHOP, code=1)
+    assert watch.wait(WITHIN_S) != 0 and "after" not in events.read_text()
+
+
+@pytest.mark.full
+def test_a_backup_keeps_a_grant_on_redis(cluster):
+    [node] = cluster.start(1, FLAGS)
+    add_users(cluster)
+    do(cluster, "grant shop --redis shop:*")
+    backup = cluster.directory / "backup"
+    run(cluster, "snapshot", "save", backup, ROOT, *at(node))
+    restore(cluster, backup, 1)
+    shop = redis(cluster)
+    assert is_allowed(shop, "GET shop:1") and not is_allowed(shop, "GET other")
+
+
+@pytest.mark.full
+def test_a_grant_is_refused_until_the_last_member_is_upgraded(cluster, release_below):
+    newer, cluster.binary = cluster.binary, release_below(18)
+    nodes = cluster.start(3, ("--bcrypt-cost", "4"))
+    cluster.binary = newer
+    add_users(cluster)
+    for node in nodes:
+        if node is nodes[-1]:
+            cluster.until("the level is named", lambda: "level 18" in do(cluster, "grant shop --etcd a/", code=1))
+        node.kill()
+        node.program = newer
+        node.start()
+        cluster.await_ready(node)
+    cluster.until("the grant is made", lambda: nodes[0].command("grant", "shop", "--etcd=a/", ROOT))
+    cluster.until("the grant holds", lambda: nodes[-1].command("put", "a/1", "x", SHOP))

@@ -40,7 +40,11 @@ impl ClientAcls {
 
     /// Also counts the ACLs of another name of the client, such as the subject of its certificate.
     pub fn add_principal(&mut self, acls: &Acls, name: &str) {
-        self.rules.extend(acls.of_user(name).cloned());
+        for rules in acls.of_user(name) {
+            if !self.rules.iter().any(|known| Arc::ptr_eq(known, rules)) {
+                self.rules.push(rules.clone());
+            }
+        }
     }
 
     /// The operations that the client may do with a resource.

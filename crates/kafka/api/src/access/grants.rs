@@ -11,6 +11,7 @@ use quorate_kafka_keyspace::acl::ClientAcls;
 use quorate_kv::auth::acl::{
     Acl, CLUSTER_NAME, Effect, Operation, Pattern, ResourceType, USER_PREFIX, WILDCARD,
 };
+use quorate_kv::auth::grants::LoginKind;
 
 const TOPIC: &str = "topic";
 const GROUP: &str = "group";
@@ -39,11 +40,12 @@ impl GrantLanguage for KafkaGrants {
 
     fn describe(&self, user: UserView<'_>, found: &mut DescribeUserResponse) {
         let mut acls = acls_of(user, false);
+        acls.extend(acls_of_subjects(user));
         found.has_other_records |= !acls.is_empty();
         if found.is_cluster_user {
             acls.extend(acls_of(user, true));
         }
-        found.grants.extend(as_grants(&acls));
+        found.grants.extend(as_grants(user, &acls));
     }
 
     fn edit(&self, plan: &mut UserPlan<'_>, edit: GrantEdit<'_>) -> Result<bool, CommandError> {
@@ -97,6 +99,10 @@ impl GrantLanguage for KafkaGrants {
             .into_iter()
             .filter(|it| deletes_user || it.effect() == Effect::Allow);
         plan.change.deleted_acls.extend(revoked.cloned());
+        // A certificate may log in as another user later, so its denials always stay.
+        let of_subjects =
+            acls_of_subjects(plan.user).into_iter().filter(|it| it.effect() == Effect::Allow);
+        plan.change.deleted_acls.extend(of_subjects.cloned());
         if !deletes_user && acls_of(plan.user, true).iter().any(|it| it.effect() == Effect::Allow) {
             plan.note("the ACLs for all users still apply; see `quorate user get`");
         }
@@ -127,20 +133,56 @@ impl GrantLanguage for KafkaGrants {
             (!request.host.is_empty()).then(|| request.host.parse::<IpAddr>()).transpose();
         let address = address
             .map_err(|_| CommandError::Invalid("the client's host must be an IP address".into()))?;
-        let acls = ClientAcls::new(user.table.acls(), user.name, address);
-        let is_by_cluster = resource_type == ResourceType::Topic
-            && matches!(operation, Operation::Create | Operation::Delete)
-            && acls.operations(ResourceType::Cluster, CLUSTER_NAME).has(operation);
-        let (resource_type, name) = if is_by_cluster {
-            (ResourceType::Cluster, CLUSTER_NAME)
-        } else {
-            (resource_type, name)
-        };
-        let is_allowed = acls.operations(resource_type, name).has(operation);
-        let mut deciding = acls.about(resource_type, name, operation);
-        deciding.retain(|it| (it.effect() == Effect::Allow) == is_allowed);
-        Ok(user.general_verdict().unwrap_or_else(|| verdict(is_allowed, as_grants(&deciding))))
+        let (mut is_allowed, mut grants) = (false, Vec::new());
+        // Each certificate is a login of its own, with the ACLs of the user and of its subject.
+        for subject in std::iter::once(None).chain(subjects(user).into_iter().map(Some)) {
+            let mut acls = ClientAcls::new(user.table.acls(), user.name, address);
+            if let Some(subject) = subject {
+                acls.add_principal(user.table.acls(), subject);
+            }
+            let (allows, deciding) = decide(&acls, resource_type, name, operation);
+            is_allowed |= allows;
+            for grant in as_grants(user, &deciding) {
+                if !grants.contains(&grant) {
+                    grants.push(grant);
+                }
+            }
+        }
+        Ok(user.general_verdict().unwrap_or_else(|| verdict(is_allowed, grants)))
     }
+}
+
+/// Whether a client may do an operation, and the ACLs that decide so.
+fn decide<'a>(
+    acls: &'a ClientAcls,
+    resource_type: ResourceType,
+    name: &'a str,
+    operation: Operation,
+) -> (bool, Vec<&'a Acl>) {
+    let is_by_cluster = resource_type == ResourceType::Topic
+        && matches!(operation, Operation::Create | Operation::Delete)
+        && acls.operations(ResourceType::Cluster, CLUSTER_NAME).has(operation);
+    let (resource_type, name) =
+        if is_by_cluster { (ResourceType::Cluster, CLUSTER_NAME) } else { (resource_type, name) };
+    let is_allowed = acls.operations(resource_type, name).has(operation);
+    let mut deciding = acls.about(resource_type, name, operation);
+    deciding.retain(|it| (it.effect() == Effect::Allow) == is_allowed);
+    (is_allowed, deciding)
+}
+
+/// The user's login names that are whole subjects of certificates. ACLs for a mapped name do not count.
+fn subjects(user: UserView<'_>) -> Vec<&str> {
+    let names = user.table.grants(user.name).into_iter().flat_map(|it| &it.login_names);
+    names
+        .filter(|it| it.kind() == LoginKind::Certificate && it.name.contains('='))
+        .map(|it| it.name.as_str())
+        .collect()
+}
+
+/// The ACLs that name one of the user's [subjects]. If a user has such a name, the ACLs are that user's.
+fn acls_of_subjects(user: UserView<'_>) -> Vec<&Acl> {
+    let names = subjects(user).into_iter().filter(|name| !user.table.has_user(name));
+    names.flat_map(|name| acls_of(UserView { name, ..user }, false)).collect()
 }
 
 /// The operations of a grant. `Read` and `Write` imply `Describe`. Every use of a group by a consumer is a `Read`.
@@ -187,7 +229,7 @@ fn is_for_all(acl: &Acl) -> bool {
 }
 
 /// One line for each run of ACLs that differ only in their operations.
-fn as_grants(acls: &[&Acl]) -> Vec<Grant> {
+fn as_grants(user: UserView<'_>, acls: &[&Acl]) -> Vec<Grant> {
     let as_grant = |same: &[&Acl]| {
         let acl = same[0];
         let kind = match acl.resource_type() {
@@ -204,12 +246,12 @@ fn as_grants(acls: &[&Acl]) -> Vec<Grant> {
         let host = if acl.host == WILDCARD { String::new() } else { format!(" from {}", acl.host) };
         let name =
             format!("{}{}", acl.name, if acl.pattern() == Pattern::Prefixed { "*" } else { "" });
-        listed(
-            kind,
-            &name,
-            &format!("{effect}{words}{host}"),
-            if is_for_all(acl) { "all users" } else { DIRECT },
-        )
+        let source = match acl.principal.strip_prefix(USER_PREFIX) {
+            Some(WILDCARD) => "all users".to_owned(),
+            Some(subject) if subject != user.name => format!("certificate {subject}"),
+            _ => DIRECT.to_owned(),
+        };
+        listed(kind, &name, &format!("{effect}{words}{host}"), &source)
     };
     acls.chunk_by(|one, next| Acl { operation: next.operation, ..Acl::clone(one) } == **next)
         .map(as_grant)
