@@ -40,7 +40,8 @@ def test_a_redis_password_guards_feeds_their_topics_alarms_and_users(cluster):
     alarm = "/v3/maintenance/alarm"
     assert http(node, alarm, b'{"action": "ACTIVATE", "alarm": "CORRUPT"}')[0] == 403
     assert http(node, alarm, b'{"action": "DEACTIVATE"}', {"quorate-redis-login-bin": b64("default secret")})[0] == 200
-    for line in "feed delete fed", "user add root:r", "auth enable":
+    assert http(node, "/v3/maintenance/transfer-leadership", b"{}")[0] == 403
+    for line in "defrag", "feed delete fed", "user add root:r", "auth enable":
         assert "a Redis password guards the data" in do(cluster, line, code=1)
         assert "AUTHORIZATION_FAILED" in do(cluster, "topic consume fed", code=1)
         do(cluster, line, PASSWORD)
@@ -97,3 +98,18 @@ def test_an_old_acl_file_restores_no_login_until_it_is_loaded(cluster):
     assert [ask(server.connect(), f"AUTH {name} old") for name in names] == [WRONG, WRONG, WRONG, OK]
     assert ask(server.connect(), "AUTH changed new") == ask(client, "ACL LOAD") == OK
     assert [ask(server.connect(), f"AUTH {name} old") for name in names] == [OK] * 4
+
+
+def test_an_old_acl_file_restores_neither_wider_rules_nor_an_open_default(cluster):
+    server = Server(cluster)
+    file = server.dir / "users.acl"
+    file.write_text("user default on nopass ~* &* +@all\nuser less on >p ~a ~b +get\nuser more on >p ~a +get\n")
+    client = server.start("--aclfile", file)
+    for line in "less resetkeys ~a", "more ~b", "default >new":
+        assert ask(client, f"ACL SETUSER {line}") == OK
+    server.shut_down(client)
+    client = server.start("--aclfile", file)
+    assert ask(client, "GET a").text.startswith("NOAUTH")
+    for name in "less", "more":
+        assert [ask(client, line) for line in (f"AUTH {name} p", "GET a", "GET b")] == [OK, None, NO_KEY]
+    assert ask(client, "AUTH new") == OK

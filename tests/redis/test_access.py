@@ -103,8 +103,6 @@ def test_a_new_password_ends_those_of_acl_setuser_also_for_a_user_without_a_role
     passwd = ["user", "passwd", "bob", "--interactive=false", f"--user=root:{PASSWORD}", "--timeout=120", *at(cluster.nodes[0])]
     subprocess.run([cluster.binary, *passwd], input=b"another\n", check=True)
     assert outcome(old, "SET", "bob:key", "v") == CLOSED
-    assert cluster.connect().pipeline(logins) == [WRONG_PASSWORD, WRONG_PASSWORD]
-    administer(cluster, "user", "grant-role", "bob", "redis")
     assert cluster.connect().pipeline(logins) == [WRONG_PASSWORD, OK]
 
 

@@ -55,7 +55,7 @@ pub struct RedisUsers {
     /// Whether authentication was enabled while they did. Any etcd client could have done that, and made itself `root`. So
     /// roles give no access to Redis data then.
     pub ignores_roles: bool,
-    /// Fingerprints of the logins that were taken away, the oldest first. An old ACL file does not restore them. Since level 18.
+    /// Fingerprints of revoked logins and rules, the oldest first. An old ACL file does not restore them. Since level 18.
     pub revoked: Vec<u64>,
 }
 

@@ -61,6 +61,9 @@ pub trait UserStore: UserSource {
     /// Whether this node is the only member, as far as it knows.
     fn is_only_member(&self) -> Asking<'_, bool>;
 
+    /// Whether the cluster has the feature level at which its users can log in without a role.
+    fn has_grants_level(&self) -> Asking<'_, bool>;
+
     /// Has root make a change.
     fn change(&self, change: RedisChange) -> Changing<'_>;
 
@@ -190,6 +193,12 @@ impl Acl {
         }
         parsed.insert(name.to_owned(), (record.clone(), account.clone()));
         Some(account)
+    }
+
+    /// The user with a name, if it has stored rules.
+    pub(super) fn stored_user(&self, table: &AuthTable, name: &str) -> Option<User> {
+        table.redis().users.get(name)?;
+        Some(self.account(table, name)?.user.clone())
     }
 
     /// The user as clients are shown it. `default` needs a password while the cluster's authentication is enabled.

@@ -1,6 +1,6 @@
 //! Changes the stored users: reads them, applies rules here, and has root store the result unless another change came first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -12,8 +12,8 @@ use tokio::task::spawn_blocking;
 use super::accounts::{Acl, ChangeError, REDIS_ROLE, Role, enters_by_role, role_of, roles_apply};
 use super::configured::{Configured, write_file};
 use super::selector::Source;
-use super::user::{User, valid_name};
-use super::{DEFAULT, revoked};
+use super::user::{User, sha256, valid_name};
+use super::{DEFAULT, grant_rules, revoked};
 use crate::access::Access;
 use crate::keyspace::{Credential, VerifiedLogin};
 use crate::mutex::lock;
@@ -34,6 +34,8 @@ pub(super) struct Edit {
     is_of_only_file: bool,
     /// The configured users whose lines are outdated, and were not stored as they are.
     outdated: Vec<String>,
+    /// The users that the configuration does not have, and that stay only for their grants.
+    unlisted: BTreeSet<String>,
 }
 
 impl Acl {
@@ -84,6 +86,7 @@ impl Acl {
     /// # Errors
     /// See [`ChangeError`]. It can be called again.
     pub async fn end_own_passwords(&self, command: &AuthCommand) -> Result<(), ChangeError> {
+        let keeps_access = command.changes_password() && self.store.has_grants_level().await?;
         let edit = |table: &AuthTable| {
             let mut edit = Edit::default();
             for name in table.user_names().filter(|name| loses_access(table, name, command)) {
@@ -93,6 +96,7 @@ impl Acl {
                 if user.is_nopass || !user.passwords.is_empty() {
                     (user.is_nopass, user.passwords) = (false, Vec::new());
                     user.takes_cluster_password |= command.changes_password();
+                    user.needs_no_role |= keeps_access && !enters_by_role(table, name);
                     edit.users.insert(name.clone(), Some(user));
                 }
             }
@@ -122,21 +126,70 @@ impl Acl {
             users.insert(DEFAULT.into(), self.default_with(table, password));
         }
         let deletes = is_alone || self.configured.lists_users();
-        let mut edit = replacing(table, users, |stored| deletes && stored.is_configured);
+        let mut edit = self.replacing(table, users, |stored| deletes && stored.is_configured);
         let mut outdated = Vec::new();
         edit.users.retain(|name, user| {
-            let Some(user) = user else { return true };
-            let (stored, line) = (table.redis().users.get(name), user.rules());
-            let is_revoked = revoked::strip(table, name, user);
-            // The rules of such a user are its grants, of which a file has at most a copy.
-            let has_other_grants = stored.is_some_and(|it| it.needs_no_role && it.rules != line);
-            if is_revoked || has_other_grants || user.rules() != line {
+            let Some(user) = user.as_mut().filter(|_| !edit.unlisted.contains(name)) else {
+                return true;
+            };
+            let (stored, line) = (self.stored_user(table, name), user.rules());
+            // `requirepass` is the way to reset a lost password, so it may name a revoked one.
+            let is_reset = name == DEFAULT && self.has_requirepass(user);
+            let is_revoked = !is_reset && revoked::strip(table, name, user);
+            if let Some(stored) = &stored {
+                revoked::keep_reduced_rules(table, name, user, stored);
+            }
+            if is_revoked || user.rules() != line {
                 outdated.push(name.clone());
             }
             // Without any rules, a user with a role could do everything.
-            !(is_revoked || has_other_grants) || (stored.is_none() && enters_by_role(table, name))
+            !is_revoked || (stored.is_none() && enters_by_role(table, name))
         });
         Edit { takes_over: is_alone, is_of_only_file: is_alone, outdated, ..edit }
+    }
+
+    /// Whether a user has the password of this node's `requirepass`.
+    fn has_requirepass(&self, user: &User) -> bool {
+        self.configured.password.as_ref().is_some_and(|it| {
+            if it.is_empty() { user.is_nopass } else { user.has_password(&sha256(it)) }
+        })
+    }
+
+    /// The edit that stores configured users, and deletes the other users that `is_replaced` says. It deletes neither `default`
+    /// nor the rules of a user with a role, because either would open the data. A user that stays keeps its grants.
+    fn replacing(
+        &self,
+        table: &AuthTable,
+        users: BTreeMap<String, User>,
+        is_replaced: impl Fn(&RedisUser) -> bool,
+    ) -> Edit {
+        let mut edit = Edit { is_configured: true, takes_over: true, ..Edit::default() };
+        for (name, record) in &table.redis().users {
+            if is_replaced(record)
+                && name != DEFAULT
+                && !users.contains_key(name)
+                && role_of(table, name, None).is_none()
+            {
+                let left = self.stored_user(table, name).and_then(grant_rules::only_grants);
+                if left.is_some() {
+                    edit.unlisted.insert(name.clone());
+                }
+                edit.users.insert(name.clone(), left);
+            }
+        }
+        for (name, mut user) in users {
+            let stored = self.stored_user(table, &name);
+            if let Some(stored) = &stored {
+                grant_rules::keep_grants(&mut user, stored);
+                user.needs_no_role = stored.needs_no_role;
+            }
+            // A line cannot name the password of the cluster's user, so it keeps the state that the name has.
+            let takes_it = stored.is_none_or(|it| it.takes_cluster_password);
+            user.takes_cluster_password = user.needs_no_role
+                || (takes_it && enters_by_role(table, &name) && user.passwords.is_empty());
+            edit.users.insert(name, Some(user));
+        }
+        edit
     }
 
     /// `ACL SETUSER`
@@ -220,7 +273,7 @@ impl Acl {
         let users = read(Configured { password, all_channels, ..self.configured.clone() }).await?;
         let is_of_only_file = self.store.is_only_member().await?;
         let edit = |table: &AuthTable| {
-            Ok(Edit { is_of_only_file, ..replacing(table, users.clone(), |_| true) })
+            Ok(Edit { is_of_only_file, ..self.replacing(table, users.clone(), |_| true) })
         };
         self.change(author, edit).await.map(drop)
     }
@@ -292,8 +345,8 @@ impl Acl {
         };
         for (name, user) in &edit.users {
             let stored = table.redis().users.get(name).map(|stored| &**stored);
-            let before =
-                stored.filter(|_| !edit.is_of_only_file).and_then(|_| self.account(table, name));
+            let had_rules = stored.is_some() || name == DEFAULT;
+            let before = self.account(table, name).filter(|_| had_rules && !edit.is_of_only_file);
             revoked::note(
                 &mut change,
                 table,
@@ -311,8 +364,8 @@ impl Acl {
                 since: stored.map_or(0, |it| it.since),
                 takes_cluster_password: user.takes_cluster_password,
                 needs_no_role: user.needs_no_role,
-                is_configured: stored
-                    .map_or(edit.is_configured, |it| it.is_configured || edit.takes_over),
+                is_configured: !edit.unlisted.contains(name)
+                    && stored.map_or(edit.is_configured, |it| it.is_configured || edit.takes_over),
             };
             if name == DEFAULT {
                 let is_admin = user
@@ -378,30 +431,6 @@ fn loses_access(table: &AuthTable, name: &str, command: &AuthCommand) -> bool {
         _ => false,
     };
     is_affected && name != DEFAULT && roles_apply(table)
-}
-
-/// The edit that stores configured users, and deletes the other users that `is_replaced` says. It deletes neither `default`
-/// nor the rules of a user with a role, because either would open the data.
-fn replacing(
-    table: &AuthTable,
-    users: BTreeMap<String, User>,
-    is_replaced: impl Fn(&RedisUser) -> bool,
-) -> Edit {
-    let has_role = |name: &str| role_of(table, name, None).is_some();
-    let stored = table.redis().users.values();
-    let gone = stored.filter(|it| is_replaced(it) && it.name != DEFAULT && !has_role(&it.name));
-    let gone = gone.map(|it| (it.name.clone(), None)).collect();
-    let mut edit = Edit { users: gone, is_configured: true, takes_over: true, ..Edit::default() };
-    for (name, mut user) in users {
-        // A line cannot name the password of the cluster's user, so it keeps the state that the name has.
-        let stored = table.redis().users.get(&name);
-        let takes_it = stored.is_none_or(|it| it.takes_cluster_password);
-        user.needs_no_role = stored.is_some_and(|it| it.needs_no_role);
-        user.takes_cluster_password = user.needs_no_role
-            || (takes_it && enters_by_role(table, &name) && user.passwords.is_empty());
-        edit.users.insert(name, Some(user));
-    }
-    edit
 }
 
 async fn read(configured: Configured) -> Result<BTreeMap<String, User>, ChangeError> {

@@ -181,6 +181,10 @@ impl UserStore for ClusterStore {
         Box::pin(async { Ok(self.node.members(false).await.map_err(not_done)?.members.len() == 1) })
     }
 
+    fn has_grants_level(&self) -> Asking<'_, bool> {
+        Box::pin(async { Ok(self.node.status().await.map_err(not_done)?.level >= GRANTS) })
+    }
+
     fn change(&self, change: RedisChange) -> Changing<'_> {
         Box::pin(async {
             self.commit(change).await.map_err(|error| match error {

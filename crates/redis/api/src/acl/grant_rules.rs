@@ -167,6 +167,26 @@ pub(super) fn is_handmade(selector: &Selector) -> bool {
     !patterns.holds_grants() && patterns.commands != "-@all"
 }
 
+/// Whether `quorate grant` has made a selector.
+pub(super) fn is_granted(selector: &Selector) -> bool {
+    Patterns::of(selector).holds_grants()
+}
+
+/// Gives the user of a line the grants of the stored user. A file has at most an old copy of them.
+pub(super) fn keep_grants(line: &mut User, stored: &User) {
+    if line.selectors != stored.selectors {
+        line.selectors.retain(|it| !is_granted(it));
+        line.selectors.extend(stored.selectors.iter().filter(|it| is_granted(it)).cloned());
+    }
+}
+
+/// One of the cluster's users without its own passwords and rules; none if it has no grant.
+pub(super) fn only_grants(mut user: User) -> Option<User> {
+    (user.is_nopass, user.passwords, user.root) = (false, Vec::new(), Selector::new(false));
+    user.selectors.retain(is_granted);
+    (user.needs_no_role && !user.selectors.is_empty()).then_some(user)
+}
+
 pub(super) fn selectors(user: &User) -> impl Iterator<Item = &Selector> {
     std::iter::once(&user.root).chain(&user.selectors)
 }

@@ -36,8 +36,7 @@ pub(crate) struct RedisGrants(pub(crate) Arc<Acl>);
 
 impl RedisGrants {
     fn stored(&self, UserView { table, name }: UserView<'_>) -> Option<User> {
-        table.redis().users.get(name).filter(|_| name != DEFAULT)?;
-        Some(self.0.account(table, name)?.user.clone())
+        self.0.stored_user(table, name).filter(|_| name != DEFAULT)
     }
 
     /// The user after the edits that a plan has so far.
@@ -54,9 +53,9 @@ impl RedisGrants {
     fn store(&self, plan: &mut UserPlan<'_>, user: Option<User>) {
         let UserView { table, name } = plan.user;
         let is_configured = table.redis().users.get(name).is_some_and(|it| it.is_configured);
-        if is_configured {
+        if is_configured && user.is_none() {
             plan.note(
-                "the Redis user is also in a configuration or an ACL file; change it there too",
+                "the Redis user is also in a configuration or an ACL file; remove it there too",
             );
         }
         let mut edit = Edit::default();

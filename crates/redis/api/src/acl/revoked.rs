@@ -1,15 +1,16 @@
-//! Keeps a node that starts with an old ACL file from restoring the logins that were taken away.
+//! Keeps a node that starts with an old ACL file from restoring the logins and rights that were taken away.
 //!
-//! Files have no order, so the cluster remembers a fingerprint of each name and password that stopped working. A start leaves
-//! those out. `ACL SETUSER` and `ACL LOAD` restore them. `default` is exempt, because a start is the way to reset its password.
+//! Files have no order, so the cluster remembers a fingerprint of each password that stopped working, and of each set of rules
+//! that was replaced. A start leaves those out. `ACL SETUSER` and `ACL LOAD` restore them.
 
 use quorate_kv::auth::redis::{REVOKED_MAX, RedisChange};
 use quorate_kv::store::AuthTable;
 
-use super::DEFAULT;
+use super::grant_rules::{is_granted, selectors};
+use super::rights::are_reduced;
 use super::user::{User, sha256};
 
-/// Adds to a change the logins that it takes from a user, and the revoked logins that it gives back.
+/// Adds to a change the logins and rules that it takes from a user, and the revoked ones that it gives back.
 pub(super) fn note(
     change: &mut RedisChange,
     table: &AuthTable,
@@ -17,8 +18,8 @@ pub(super) fn note(
     before: Option<&User>,
     after: Option<&User>,
 ) {
-    let [before, after] =
-        [before, after].map(|user| user.map(|it| logins(name, it)).unwrap_or_default());
+    let fingerprints = |user: &User| [logins(name, user), vec![rules(name, user)]].concat();
+    let [before, after] = [before, after].map(|user| user.map(fingerprints).unwrap_or_default());
     change.revoked.extend(before.iter().filter(|login| !after.contains(login)));
     change.revoked.truncate(REVOKED_MAX);
     change.restored.extend(after.iter().filter(|login| table.redis().revoked.contains(login)));
@@ -35,10 +36,26 @@ pub(super) fn strip(table: &AuthTable, name: &str, user: &mut User) -> bool {
     user.passwords.is_empty()
 }
 
+/// Gives the user of a line the stored rules, if they have replaced the line's and refuse more. A new password makes a line new.
+pub(super) fn keep_reduced_rules(table: &AuthTable, name: &str, line: &mut User, stored: &User) {
+    let is_old = line.passwords.iter().all(|it| stored.passwords.contains(it))
+        && table.redis().revoked.contains(&rules(name, line));
+    if is_old && are_reduced(line.rights(name).as_deref(), stored.rights(name).as_deref()) {
+        (line.root, line.selectors) = (stored.root.clone(), stored.selectors.clone());
+    }
+}
+
+/// A fingerprint of a user's selectors, except those of its grants.
+fn rules(name: &str, user: &User) -> u64 {
+    let own = selectors(user).filter(|it| !is_granted(it));
+    let texts: Vec<Vec<u8>> = own.map(|it| it.rules().join(&b' ')).collect();
+    fingerprint(name, &texts.join(&b'\n'))
+}
+
 /// A fingerprint for each way in which a user logs in.
 fn logins(name: &str, user: &User) -> Vec<u64> {
     match &user.passwords[..] {
-        _ if !user.is_on || name == DEFAULT => Vec::new(),
+        _ if !user.is_on => Vec::new(),
         [] => vec![fingerprint(name, &[u8::from(user.is_nopass)])],
         passwords => passwords.iter().map(|digest| fingerprint(name, digest)).collect(),
     }

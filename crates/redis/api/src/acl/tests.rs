@@ -176,3 +176,26 @@ fn a_grant_permits_no_write_beyond_its_keys_and_its_revocation_leaves_no_rule() 
     assert_eq!(grant_rules::apply(&mut ann, GrantEdit { revokes: true, ..grant }), Ok(true));
     assert_eq!(ann.rules(), user("on").rules());
 }
+
+#[test]
+fn a_file_neither_drops_a_grant_nor_restores_one() {
+    let granted = |name: &'static str| {
+        let mut ann = user("on >own +ping");
+        grant_rules::apply(
+            &mut ann,
+            GrantEdit { kind: "redis", name, rights: ReadWrite::BOTH, revokes: false },
+        )
+        .unwrap();
+        ann
+    };
+    let (mut line, mut stored) = (granted("old"), granted("new"));
+    grant_rules::keep_grants(&mut line, &stored);
+    assert_eq!(line.rules(), stored.rules());
+    assert!(
+        grant_rules::only_grants(line).is_none(),
+        "a user that only Redis has ends with its line"
+    );
+    stored.needs_no_role = true;
+    let left = grant_rules::only_grants(stored).unwrap();
+    assert!(left.passwords.is_empty() && left.rights("ann").unwrap().may_read(b"new"));
+}
