@@ -29,6 +29,8 @@ def test_a_password_file_may_have_a_byte_order_mark(cluster):
     at, file = f"--endpoints=127.0.0.1:{node.port}", cluster.directory / "password"
     assert run(cluster.binary, f"user add root --interactive=false {at}", FROM_WINDOWS).returncode == 0
     assert node.command("auth", "enable") and node.command("put", "a", "1", f"--user=root:{SECRET}")
+    child = run(cluster.binary, f"lock --user=root:{SECRET} {at} name env")
+    assert b"QUORATE_LOCK_KEY" in child.stdout and SECRET.encode() not in child.stdout
     for content, code in [(FROM_WINDOWS, 0), (b"wrong", 1), (b"\n", 2), (b"a\nb\n", 2), (SECRET.encode("utf-16"), 2)]:
         file.write_bytes(content)
         assert run(cluster.binary, f"get a --user=root --password-file={file} {at}").returncode == code, content
@@ -49,6 +51,8 @@ def test_the_redis_password_is_not_in_the_list_of_processes(cluster, flags, vari
     cluster.until("it serves", lambda: "Ready to accept" in log.read_text())
     shown = Path(f"/proc/{process.pid}/cmdline").read_text()
     assert str(port) in shown and SECRET not in shown + log.read_text()
+    assert shown.startswith("redis-server\0")
+    assert Path(f"/proc/{process.pid}/comm").read_text().strip() == Path(cluster.binary).name[:15]
     with closing(Connection(port, WITHIN_S)) as client:
         assert client.ask("DBSIZE").text.startswith("NOAUTH")
         client.ask("AUTH", SECRET)

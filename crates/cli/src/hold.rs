@@ -100,6 +100,7 @@ impl HoldArgs {
         };
         let mut command = Command::new(program);
         command.args(arguments).kill_on_drop(true);
+        crate::process_title::withhold_secrets(command.as_std_mut());
         if let Some(lock) = lock {
             let (key, revision) = (OsStr::from_bytes(lock.key()), lock.token().to_string());
             command.env("QUORATE_LOCK_KEY", key).env("QUORATE_LOCK_REVISION", &revision);

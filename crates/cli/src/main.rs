@@ -153,8 +153,7 @@ enum Command {
 
 fn main() -> ExitCode {
     version::set_commit(quorate_version::COMMIT);
-    let args: Vec<OsString> = std::env::args_os().collect();
-    process_title::hide_secrets(&args);
+    let args = process_title::hide_secrets();
     let outcome = match serve::redis_server::called_as() {
         Some(name) => serve::redis_server::run(name, args.into_iter().skip(1).collect()),
         None => parse(args).and_then(carry_out),

@@ -1,43 +1,83 @@
-//! Hides the secrets in the command line from `ps`, on Linux.
+//! Hides the secrets in the command line from `ps`.
 //!
-//! The kernel reads a process' arguments from that process' memory. `/proc/self/stat` has their address, and `/proc/self/mem`
-//! overwrites them (see proc(5)). No Rust value refers to these bytes: the standard library copies them for each caller. So after
-//! [`hide_secrets`], `std::env::args` returns asterisks too.
+//! A process with such secrets executes its own program again, with asterisks in their place. The true arguments are then in
+//! variables, which other users cannot read. The process keeps its id and its name. `std::env::args` returns the asterisks.
 
+use std::env;
 use std::ffi::OsString;
-use std::fs::{self, OpenOptions};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::FileExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
 
 use crate::quoting::url_passwords;
 
 /// The endings of the flags whose value is a secret.
 const SECRET_FLAGS: [&str; 5] = ["password", "requirepass", "masterauth", "primaryauth", "-pass"];
-/// The place of `arg_start` among the fields of `/proc/self/stat` that follow the program's name.
-const ARGUMENTS_FIELD: usize = 45;
+/// The variable of a hidden argument has this prefix, and then the argument's index.
+const VARIABLE_PREFIX: &str = "_QUORATE_ARGUMENT_";
 
-/// Overwrites the secrets among the arguments of this process. It must run before any other thread starts.
-pub(crate) fn hide_secrets(args: &[OsString]) {
-    let words = Vec::from_iter(args.iter().map(|word| word.as_bytes()));
-    let (shown, hidden) = (words.join(&0u8), masked(&words).join(&0u8));
-    if shown != hidden {
-        // Other systems and hardened kernels do not allow this. Files and variables keep a secret out of `ps` there.
-        let _ = overwrite(&shown, &hidden);
+/// Returns the true command line. It may start the program again, so it must be called before any input or output.
+pub(crate) fn hide_secrets() -> Vec<OsString> {
+    let mut args = env::args_os();
+    let name = args.next().unwrap_or_default();
+    let shown = Vec::from_iter(args);
+    let restore = |(index, word): (usize, &OsString)| {
+        env::var_os(variable(index)).unwrap_or_else(|| word.clone())
+    };
+    let mut words = Vec::from_iter(shown.iter().enumerate().map(restore));
+    if without_secrets(&words) != shown {
+        // The secrets are still shown, or the variables were meant for a parent process.
+        execute_hidden(&name, &shown);
+        words = shown;
+    }
+    words.insert(0, name);
+    words
+}
+
+/// Keeps the hidden arguments of this process from a program that it starts.
+pub(crate) fn withhold_secrets(command: &mut Command) {
+    for (name, _) in
+        env::vars_os().filter(|(name, _)| name.as_bytes().starts_with(VARIABLE_PREFIX.as_bytes()))
+    {
+        command.env_remove(name);
     }
 }
 
-fn overwrite(shown: &[u8], hidden: &[u8]) -> Option<()> {
-    let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    let address: u64 =
-        stat.rsplit_once(')')?.1.split_whitespace().nth(ARGUMENTS_FIELD)?.parse().ok()?;
-    let memory = OpenOptions::new().read(true).write(true).open("/proc/self/mem").ok()?;
-    let mut found = vec![0u8; shown.len()];
-    memory.read_exact_at(&mut found, address).ok()?;
-    // Only the very bytes of the arguments may be overwritten.
-    if found != shown || hidden.len() != shown.len() {
-        return None;
+/// Returns only if the words have no secret, or the program cannot be executed.
+fn execute_hidden(name: &OsString, words: &[OsString]) {
+    let hidden = without_secrets(words);
+    let Some(program) = own_program().filter(|_| hidden != words) else { return };
+    let mut command = Command::new(program);
+    withhold_secrets(&mut command);
+    for (index, word) in words.iter().enumerate().filter(|(index, word)| **word != hidden[*index]) {
+        command.env(variable(index), word);
     }
-    memory.write_all_at(hidden, address).ok()
+    // The command also works with visible secrets.
+    let _ = command.arg0(name).args(hidden).exec();
+}
+
+/// The path that this program was started by. Linux names a process after that path, which may be a link such as `redis-server`.
+#[cfg(target_os = "linux")]
+fn own_program() -> Option<PathBuf> {
+    let running = env::current_exe().ok()?;
+    let path = PathBuf::from(".")
+        .join(std::ffi::OsStr::from_bytes(rustix::param::linux_execfn().to_bytes()));
+    (path.canonicalize().ok()? == running).then_some(path)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn own_program() -> Option<PathBuf> {
+    env::current_exe().ok()
+}
+
+fn variable(index: usize) -> String {
+    format!("{VARIABLE_PREFIX}{index}")
+}
+
+fn without_secrets(words: &[OsString]) -> Vec<OsString> {
+    let words = Vec::from_iter(words.iter().map(|word| word.as_bytes()));
+    masked(&words).into_iter().map(OsString::from_vec).collect()
 }
 
 /// The same words, with an asterisk for each byte of a secret.

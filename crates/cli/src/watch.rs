@@ -228,6 +228,7 @@ impl Follower {
         };
         let mut command = tokio::process::Command::new(program);
         command.args(arguments).kill_on_drop(true);
+        crate::process_title::withhold_secrets(command.as_std_mut());
         command.env("ETCD_WATCH_REVISION", revision.to_string());
         command.env("ETCD_WATCH_EVENT_TYPE", go_string::quote(kind(event).as_bytes()));
         command.env("ETCD_WATCH_KEY", go_string::quote(&kv.key));
