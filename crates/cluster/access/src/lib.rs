@@ -10,6 +10,7 @@
 //! | [`users`], [`NodeUsers`] | log a connection in, and tell when its access ends |
 //! | [`logins`] | logs in by certificate or OpenID token, and delays failed logins |
 //! | [`password`], [`scram`] | hash and check passwords |
+//! | [`signing`] | makes and checks the signatures of tokens |
 //! | [`quotas`] | slows down the clients that are over their quotas |
 //!
 //! What must never live here: what a grant means in one API, or that API's messages.
@@ -37,6 +38,7 @@ pub mod password;
 pub mod quotas;
 mod recoveries;
 pub mod scram;
+pub mod signing;
 #[expect(clippy::disallowed_methods, reason = "the simulator has no connections")]
 pub mod users;
 

@@ -11,7 +11,7 @@ mod failures;
 mod fetch;
 mod flags;
 mod identity;
-mod jwt;
+pub mod jwt;
 mod provider;
 
 use std::sync::{Arc, OnceLock};

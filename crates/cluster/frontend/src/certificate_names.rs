@@ -1,10 +1,8 @@
 //! The names that a client's certificate logs in with, and the rules that turn its subject into a user's name.
 
-mod pattern;
-
 use std::str::FromStr;
 
-use pattern::Pattern;
+use regex_lite::Regex;
 
 /// The names of a verified certificate. They are found once for each connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,11 +23,15 @@ pub struct NameRules {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct NameRule {
-    pattern: Pattern,
+    pattern: SubjectPattern,
     replacement: String,
     /// `L` for lower case, or `U` for upper case.
     case: Option<char>,
 }
+
+/// A regular expression that must match a whole subject.
+#[derive(Clone, Debug)]
+struct SubjectPattern(Regex);
 
 impl Default for NameRules {
     fn default() -> Self {
@@ -48,9 +50,12 @@ impl FromStr for NameRules {
             let (pattern, rest) = split_at_slash(rest).ok_or(FORM)?;
             let (replacement, rest) = split_at_slash(rest).ok_or(FORM)?;
             let case = rest.chars().next().filter(|it| matches!(it, 'L' | 'U'));
-            let rule =
-                NameRule { pattern: Pattern::new(pattern)?, replacement: replacement.into(), case };
-            rule.replace(&vec![""; rule.pattern.group_count()])
+            let rule = NameRule {
+                pattern: SubjectPattern::new(pattern)?,
+                replacement: replacement.into(),
+                case,
+            };
+            rule.replace(&vec![""; rule.pattern.0.captures_len()])
                 .ok_or("a $ in a replacement names no group of its pattern")?;
             rules.push(rule);
             text = match rest[usize::from(case.is_some())..].trim() {
@@ -92,6 +97,30 @@ impl NameRule {
     }
 }
 
+impl SubjectPattern {
+    fn new(text: &str) -> Result<Self, &'static str> {
+        // The text must be valid by itself, or `a)|(b` would escape the anchors.
+        let whole = Regex::new(text).and_then(|_| Regex::new(&format!("^(?:{text})$")));
+        whole.map(SubjectPattern).map_err(
+            |_| "a pattern is malformed, or has look-around, a backreference or a Unicode class",
+        )
+    }
+
+    /// The text of each group, if the pattern matches.
+    fn groups<'a>(&self, subject: &'a str) -> Option<Vec<&'a str>> {
+        let groups = self.0.captures(subject)?;
+        Some(groups.iter().map(|group| group.map_or("", |it| it.as_str())).collect())
+    }
+}
+
+impl PartialEq for SubjectPattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.as_str() == other.0.as_str()
+    }
+}
+
+impl Eq for SubjectPattern {}
+
 /// Splits at the first slash that no backslash escapes.
 fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
@@ -123,12 +152,13 @@ mod tests {
             assert_eq!(mapped(rules, subject).as_deref(), Some(name));
         }
         assert_eq!(mapped("RULE:CN=([a-c.-]+)(x)?/$1$2/", "CN=a-b").as_deref(), Some("a-b"));
+        assert_eq!(mapped("RULE:(?i)cn=(a|a{2})/$1/", "CN=aa").as_deref(), Some("aa"));
         assert_eq!(mapped("RULE:(a*)*b/$0/", &"a".repeat(500)), None);
     }
 
     #[test]
     fn a_rule_that_could_be_misread_is_refused() {
-        let patterns = ["(a", "a)", "[a", "*", "a{2}", "(?i)a", r"\p", "a*+", "[a[b]]", "[b-a]"];
+        let patterns = ["(a", "a)", "[a", "*", "a)|(b", "(?=a)", r"\p", "[a[b]]", "[b-a]"];
         let rules = ["", "RULE:a/b", "RULE:a/$1/", "RULE:a/b/X", "DEFAULT,RULE:a/b/"];
         for text in
             patterns.map(|it| format!("RULE:{it}/x/")).into_iter().chain(rules.map(String::from))

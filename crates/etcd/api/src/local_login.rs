@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use quorate_access::signing;
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_root::error::Error as NodeError;
@@ -21,7 +22,6 @@ use crate::error::Error;
 use crate::face::EtcdService;
 use crate::metadata::Metadata;
 use crate::method::Method;
-use crate::token::signing;
 
 /// No other token begins with this.
 const PREFIX: &str = "local.";

@@ -19,7 +19,6 @@
 //! [`AuthCommand::Enable`]: quorate_kv::auth::AuthCommand::Enable
 
 mod clock;
-pub(crate) mod signing;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -28,6 +27,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use quorate_access::signing;
 use quorate_core::NodeId;
 use quorate_kv::auth::{Principal, TokenKey};
 use quorate_kv::error::Error as StoreError;

@@ -18,6 +18,7 @@ mod dns;
 mod eventual;
 mod face;
 mod kafka;
+mod openid;
 mod peer;
 mod people;
 mod redis;
@@ -72,6 +73,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "kafka_batch", seeds: kafka::batches, run: kafka::batch, rounds: 5_000 },
     Target { name: "dns", seeds: dns::queries, run: dns::query, rounds: 5_000 },
     Target { name: "eventual", seeds: eventual::samples, run: eventual::decode, rounds: 5_000 },
+    Target { name: "token", seeds: openid::tokens, run: openid::token, rounds: 2_000 },
 ];
 
 /// The target of this name.

@@ -1,15 +1,19 @@
 //! Signed tokens (RFC 7515, RFC 7519) and the public keys that verify them (RFC 7517).
 //!
 //! The key's type limits the algorithm. So a token cannot choose `none`, or use a public key as an HMAC secret.
+//!
+//! `jsonwebtoken` verifies the signature. The claims are checked here, because that library goes by the system clock instead of
+//! cluster time.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::{Algorithm, DecodingKey};
 use quorate_core::UnixMillis;
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
 
 use super::Identity;
 use super::flags::ProviderConfig;
+use crate::signing;
 
 pub(super) const TOKEN_BYTES_MAX: usize = 16 << 10;
 const NAME_BYTES_MAX: usize = 255;
@@ -17,43 +21,43 @@ const NAME_BYTES_MAX: usize = 255;
 const CLOCK_SKEW_MS: u64 = 60_000;
 
 /// A token that has been parsed, but not checked.
-pub(super) struct Jwt<'a> {
+pub struct Jwt<'a> {
     header: Value,
     claims: Value,
     signed: &'a str,
-    signature: Vec<u8>,
+    signature: &'a str,
 }
 
-pub(super) struct PublicKey {
+/// One of the provider's keys.
+pub struct PublicKey {
     id: Option<String>,
     /// The only algorithm that the provider uses the key with.
     algorithm: Option<String>,
-    material: KeyMaterial,
-}
-
-enum KeyMaterial {
-    Rsa(RsaPublicKeyComponents<Vec<u8>>),
-    P256(Vec<u8>),
-    P384(Vec<u8>),
-    Ed25519(Vec<u8>),
+    material: DecodingKey,
 }
 
 impl<'a> Jwt<'a> {
     /// None unless the text is a token with an issuer. Passwords and the cluster's own tokens have none.
-    pub(super) fn parse(text: &'a str) -> Option<Self> {
+    pub fn parse(text: &'a str) -> Option<Self> {
         let (signed, signature) =
             text.rsplit_once('.').filter(|_| text.len() <= TOKEN_BYTES_MAX)?;
         let (header, claims) = signed.split_once('.')?;
         let json = |part: &str| serde_json::from_slice::<Value>(&decode(part)?).ok();
         let claims = json(claims).filter(|it| it["iss"].is_string())?;
-        Some(Jwt { header: json(header)?, claims, signed, signature: decode(signature)? })
+        Some(Jwt {
+            header: json(header)?,
+            claims,
+            signed,
+            signature: signature.trim_end_matches('='),
+        })
     }
 
     pub(super) fn is_from(&self, issuer: &str) -> bool {
         self.claims["iss"].as_str() == Some(issuer)
     }
 
-    pub(super) fn expiry(&self) -> Option<UnixMillis> {
+    /// The time of the claim `exp`.
+    pub fn expiry(&self) -> Option<UnixMillis> {
         time(&self.claims["exp"])
     }
 
@@ -92,51 +96,37 @@ impl<'a> Jwt<'a> {
         })
     }
 
-    pub(super) fn is_signed_by(&self, key: &PublicKey) -> bool {
+    /// Whether this key has made the signature.
+    pub fn is_signed_by(&self, key: &PublicKey) -> bool {
         let (id, algorithm) =
             (self.header["kid"].as_str(), self.header["alg"].as_str().unwrap_or_default());
         let is_other_key = id.zip(key.id.as_deref()).is_some_and(|(wanted, own)| wanted != own);
         if is_other_key || key.algorithm.as_deref().is_some_and(|own| own != algorithm) {
             return false;
         }
-        let signed = self.signed.as_bytes();
-        let on_curve = |scheme: &'static dyn VerificationAlgorithm, point: &[u8]| {
-            UnparsedPublicKey::new(scheme, point).verify(signed, &self.signature).is_ok()
-        };
-        match (&key.material, algorithm) {
-            (KeyMaterial::P256(point), "ES256") => {
-                on_curve(&signature::ECDSA_P256_SHA256_FIXED, point)
-            }
-            (KeyMaterial::P384(point), "ES384") => {
-                on_curve(&signature::ECDSA_P384_SHA384_FIXED, point)
-            }
-            (KeyMaterial::Ed25519(point), "EdDSA" | "Ed25519") => {
-                on_curve(&signature::ED25519, point)
-            }
-            (KeyMaterial::Rsa(key), _) => rsa_scheme(algorithm)
-                .is_some_and(|it| key.verify(it, signed, &self.signature).is_ok()),
-            _ => false,
-        }
+        // RFC 9864 has a second name for EdDSA.
+        let algorithm = if algorithm == "Ed25519" { "EdDSA" } else { algorithm };
+        let algorithm =
+            algorithm.parse::<Algorithm>().ok().filter(|it| it.family() == key.material.family());
+        signing::install();
+        algorithm.is_some_and(|it| {
+            jsonwebtoken::crypto::verify(self.signature, self.signed.as_bytes(), &key.material, it)
+                .unwrap_or(false)
+        })
     }
 }
 
 impl PublicKey {
     /// None unless it is a key for signatures, of a known type.
-    pub(super) fn of_jwk(jwk: &Value) -> Option<Self> {
+    pub fn of_jwk(jwk: &Value) -> Option<Self> {
         let text = |name: &str| jwk[name].as_str();
         let bytes = |name: &str| decode(text(name)?);
-        // Some providers write a leading zero, which ring refuses.
-        let number =
-            |name: &str| Some(Vec::from_iter(bytes(name)?.into_iter().skip_while(|it| *it == 0)));
         let point = || Some([vec![4], bytes("x")?, bytes("y")?].concat());
         let material = match (text("kty")?, text("crv")) {
             _ if text("use").is_some_and(|it| it != "sig") => return None,
-            ("RSA", _) => {
-                KeyMaterial::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? })
-            }
-            ("EC", Some("P-256")) => KeyMaterial::P256(point()?),
-            ("EC", Some("P-384")) => KeyMaterial::P384(point()?),
-            ("OKP", Some("Ed25519")) => KeyMaterial::Ed25519(bytes("x")?),
+            ("RSA", _) => signing::rsa_public_key(&bytes("n")?, &bytes("e")?)?,
+            ("EC", Some("P-256" | "P-384")) => DecodingKey::from_ec_der(&point()?),
+            ("OKP", Some("Ed25519")) => DecodingKey::from_ed_der(&bytes("x")?),
             _ => return None,
         };
         Some(PublicKey {
@@ -145,18 +135,6 @@ impl PublicKey {
             material,
         })
     }
-}
-
-fn rsa_scheme(algorithm: &str) -> Option<&'static signature::RsaParameters> {
-    Some(match algorithm {
-        "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
-        "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
-        "RS512" => &signature::RSA_PKCS1_2048_8192_SHA512,
-        "PS256" => &signature::RSA_PSS_2048_8192_SHA256,
-        "PS384" => &signature::RSA_PSS_2048_8192_SHA384,
-        "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
-        _ => return None,
-    })
 }
 
 fn time(seconds: &Value) -> Option<UnixMillis> {
@@ -195,6 +173,11 @@ mod tests {
         let right = token("ES256");
         assert!(is_valid(&right));
         assert!(!["none", "HS256", "RS256", "ES384"].into_iter().any(|it| is_valid(&token(it))));
+        let signed = format!("{}.{}", encode(br#"{"alg":"HS256"}"#), encode(br#"{"iss":"a"}"#));
+        let public_as_secret =
+            ring::hmac::Key::new(ring::hmac::HMAC_SHA256, pair.public_key().as_ref());
+        let tag = ring::hmac::sign(&public_as_secret, signed.as_bytes());
+        assert!(!is_valid(&format!("{signed}.{}", encode(tag.as_ref()))));
         for at in 0..right.len() {
             let changed = format!("{}A{}", &right[..at], &right[at + 1..]);
             assert_eq!(is_valid(&changed), changed == right);

@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use der::asn1::{AnyRef, BitStringRef};
+use der::asn1::{AnyRef, BitStringRef, UintRef};
 use der::{Decode, Encode, Tag, TagNumber, Tagged};
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{Error, ErrorKind};
@@ -16,13 +16,13 @@ use ring::{hmac, signature as schemes};
 use signature::{Error as Unsigned, Signer, Verifier};
 
 /// Has `jsonwebtoken` sign and check with what is here. To be called before anything is signed or checked.
-pub(crate) fn install() {
+pub fn install() {
     static RING: CryptoProvider = CryptoProvider {
         signer_factory: |algorithm, key| Ok(Box::new(SigningKey::new(*algorithm, key)?)),
         verifier_factory: |algorithm, key| {
             Ok(Box::new(CheckingKey { algorithm: *algorithm, key: key.clone() }))
         },
-        // For keys in JSON, which are never used here.
+        // For writing keys as JSON, which no node does.
         key_utils: KeyUtils::new_unimplemented(),
     };
     // Only the first call in a process counts.
@@ -31,7 +31,7 @@ pub(crate) fn install() {
 
 /// Refuses a public key that *ring* checks no signature with, or every token would be refused: an RSA key of less than 2,048
 /// bits, and an ECDSA key that is compressed or on another curve.
-pub(super) fn check_public(algorithm: Algorithm, key: &DecodingKey) -> Result<(), Error> {
+pub fn check_public(algorithm: Algorithm, key: &DecodingKey) -> Result<(), Error> {
     const RSA_MODULUS_BYTES_MIN: usize = 2048 / 8;
     let bytes = key.try_get_as_bytes()?.len();
     match algorithm {
@@ -46,7 +46,7 @@ pub(super) fn check_public(algorithm: Algorithm, key: &DecodingKey) -> Result<()
 
 /// Reads a private key in PEM. *ring* accepts an ECDSA key only as PKCS#8 with its public half. But OpenSSL's
 /// `ecparam -genkey` writes SEC 1, and Java leaves the public half out. Then `public` supplies it.
-pub(super) fn private_key(
+pub fn private_key(
     algorithm: Algorithm,
     pem: &[u8],
     public: Option<&DecodingKey>,
@@ -123,13 +123,19 @@ impl<'a> EcKey<'a> {
 }
 
 /// The public key that belongs to a private one.
-pub(super) fn public_key(algorithm: Algorithm, key: &EncodingKey) -> Result<DecodingKey, Error> {
+pub fn public_key(algorithm: Algorithm, key: &EncodingKey) -> Result<DecodingKey, Error> {
     Ok(match SigningKey::new(algorithm, key)?.pair {
         KeyPair::Secret(_) => DecodingKey::from_secret(key.as_bytes()),
         KeyPair::Rsa(pair, _) => DecodingKey::from_rsa_der(pair.public_key().as_ref()),
         KeyPair::Ecdsa(pair) => DecodingKey::from_ec_der(pair.public_key().as_ref()),
         KeyPair::Ed25519(pair) => DecodingKey::from_ed_der(pair.public_key().as_ref()),
     })
+}
+
+/// The RSA key with these big-endian numbers. Leading zeros do not count.
+pub(crate) fn rsa_public_key(modulus: &[u8], exponent: &[u8]) -> Option<DecodingKey> {
+    let numbers = [UintRef::new(modulus).ok()?, UintRef::new(exponent).ok()?];
+    Some(DecodingKey::from_rsa_der(&numbers.to_der().ok()?))
 }
 
 /// A key that can sign.
