@@ -285,3 +285,32 @@ def test_the_java_client_logs_in_by_certificate(cluster):
     settings = {"security.protocol": "SSL", "ssl.keystore.type": "PEM", "ssl.truststore.type": "PEM"}
     settings |= {"ssl.keystore.location": pair, "ssl.truststore.location": cluster.directory / "ca.crt"}
     assert java_topics(cluster, settings).split() == ["legacy", "orders"]
+
+
+def test_a_denial_for_a_subject_also_counts_for_feeds_and_in_the_console(cluster):
+    node = start_with_certificates(cluster)
+    as_root = shown(cluster, "root")
+    for words in "shop --allow all", "CN=shop,O=Example --deny all":
+        run(cluster, "acl", "add", *words.split(), "--topic", "orders", *as_root, "-b", broker(node))
+    for name, is_allowed in ("shop", False), ("web-1", True):
+        authority, *pair = files(cluster, name)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(authority)
+        context.load_cert_chain(*pair)
+        url = f"https://127.0.0.1:{node.port}/console/api/kafka/topics"
+        with urllib.request.urlopen(url, b"{}", WITHIN_S, context=context) as page:
+            assert (b"orders" in page.read()) == is_allowed
+        command = [cluster.binary, "feed", "delete", "orders", *shown(cluster, name), *at(node)]
+        error = subprocess.run(command, capture_output=True, text=True, timeout=WITHIN_S, check=False).stderr
+        assert ("no feed writes" if is_allowed else "permission denied") in error
+
+
+@pytest.mark.full
+def test_a_wait_for_a_lock_ends_with_its_token(cluster, provider):
+    node = start(cluster, *provider.flags)
+    long = provider.token()
+    for lease in 1, 2:
+        assert status(node, "/v3/lease/grant", {"ID": lease, "TTL": 3600}, long) == 200
+    assert status(node, "/v3/lock/lock", {"name": KEY["key"], "lease": 1}, long) == 200
+    assert status(node, "/v3/lock/lock", {"name": KEY["key"], "lease": 2}, provider.token(lifetime_s=3)) != 200
+    assert run(cluster, "get", "a/", "--prefix", "--keys-only", *ROOT, *at(node)).stdout.split() == ["a/1"]

@@ -24,6 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
+use quorate_frontend::certificate_names::CertificateNames;
 use quorate_kv::auth::Principal;
 use quorate_root::error::Error;
 use quorate_runtime::{beat, tasks};
@@ -79,6 +80,8 @@ pub struct ViewRequest {
     pub body: Bytes,
     /// The user of its token or certificate.
     pub user: Option<Principal>,
+    /// The certificate that logs the call in. A call with a token has none.
+    pub certificate: Option<Arc<CertificateNames>>,
     /// The browser's address.
     pub caller: SocketAddr,
 }

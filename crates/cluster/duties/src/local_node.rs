@@ -33,6 +33,7 @@ pub struct LocalNode {
     process: Arc<dyn Process>,
     shared: Arc<Shared>,
     user: Option<Principal>,
+    subject: Option<Arc<str>>,
 }
 
 #[derive(Debug, Default)]
@@ -48,7 +49,7 @@ struct Shared {
 impl LocalNode {
     /// The node of a process, without a user.
     pub fn new(process: Arc<dyn Process>) -> Self {
-        LocalNode { process, shared: Arc::default(), user: None }
+        LocalNode { process, shared: Arc::default(), user: None, subject: None }
     }
 
     /// The same node, with other settings of its process.
@@ -58,7 +59,22 @@ impl LocalNode {
 
     /// The same node, for the requests of a user.
     pub fn on_behalf_of(&self, user: Principal) -> Self {
-        LocalNode { process: self.process.clone(), shared: self.shared.clone(), user: Some(user) }
+        LocalNode {
+            process: self.process.clone(),
+            shared: self.shared.clone(),
+            user: Some(user),
+            subject: None,
+        }
+    }
+
+    /// The same node, for a user that has logged in by a certificate with this subject.
+    pub fn with_certificate_subject(self, subject: &str) -> Self {
+        LocalNode { subject: Some(subject.into()), ..self }
+    }
+
+    /// The subject of the user's certificate, which ACLs may name. Only the commands of the admin service have one.
+    pub fn certificate_subject(&self) -> Option<&str> {
+        self.subject.as_deref()
     }
 
     /// The user that sends the requests, if there is one.

@@ -98,6 +98,11 @@ impl NodeClient {
         self.with(|process| process.spans = spans)
     }
 
+    /// See [`LocalNode::with_certificate_subject`].
+    pub fn with_certificate_subject(self, subject: &str) -> Self {
+        NodeClient { node: self.node.with_certificate_subject(subject), process: self.process }
+    }
+
     /// The same client, for a member of a cluster.
     pub fn with_peers(self, peering: Peering) -> Self {
         self.with(|process| process.peering = Some(peering))

@@ -54,6 +54,9 @@ impl EtcdService {
             return Box::pin(self.for_local_login(method, token)).await;
         }
         Ok(match self.principal_of(metadata).await? {
+            Some(principal) if method.waits_for_turn() || matches!(method, Method::Admin(_)) => {
+                self.asked_by(principal).with_identity_of(metadata)
+            }
             Some(principal) => self.asked_by(principal),
             None => self.clone(),
         })

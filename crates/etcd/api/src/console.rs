@@ -58,6 +58,10 @@ impl ConsoleLogin for EtcdService {
         )
     }
 
+    fn has_token(&self, headers: &HeaderMap) -> bool {
+        Metadata::of(headers, None).token.is_some()
+    }
+
     fn status_of(&self, user: Option<&Principal>, error: NodeError) -> Status {
         self.error_for(user, error).into()
     }

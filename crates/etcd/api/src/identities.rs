@@ -35,6 +35,16 @@ impl EtcdService {
         Ok(found.filter(|it| identity.goes_with(name, &it.user)))
     }
 
+    /// The service for one call that needs more than its user: the expiry of its token, or the subject of its certificate.
+    pub(crate) fn with_identity_of(&self, metadata: &Metadata) -> Arc<Self> {
+        let mut service = self.clone();
+        service.token_expiry = self.expiry_of(metadata);
+        if let (None, Some(names)) = (&metadata.token, &metadata.certified_user) {
+            service.node = self.node.clone().with_certificate_subject(&names.subject);
+        }
+        Arc::new(service)
+    }
+
     /// When a stream must end, if its token is from the provider.
     pub(crate) fn expiry_of(&self, metadata: &Metadata) -> Option<UnixMillis> {
         let token = metadata.token.as_ref()?.to_str().ok()?;

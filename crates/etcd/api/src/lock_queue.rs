@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_access::logins::sleep_until;
 use quorate_frontend::spans;
+use quorate_kv::error::Error as StoreError;
 use quorate_kv::lock_queue::{self, Joined, Seen, Waiter};
 use quorate_kv::request::{KeyRange, KeyValue, LeaseId, Operation, PutRequest, RangeEnd, Revision};
 use quorate_root::error::Error as NodeError;
@@ -60,6 +62,7 @@ impl EtcdService {
             Ok((Joined { place, is_new, .. }, joined)) => {
                 let reached = tokio::select! {
                     biased;
+                    () = sleep_until(self.token_expiry) => Err(Error::Store(StoreError::InvalidAuthToken)),
                     reached = self.wait_for_turn(&place) => reached,
                     () = answer.closed() => Err(Error::Disconnected),
                 };

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use quorate_access::users::VerifiedLogin;
 use quorate_core::NodeId;
+use quorate_frontend::certificate_names::CertificateNames;
 use quorate_kafka_wire::messages::{
     ListGroupsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     OffsetFetchRequest, OffsetFetchRequestGroup,
@@ -71,7 +72,7 @@ pub struct Extent {
 }
 
 impl Browser {
-    /// Opens a session for a client at this address.
+    /// Opens a session for a client at this address. A certificate logs in as it does on a connection, in place of `login`.
     ///
     /// # Errors
     /// See [`BrowseError`].
@@ -79,9 +80,12 @@ impl Browser {
         service: Arc<Service>,
         address: SocketAddr,
         login: Option<VerifiedLogin>,
+        certificate: Option<Arc<CertificateNames>>,
     ) -> Result<Self, BrowseError> {
         let session = Session::new(service, address);
-        if let Some(login) = login {
+        if let Some(names) = certificate {
+            session.admission.show_certificate(names).await;
+        } else if let Some(login) = login {
             session.set_login(login);
         }
         // Like Java's client, the console asks any broker for all groups.

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use quorate_duties::LocalNode;
 use quorate_kafka_catalog::{FeedDirectory, FeedEntry};
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_keyspace::acl::ClientAcls;
@@ -33,8 +34,7 @@ pub(crate) async fn check(
         let user = user.map_or("", String::as_str);
         Err(Interruption::Stop(format!("its user {user:?} may no longer {what}")))
     };
-    let may_write =
-        |user: Principal| may(&users, Some(&user), Operation::Write, (ResourceType::Topic, topic));
+    let may_write = |user: Principal| may_deliver(&users, Some(&user), topic);
     if !may_read(&users, feed) {
         lost(feed.redis_user.as_ref().or(feed.creator.as_ref()), "read all keys with its prefix")
     } else if !creator_of(feed).is_none_or(may_write) {
@@ -50,19 +50,34 @@ pub(crate) fn may_read_etcd(users: &AuthTable, feed: &FeedEntry) -> bool {
     users.may_read_values(&creator, &etcd::with_prefix(&feed.prefix))
 }
 
-/// Whether Kafka's ACLs allow an operation to a user.
+/// Whether Kafka's ACLs allow an operation to the user of a command, with those on the subject of its certificate.
 pub(crate) fn may(
     users: &AuthTable,
-    user: Option<&Principal>,
+    node: &LocalNode,
+    operation: Operation,
+    resource: (ResourceType, &str),
+) -> bool {
+    is_allowed(users, (node.user(), node.certificate_subject()), operation, resource)
+}
+
+/// Whether a user's feed may write its topic. A running feed has no certificate.
+pub(crate) fn may_deliver(users: &AuthTable, user: Option<&Principal>, topic: &str) -> bool {
+    is_allowed(users, (user, None), Operation::Write, (ResourceType::Topic, topic))
+}
+
+fn is_allowed(
+    users: &AuthTable,
+    (user, subject): (Option<&Principal>, Option<&str>),
     operation: Operation,
     (kind, name): (ResourceType, &str),
 ) -> bool {
     !users.is_enabled()
         || user.filter(|it| users.is_valid(it)).is_some_and(|user| {
-            users.has_role(user, ROOT)
-                || ClientAcls::new(users.acls(), &user.user, None)
-                    .operations(kind, name)
-                    .has(operation)
+            let mut acls = ClientAcls::new(users.acls(), &user.user, None);
+            if let Some(subject) = subject {
+                acls.add_principal(users.acls(), subject);
+            }
+            users.has_role(user, ROOT) || acls.operations(kind, name).has(operation)
         })
 }
 

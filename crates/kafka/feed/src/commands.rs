@@ -16,7 +16,7 @@ use quorate_kv::request::{Query, RangeRequest};
 use quorate_redis::capture::Outbox;
 use quorate_root::error::Error;
 
-use crate::access::may;
+use crate::access::{may, may_deliver};
 use crate::{Interruption, duties, etcd, redis};
 
 /// The bounds of a backlog unless its creator chooses others, and the lowest that it may choose.
@@ -157,7 +157,9 @@ pub async fn create(node: &LocalNode, new: NewFeed) -> Result<u64, FeedError> {
     }
     let (catalog, users) =
         (KafkaClient::new(node).catalog(true).await?, node.history(None).await?.auth);
-    if !may(&users, node.user(), Operation::Write, (ResourceType::Topic, &topic)) {
+    if !may(&users, node, Operation::Write, (ResourceType::Topic, &topic))
+        || !may_deliver(&users, node.user(), &topic)
+    {
         return Err(FeedError::Denied("a feed needs an ACL that allows WRITE on its topic"));
     }
     if !is_redis {
@@ -180,10 +182,9 @@ pub async fn create(node: &LocalNode, new: NewFeed) -> Result<u64, FeedError> {
             "the topic exists, with {known} partitions; leave --partitions out"
         )));
     }
-    let may_create = may(&users, node.user(), Operation::Create, (ResourceType::Topic, &topic))
-        || may(&users, node.user(), Operation::Create, (ResourceType::Cluster, CLUSTER_NAME));
-    let may_close =
-        may(&users, node.user(), Operation::AlterConfigs, (ResourceType::Topic, &topic));
+    let may_create = may(&users, node, Operation::Create, (ResourceType::Topic, &topic))
+        || may(&users, node, Operation::Create, (ResourceType::Cluster, CLUSTER_NAME));
+    let may_close = may(&users, node, Operation::AlterConfigs, (ResourceType::Topic, &topic));
     let partitions = partitions.unwrap_or(1);
     let replicas = catalog.directory().own_replicas();
     let new = NewTopic { name: topic.clone(), partitions, replicas, settings: [].into() };
@@ -221,7 +222,7 @@ pub async fn create(node: &LocalNode, new: NewFeed) -> Result<u64, FeedError> {
 pub async fn delete(node: &LocalNode, topic: &str) -> Result<(), FeedError> {
     let (catalog, users) =
         (KafkaClient::new(node).catalog(true).await?, node.history(None).await?.auth);
-    if !may(&users, node.user(), Operation::Write, (ResourceType::Topic, topic)) {
+    if !may(&users, node, Operation::Write, (ResourceType::Topic, topic)) {
         return Err(FeedError::Denied(
             "to delete a feed needs an ACL that allows WRITE on its topic",
         ));
@@ -231,7 +232,7 @@ pub async fn delete(node: &LocalNode, topic: &str) -> Result<(), FeedError> {
         FeedError::Refused("no feed writes to this topic; see `quorate feed list`".into())
     })?;
     let is_own = node.user().is_some_and(|it| feed.creator.as_ref() == Some(&it.user));
-    if !is_own && !may(&users, node.user(), Operation::AlterConfigs, (ResourceType::Topic, topic)) {
+    if !is_own && !may(&users, node, Operation::AlterConfigs, (ResourceType::Topic, topic)) {
         return Err(FeedError::Denied(
             "to delete another user's feed needs an ACL that allows ALTER_CONFIGS on its topic",
         ));
@@ -253,7 +254,7 @@ pub async fn list(node: &LocalNode, topic: Option<&str>) -> Result<Vec<FeedSnaps
     let mut feeds: Vec<_> = catalog.directory().feeds().collect();
     feeds.retain(|(name, _)| {
         topic.is_none_or(|it| it == *name)
-            && may(&users, node.user(), Operation::Describe, (ResourceType::Topic, name))
+            && may(&users, node, Operation::Describe, (ResourceType::Topic, name))
     });
     feeds.sort_by_key(|(name, _)| *name);
     Ok(inspect(node, feeds, true).await)

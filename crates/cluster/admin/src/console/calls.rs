@@ -61,6 +61,9 @@ pub trait ConsoleLogin: Debug + Send + Sync {
         reads_data: bool,
     ) -> BoxFuture<'static, Result<Option<Principal>, Status>>;
 
+    /// Whether a call has a token, which takes precedence over its certificate.
+    fn has_token(&self, headers: &HeaderMap) -> bool;
+
     /// The status that a user gets for an error of the node.
     fn status_of(&self, user: Option<&Principal>, error: Error) -> Status;
 }
@@ -165,8 +168,11 @@ impl ConsoleCall<'_> {
             self.refuse_rebinding().await?;
         }
         let (call, body) = (call.to_owned(), self.body.clone());
+        let certificate =
+            self.certified_user.clone().filter(|_| !login.has_token(&self.head.headers));
+        let request = ViewRequest { call, body, user, certificate, caller: self.caller };
         tokio::select! {
-            answer = view.answer(ViewRequest { call, body, user, caller: self.caller }) => answer.map_err(status),
+            answer = view.answer(request) => answer.map_err(status),
             () = endpoints.leaderless(), if view.needs_leader() => Err(login.status_of(None, Error::NoLeader)),
         }
     }

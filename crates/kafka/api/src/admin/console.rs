@@ -46,7 +46,8 @@ impl DataView for KafkaView {
                 user: it.user,
                 credential: Credential::Cluster,
             });
-            let browser = Browser::open(self.0.clone(), request.caller, login).await;
+            let browser =
+                Browser::open(self.0.clone(), request.caller, login, request.certificate).await;
             let browser = browser.map_err(refusal)?;
             let answer = match request.call.as_str() {
                 "topics" => topic_page(browser.topics(&from, PAGE_ITEMS + 1).await),
