@@ -79,9 +79,9 @@ impl NodeUsers {
 }
 
 impl UserSource for NodeUsers {
-    fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
+    fn log_in(&self, name: String, password: String, host: String) -> LoggingIn<'_> {
         Box::pin(async move {
-            let login = self.check(name.clone(), password.clone(), "").await?;
+            let login = self.check(name.clone(), password.clone(), &host).await?;
             if login.is_none() {
                 self.cache.logins().failures.delay(name.as_bytes(), password.as_bytes()).await;
             }

@@ -35,8 +35,8 @@ pub type LoggingIn<'a> =
 
 /// This node's copy of the users, as one API sees it. `version` and `has_lease` are called for each request, and must be cheap.
 pub trait UserSource: Send + Sync + 'static {
-    /// A login, if this is the password of that user, and the user may use the API.
-    fn log_in(&self, name: String, password: String) -> LoggingIn<'_>;
+    /// A login, if this is the password of that user, and the user may use the API. `host` is the client's host, or empty.
+    fn log_in(&self, name: String, password: String, host: String) -> LoggingIn<'_>;
 
     /// The copy itself. Without it, certificates and tokens log no client in.
     fn auth_cache(&self) -> Option<&AuthCache> {

@@ -42,9 +42,10 @@ impl EtcdService {
         method: Method,
         metadata: &Metadata,
     ) -> Result<Arc<EtcdService>, Error> {
-        if method == Method::Authenticate && metadata.accepts_local_login {
+        if method == Method::Authenticate {
             let mut face = EtcdService::clone(self);
-            face.accepts_local_login = true;
+            face.accepts_local_login = metadata.accepts_local_login;
+            face.login_host = metadata.host;
             return Ok(Arc::new(face));
         }
         if method.needs_no_user() {
@@ -156,7 +157,8 @@ impl EtcdService {
             let header = self.header(asked.revision, term);
             return Ok(wire::AuthenticateResponse { header, token: password });
         }
-        if !self.passwords.check(password.clone(), hash, "").await? {
+        let host = self.login_host.map(|it| it.to_string()).unwrap_or_default();
+        if !self.passwords.check(password.clone(), hash, &host).await? {
             self.logins.failures.delay(name.as_bytes(), password.as_bytes()).await;
             return Err(Error::AuthFailed);
         }

@@ -36,9 +36,13 @@ struct KeysRequest {
 impl ConsoleLogin for EtcdService {
     /// Works as `/v3/auth/authenticate` does. A node without a leader gives a local login.
     fn log_in(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {
+        let host = Some(request.caller.address.ip());
         let RouteRequest { head, body, certified_user, .. } = request;
-        let metadata =
-            Metadata { accepts_local_login: true, ..Metadata::of(&head.headers, certified_user) };
+        let metadata = Metadata {
+            accepts_local_login: true,
+            host,
+            ..Metadata::of(&head.headers, certified_user)
+        };
         Box::pin(async move {
             let path = "/v3/auth/authenticate";
             gateway::respond(&self, &head.method, path, metadata, body).await.map(Payload::erase)

@@ -145,6 +145,8 @@ pub struct EtcdService {
     pub(crate) local_tokens: Arc<LocalTokens>,
     /// Whether the call is a login that may be [local](crate::local_login).
     pub(crate) accepts_local_login: bool,
+    /// The client's host, if the call is a login.
+    pub(crate) login_host: Option<std::net::IpAddr>,
     /// When the call must stop waiting for a lock, if its token is from the OpenID provider.
     pub(crate) token_expiry: Option<quorate_core::UnixMillis>,
     pub(crate) passwords: Arc<Passwords>,
@@ -194,6 +196,7 @@ impl EtcdService {
             tokens: tokens(&config, RunClock::start()),
             local_tokens: Arc::new(LocalTokens::new()),
             accepts_local_login: false,
+            login_host: None,
             token_expiry: None,
             passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
             logins: node.state(),

@@ -1,5 +1,6 @@
 //! The metadata of a call: the headers that say how to answer it, and for which user.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -35,6 +36,8 @@ pub(crate) struct Metadata {
     pub(crate) token: Option<HeaderValue>,
     /// The names of the client's certificate, if certificates log users in.
     pub(crate) certified_user: Option<Arc<CertificateNames>>,
+    /// The client's host, if it is known. The logins of one host wait for each other.
+    pub(crate) host: Option<IpAddr>,
     /// Whether the call is to fail if there is no leader.
     pub(crate) requires_leader: bool,
     /// Whether a node without a leader may check the password against its own copy of the users.
@@ -82,6 +85,7 @@ impl Metadata {
         Metadata {
             token: plain_token.or(authorization).map(token),
             certified_user,
+            host: None,
             requires_leader: requires_leader == Some(REQUIRES_LEADER.1.as_bytes()),
             accepts_local_login: local_login.is_some(),
             is_json: false,

@@ -32,7 +32,10 @@ impl GrpcService for EtcdService {
             Ok(method) => method,
             Err(error) => return Box::pin(std::future::ready(refusal(error))),
         };
-        let metadata = Metadata::of_fields(head.headers(), caller.certified_user());
+        let metadata = Metadata {
+            host: Some(caller.address.ip()),
+            ..Metadata::of_fields(head.headers(), caller.certified_user())
+        };
         Box::pin(async move {
             match grpc::call(&self, method, metadata, body).await {
                 Ok(payload) => Http2Reply::Call(payload.erase()),
@@ -48,11 +51,12 @@ impl HttpRoute for EtcdService {
     }
 
     fn handle(self: Arc<Self>, request: RouteRequest<'_>) -> RouteResponse<'_> {
+        let host = Some(request.caller.address.ip());
         let RouteRequest { head, body, certified_user, upgrade, .. } = request;
         Box::pin(async move {
             let path = head.uri.path();
             let response = if is_grpc(&head) {
-                let metadata = Metadata::of(&head.headers, certified_user);
+                let metadata = Metadata { host, ..Metadata::of(&head.headers, certified_user) };
                 let call = async {
                     grpc::call(&self, grpc::method_at(&self, path)?, metadata, body).await
                 };
@@ -60,7 +64,8 @@ impl HttpRoute for EtcdService {
             } else if let Some((upgrade, in_flight)) = upgrade {
                 websocket::open(&self, &head, certified_user, upgrade, in_flight)
             } else {
-                let metadata = Metadata::of_json(&head.headers, certified_user);
+                let metadata =
+                    Metadata { host, ..Metadata::of_json(&head.headers, certified_user) };
                 gateway::respond(&self, &head.method, path, metadata, body).await
             };
             response.map(Payload::erase)

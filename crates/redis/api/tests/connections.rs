@@ -184,7 +184,7 @@ struct OneUser {
 }
 
 impl UserSource for OneUser {
-    fn log_in(&self, user: String, password: String) -> LoggingIn<'_> {
+    fn log_in(&self, user: String, password: String, _: String) -> LoggingIn<'_> {
         let is_right = user == "ann" && password == "secret";
         Box::pin(async move {
             Ok(is_right.then_some(VerifiedLogin {

@@ -60,7 +60,7 @@ impl Logins {
         let (user, password) = token.split_once(':').ok_or_else(ConsulError::no_token)?;
         let check = self.check(token);
         let checking = check.get_or_try_init(|| async {
-            let login = self.users.log_in(user.into(), password.into()).await?;
+            let login = self.users.log_in(user.into(), password.into(), String::new()).await?;
             Ok::<_, ConsulError>(
                 login.map(|it| Principal { user: it.user, checked_at: Some(it.revision) }),
             )

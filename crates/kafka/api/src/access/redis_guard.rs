@@ -14,13 +14,16 @@ impl Session {
     }
 
     /// Takes a Redis user's password, and returns whether the connection may go on. The password is checked again at each use.
-    pub(super) fn show_redis_password(&self, user: &str, password: &str) -> bool {
+    pub(super) async fn show_redis_password(&self, user: &str, password: &str) -> bool {
         let (table, login) = (
             self.service.table.current(),
             RedisLogin { user: user.into(), password: password.into() },
         );
         if self.service.table.redis().admits(&table, &login, None) {
             return self.redis_login.set(login).is_ok();
+        }
+        if !table.has_user(user) || table.redis().users.contains_key(user) {
+            self.admission.delay_refusal(user.as_bytes(), password.as_bytes()).await;
         }
         // The commands name one of the cluster's users whether authentication is on or not. That is no login, and no fault.
         table.has_user(user)

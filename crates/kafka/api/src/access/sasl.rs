@@ -164,15 +164,15 @@ async fn check_password(session: &Session, token: &[u8]) -> Result<Option<String
     }
     let entry = session.audit("SaslAuthenticate", &[user]);
     if session.is_guarded_by_redis() {
-        if !session.show_redis_password(user, password) {
-            session.admission.delay_refusal(user.as_bytes(), password.as_bytes()).await;
+        if !session.show_redis_password(user, password).await {
             return conclude(session, user, entry, None, None).await;
         }
         entry.finish(ErrorCode::NONE);
         session.login_state().step = Step::Done;
         return Ok(Some(String::new()));
     }
-    let checked = session.service.users.log_in(user.into(), password.into()).await;
+    let host = session.address.ip().to_string();
+    let checked = session.service.users.log_in(user.into(), password.into(), host).await;
     let login = checked.map_err(|_| Close::NoLease)?;
     conclude(session, user, entry, login.map(|login| (login, String::new())), None).await
 }

@@ -199,8 +199,8 @@ impl UserStore for ClusterStore {
 }
 
 impl UserSource for ClusterStore {
-    fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
-        self.users.log_in(name, password)
+    fn log_in(&self, name: String, password: String, host: String) -> LoggingIn<'_> {
+        self.users.log_in(name, password, host)
     }
 
     fn auth_cache(&self) -> Option<&AuthCache> {

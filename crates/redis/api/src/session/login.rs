@@ -81,7 +81,8 @@ async fn check(
     let checked = match (&session.service.acl, &session.service.users, str::from_utf8(password)) {
         (Some(acl), ..) => acl.authenticate(user, password, &host_of(session)).await,
         (None, Some(users), Ok(password)) => {
-            let checked = users.log_in(user.to_owned(), password.to_owned()).await;
+            let checked =
+                users.log_in(user.to_owned(), password.to_owned(), host_of(session)).await;
             checked.map_err(|error| Unavailable::NotDone(error.to_string()))
         }
         _ => Ok(None),
