@@ -227,8 +227,16 @@ def test_the_tls_port_demands_a_certificate_unless_it_is_told_otherwise(cluster)
     client = server.start(*words)
     assert (is_served(True), is_served(False)) == (True, False)
     server.shut_down(client)
-    server.start(*words, "--tls-auth-clients", "no")
+    client = server.start(*words, "--tls-auth-clients", "no")
     assert is_served(False)
+    server.shut_down(client)
+    client = server.start(*words, "--tls-auth-clients", "optional", "--tls-auth-clients-user", "CN")
+    assert (is_served(True), is_served(False)) == (True, True)
+    assert client.ask("ACL", "SETUSER", "test", "on", "+ping") == OK
+    assert client.ask("ACL", "SETUSER", "default", ">secret") == OK
+    assert (is_served(True), is_served(False)) == (True, False)
+    assert client.ask("ACL", "SETUSER", "test", "off") == OK
+    assert not is_served(True)
 
 
 @pytest.mark.full

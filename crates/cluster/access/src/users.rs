@@ -77,6 +77,8 @@ pub enum Credential {
     Cluster,
     /// The password of a Redis user, as its SHA-256.
     Redis([u8; 32]),
+    /// A certificate with the name of a user that only Redis has.
+    RedisCertificate,
     /// The client has itself revoked what it had shown. This is a hash of its Redis user's credentials after that change.
     Author([u8; 32]),
 }

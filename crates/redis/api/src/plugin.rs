@@ -116,7 +116,9 @@ impl RedisPlugin {
         for (port, bound) in self.ports.drain(..) {
             let listener = match (bound, &self.own_tls) {
                 ((listener, true), Some(tls)) => {
+                    let names_users = self.standalone.as_ref().is_some_and(|it| it.names_users);
                     ClientListener::with_tls(listener, Some(tls.clone()))
+                        .naming_users(names_users.then(Arc::default))
                 }
                 (bound, _) => node.tls.listener(bound),
             };
@@ -160,7 +162,11 @@ impl KeyspacePlugin for RedisPlugin {
                 Err(error) => warn!("{error}; for backups, set QUORATE_LISTEN_CLIENT_URLS"),
             }
         }
-        let tls = standalone.tls.as_ref().map(Acceptor::new).transpose();
+        let tls = standalone
+            .tls
+            .as_ref()
+            .map(|it| Acceptor::with_optional_certificate(it, standalone.is_certificate_optional))
+            .transpose();
         self.own_tls = tls.map_err(|source| PortError::Tls { whom: "Redis clients", source })?;
         Ok(())
     }

@@ -132,12 +132,18 @@ impl Node {
                 ("logfile", text(&options.log_file)),
                 ("loglevel", options.log_level.into()),
                 ("pidfile", text(&options.pid_file)),
+                (
+                    "tls-auth-clients-user",
+                    if options.tls.names_users { "CN" } else { "off" }.into(),
+                ),
                 ("tls-ca-cert-file", text(&options.tls.ca_file)),
                 ("tls-cert-file", text(&options.tls.cert_file)),
                 ("tls-key-file", text(&options.tls.key_file)),
             ],
             file: options.file.clone(),
             tls: self.tls.clone(),
+            is_certificate_optional: options.tls.is_certificate_optional,
+            names_users: options.tls.names_users,
             clients_max: Some(options.clients_max),
             keep_alive: (options.keep_alive_s > 0)
                 .then(|| Duration::from_secs(options.keep_alive_s)),
@@ -209,14 +215,17 @@ fn tls(options: &Options) -> Result<Option<quorate_tls::Port>, CliError> {
     let lacks = |what: &str| CliError::Misuse(format!("tls-port needs {what}"));
     let pair = tls.cert_file.clone().zip(tls.key_file.clone());
     let (cert, key) = pair.ok_or_else(|| lacks("tls-cert-file and tls-key-file"))?;
-    if !tls.lets_anyone_in && tls.ca_file.is_none() {
+    // An optional certificate matters only if it logs a user in.
+    let demands_certificate =
+        !tls.lets_anyone_in || (tls.is_certificate_optional && tls.names_users);
+    if demands_certificate && tls.ca_file.is_none() {
         return Err(lacks("tls-ca-cert-file, or tls-auth-clients no"));
     }
     Ok(Some(quorate_tls::Port {
         pair: PairFiles { cert, key },
         dialing_pair: None,
         authorities: tls.ca_file.clone().map_or(Authorities::System, Authorities::File),
-        demands_certificate: !tls.lets_anyone_in,
+        demands_certificate,
         allowed: Default::default(),
         versions: tls.versions,
         cipher_suites: Default::default(),

@@ -75,6 +75,8 @@ pub(super) struct Tls {
     pub(super) key_file: Option<PathBuf>,
     pub(super) ca_file: Option<PathBuf>,
     pub(super) lets_anyone_in: bool,
+    pub(super) is_certificate_optional: bool,
+    pub(super) names_users: bool,
     pub(super) versions: Versions,
     pub(super) for_replication: bool,
     pub(super) for_cluster: bool,
@@ -220,9 +222,13 @@ impl Options {
             "tls-cert-file" => self.tls.cert_file = path,
             "tls-key-file" => self.tls.key_file = path,
             "tls-ca-cert-file" => self.tls.ca_file = path,
-            // A certificate gives no rights, so one that is optional changes nothing.
             "tls-auth-clients" => {
-                self.tls.lets_anyone_in = one_of(value, &["yes", "no", "optional"])? != "yes";
+                let choice = one_of(value, &["yes", "no", "optional"])?;
+                self.tls.lets_anyone_in = choice != "yes";
+                self.tls.is_certificate_optional = choice == "optional";
+            }
+            "tls-auth-clients-user" => {
+                self.tls.names_users = one_of(value, &["CN", "off"])? == "CN"
             }
             "tls-protocols" => self.tls.versions = versions(&text)?,
             "tls-replication" => self.tls.for_replication = switch(value)?,

@@ -72,6 +72,13 @@ impl Acl {
         Ok(login.filter(|login| self.permits(Some(login))))
     }
 
+    /// A login, if a Redis user that is on has the name of a verified certificate.
+    pub(crate) fn certified_login(&self, name: &str) -> Option<VerifiedLogin> {
+        let (table, credential) = (self.table(), Credential::RedisCertificate);
+        let login = VerifiedLogin { user: name.to_owned(), revision: table.revision(), credential };
+        self.holds(&table, &login).then_some(login)
+    }
+
     /// Whether a client that the etcd API has admitted may go on. It needs no name or password unless one guards the data.
     pub fn admits(
         &self,
@@ -191,6 +198,13 @@ impl Acl {
             Credential::Redis(digest) => same.is_some_and(|user| {
                 user.is_on && (takes_any_password(table, name, user) || user.has_password(digest))
             }),
+            Credential::RedisCertificate => {
+                // These names go by the cluster's users.
+                let is_reserved = table.is_enabled() && (name == DEFAULT || table.has_user(name));
+                !is_reserved
+                    && table.redis().users.contains_key(name)
+                    && same.is_some_and(|user| user.is_on)
+            }
             Credential::Author(credentials) => {
                 same.is_some_and(|user| user.credentials() == *credentials)
             }

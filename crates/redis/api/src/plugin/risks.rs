@@ -37,7 +37,9 @@ pub(super) fn add(
             security.add_client_port(at, node.tls.demands_certificate, needs_no_login);
             continue;
         };
-        if !(at.is_tls && standalone.tls.as_ref().is_some_and(|tls| tls.demands_certificate)) {
+        if standalone.is_certificate_optional
+            || !(at.is_tls && standalone.tls.as_ref().is_some_and(|tls| tls.demands_certificate))
+        {
             security.add(NO_PASSWORD, at.address, needs_no_login);
         }
         if !at.is_tls {

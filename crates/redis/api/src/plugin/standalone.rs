@@ -18,6 +18,10 @@ pub struct Standalone {
     pub file: Option<ConfigFile>,
     /// The TLS of the Redis ports that speak it.
     pub tls: Option<quorate_tls::Port>,
+    /// Whether a client may show no certificate, although `tls` demands one.
+    pub is_certificate_optional: bool,
+    /// Whether the common name of a client's certificate logs that user in.
+    pub names_users: bool,
     /// `maxclients`. The limit on open files may allow fewer.
     pub clients_max: Option<usize>,
     /// `tcp-keepalive`

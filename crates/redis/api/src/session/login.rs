@@ -178,9 +178,15 @@ fn describe(session: &Session) -> Value {
 impl Session {
     /// Logs a new session in by its client's certificate, if certificates log users in.
     pub(crate) async fn show_certificate(&mut self, names: Option<Arc<CertificateNames>>) {
-        if let Some(names) = names {
-            self.certificate = Some(names.clone());
-            self.access.show_certificate(names).await;
+        let Some(names) = names else { return };
+        self.certificate = Some(names.clone());
+        self.access.show_certificate(names.clone()).await;
+        let facts = &self.service.settings.startup.facts;
+        if facts.iter().any(|(name, value)| *name == "tls-auth-clients-user" && value == "CN")
+            && let (Some(acl), Some(name)) = (&self.service.acl, &names.mapped)
+            && let Some(login) = acl.certified_login(name)
+        {
+            self.access.set_login(Some(login));
         }
     }
 

@@ -29,8 +29,8 @@ pub enum Fate {
 
 const AT_START: &str = "aclfile appenddirname appendfilename bind daemonize dbfilename dir logfile loglevel maxclients pidfile \
     port replica-announce-ip replica-announce-port requirepass slave-announce-ip slave-announce-port supervised tcp-keepalive \
-    tls-auth-clients tls-ca-cert-file tls-cert-file tls-cluster tls-key-file tls-port tls-protocols tls-replication unixsocket \
-    unixsocketgroup unixsocketperm user";
+    tls-auth-clients tls-auth-clients-user tls-ca-cert-file tls-cert-file tls-cluster tls-key-file tls-port tls-protocols \
+    tls-replication unixsocket unixsocketgroup unixsocketperm user";
 
 const NO_REPLICA: &str = "this server cannot replicate a Redis; copy the data with `quorate redis follow`, and add members to the \
     cluster for more copies";
@@ -68,7 +68,6 @@ const UNSAFE: &[(&str, Option<&str>, &str)] = &[
         Some(""),
         "the key must not be encrypted; decrypt it with `openssl pkey`",
     ),
-    ("tls-auth-clients-user", Some("off"), "use `quorate serve --client-cert-auth`"),
 ];
 
 /// A reason, and the names that have no effect for it.
