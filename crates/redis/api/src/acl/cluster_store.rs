@@ -181,6 +181,10 @@ impl UserStore for ClusterStore {
         Box::pin(async { Ok(self.node.members(false).await.map_err(not_done)?.members.len() == 1) })
     }
 
+    fn has_grants_level(&self) -> Asking<'_, bool> {
+        Box::pin(async { Ok(self.node.status().await.map_err(not_done)?.level >= GRANTS) })
+    }
+
     fn change(&self, change: RedisChange) -> Changing<'_> {
         Box::pin(async {
             self.commit(change).await.map_err(|error| match error {
@@ -199,8 +203,8 @@ impl UserStore for ClusterStore {
 }
 
 impl UserSource for ClusterStore {
-    fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
-        self.users.log_in(name, password)
+    fn log_in(&self, name: String, password: String, host: String) -> LoggingIn<'_> {
+        self.users.log_in(name, password, host)
     }
 
     fn auth_cache(&self) -> Option<&AuthCache> {
