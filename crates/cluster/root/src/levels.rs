@@ -63,9 +63,6 @@ pub const WITH_SHARDS: Level = Level(18);
 /// The level from which on users may have direct grants and login names, and the registry may have policies and tokens.
 pub const GRANTS: Level = quorate_kv::auth::grants::LEVEL;
 
-/// The level from which on users may assign the replicas of partitions, and ask for elections.
-pub const ASSIGNMENTS: Level = Level(18);
-
 /// The level from which on Kafka's topics, brokers and groups may have the settings and records that level 17 does not know.
 pub const KAFKA_EXTENSIONS: Level = Level(18);
 

@@ -138,7 +138,9 @@ async fn send(
     closed::check(topic)?;
     let batch = data.records.unwrap_or_default();
     let rules = TopicRules::of(&topic.settings);
-    let replicas = shard.replicas.len().min(topic.replicas as usize);
+    let wanted =
+        if shard.assigned.is_empty() { topic.replicas as usize } else { shard.assigned.len() };
+    let replicas = shard.replicas.len().min(wanted);
     let awaited = beyond_majority(rules.replicas_min, replicas).filter(|_| acks == ACKS_ALL);
     if let Some(count) = awaited {
         check_replicas(catalog, shard, count)?;

@@ -42,6 +42,7 @@ pub struct KafkaLeader {
     pub node: NodeId,
     /// Its leader epoch.
     pub epoch: i32,
+    term: u64,
 }
 
 /// What the clones of a [`KafkaClient`] share.
@@ -106,7 +107,7 @@ impl KafkaClient {
             for (group, leader) in known {
                 let epoch = bases.get(&group).map_or(0, |base| leader.term.saturating_add(*base));
                 let epoch = i32::try_from(epoch).unwrap_or(i32::MAX);
-                leaders.insert(group, KafkaLeader { node: leader.node, epoch });
+                leaders.insert(group, KafkaLeader { node: leader.node, term: leader.term, epoch });
             }
         }
         leaders

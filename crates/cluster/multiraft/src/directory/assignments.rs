@@ -82,12 +82,11 @@ impl Directory {
         Ok(())
     }
 
-    /// Asks the leader with an epoch to yield to a node, also while the balancer is off.
-    pub fn request_election(&mut self, group: GroupId, epoch: u64, node: NodeId) {
+    /// Asks the leader of a term to yield to a node, also while the balancer is off.
+    pub fn request_election(&mut self, group: GroupId, term: u64, node: NodeId) {
         self.change_shard(group, &mut |shard| {
             if shard.nodes.contains(&node.0) {
-                (shard.leader, shard.yielding_term) =
-                    (Some(node.0), epoch.saturating_sub(shard.epoch_base));
+                (shard.leader, shard.yielding_term) = (Some(node.0), term);
             }
         });
     }

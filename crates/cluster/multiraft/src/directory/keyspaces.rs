@@ -185,7 +185,8 @@ impl Directory {
         Some(next)
     }
 
-    /// The next directory, in which a keyspace has another replica count and no assignments. The error completes the words "refused:".
+    /// The next directory, in which a keyspace has another replica count and no assignments.
+    /// The error completes the words "refused:".
     pub fn set_replicas(&self, name: &str, replicas: u32) -> Result<Directory, &'static str> {
         let mut next = self.clone();
         let mut named = self.keyspace(name).cloned();

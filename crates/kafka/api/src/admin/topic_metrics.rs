@@ -69,12 +69,9 @@ impl TopicMetrics {
     }
 
     async fn add_topics(&mut self, client: &KafkaClient, catalog: &TopicCatalog, names_max: usize) {
-        let topics = Vec::from_iter(catalog.topics.values().take(names_max));
-        self.add(
-            OMITTED,
-            &[("kind", "topic")],
-            (catalog.topics.values().count() - topics.len()) as i64,
-        );
+        let mut topics = Vec::from_iter(catalog.topics.values().filter(|it| !it.is_internal()));
+        self.add(OMITTED, &[("kind", "topic")], topics.len().saturating_sub(names_max) as i64);
+        topics.truncate(names_max);
         let groups = topics.iter().flat_map(|it| &it.partitions).map(|it| it.group.0).collect();
         let Ok(extents) = progress::extents(client, groups).await else { return };
         for topic in topics {

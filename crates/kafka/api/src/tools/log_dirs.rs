@@ -74,6 +74,7 @@ pub(crate) async fn alter(
                         {
                             ErrorCode::NONE
                         }
+                        (_, Err(code)) => code,
                         _ => ErrorCode::REPLICA_NOT_AVAILABLE,
                     };
                 cx.count(error_code);

@@ -5,7 +5,7 @@ use quorate_duties::BoxFuture;
 use quorate_duties::event_loops::ClusterView;
 use quorate_kafka_catalog::{PlacementDirectory, Reassignment, TopicRefusal};
 use quorate_multiraft::directory::Directory;
-use quorate_root::levels::ASSIGNMENTS;
+use quorate_root::levels::KAFKA_EXTENSIONS;
 
 use crate::{KafkaClient, KafkaLeader, TopicError, TopicId};
 
@@ -54,7 +54,7 @@ impl KafkaClient {
             check_level(cluster)?;
             let mut next = cluster.directory.successor();
             for (group, leader, node) in elections {
-                next.request_election(*group, leader.epoch.unsigned_abs().into(), *node);
+                next.request_election(*group, leader.term, *node);
             }
             Ok((next, vec![None]))
         })
@@ -90,5 +90,5 @@ pub(super) fn with_assignments(
 }
 
 fn check_level(cluster: &ClusterView) -> Result<(), TopicRefusal> {
-    if cluster.level >= ASSIGNMENTS.0 { Ok(()) } else { Err(TopicRefusal::NoAssignmentsYet) }
+    if cluster.level >= KAFKA_EXTENSIONS.0 { Ok(()) } else { Err(TopicRefusal::NoAssignmentsYet) }
 }
