@@ -1,5 +1,6 @@
 """Replicas and leaders that clients choose, and the metrics of topics and groups."""
 
+import subprocess
 from contextlib import closing
 
 import pytest
@@ -46,8 +47,8 @@ def test_a_partition_grows_moves_and_shrinks_with_its_records(cluster):
         reassign(topic, brokers)
         await_replicas(topic, brokers)
         cluster.until("the copies are there", lambda copies=copies: len(first_shard(first, topic)["members"]) == copies)
-    alter = "topic", "alter", "orders", "--replicas", "3", "--brokers", f"127.0.0.1:{first.kafka_port}"
-    cluster.until("the count is set", lambda: first.command(*alter))
+    alter = first.program, "topic", "alter", "orders", "--replicas", "3", "--brokers", f"127.0.0.1:{first.kafka_port}"
+    cluster.until("the count is set", lambda: subprocess.run(alter, check=False).returncode == 0)
     cluster.until("three are in sync", lambda: len(topic.metadata()["Partitions"][0]["IsrNodes"]) == 3)
     assert not first_shard(first, topic)["is_pinned"]
     topic.check()
