@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
+use quorate_frontend::memory::SMALL_BYTES;
 use quorate_kafka_catalog::COORDINATORS;
 use quorate_kafka_groups as groups;
 use quorate_kafka_groups::journal::{Change, Page, ReadJournal, Retract};
@@ -68,9 +69,11 @@ impl JournalReader<'_> {
         let bytes: usize = batches.iter().map(Vec::len).sum();
         let mut memory = self.cx.reply_memory();
         let held = memory.bytes();
-        memory.force(held.max(bytes));
-        // A fetch must not wait for its minimum of bytes while further pages are ready.
-        let available = if next < end { bytes.max(bytes_max as usize) } else { bytes };
+        // Small pages are not added up, because a fetch that waits reads them again and again.
+        memory.force(if bytes > SMALL_BYTES { held + bytes } else { held });
+        // A fetch must not wait for its minimum of bytes while further pages are ready, or while it holds memory.
+        let is_urgent = !batches.is_empty() && (next < end || bytes > SMALL_BYTES);
+        let available = if is_urgent { u32::MAX as usize } else { bytes };
         let end_offset = end as i64;
         let records = Records::of_batches(batches, available as u64, end_offset);
         Ok(Reply::Fetched { start_offset: 0, end_offset, records })

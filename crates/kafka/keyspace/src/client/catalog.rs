@@ -259,6 +259,7 @@ impl CatalogTopic {
             ..CatalogTopic::default()
         };
         topic.settings.insert("cleanup.policy".into(), "compact".into());
+        topic.own_settings = topic.settings.clone();
         Some(Arc::new(topic))
     }
 
