@@ -15,7 +15,11 @@ use crate::access::{acls, credentials, quotas, sasl};
 use crate::context::{Context, Reply};
 use crate::errors::Close;
 use crate::groups::{consumers, unsupported};
+use crate::tools::{self, elections, log_dirs, pages, quorum, reassignments};
 use crate::{configs, fetch, groups, metadata, offsets, produce, topics, transactions};
+
+/// Consoles show this feature as the cluster's version. Its levels stand for Kafka 3.3 and 4.0.
+const METADATA_VERSION: (&str, i16, i16) = ("metadata.version", 7, 25);
 
 /// The rest of a request that was begun. It gives no reply if the client wants none.
 pub(crate) type Replying = BoxFuture<'static, Result<Option<Reply>, Close>>;
@@ -105,7 +109,7 @@ static APIS: &[Api] = &[
     api!(DeleteAclsRequest, 1..=3, acls::delete, |it| it.filters.len() * acls::FILTER_WEIGHT),
     api!(DescribeConfigsRequest, 1..=4, configs::describe, |it| it.resources.len() * configs::WEIGHT),
     api!(AlterConfigsRequest, 0..=2, configs::replace, |it| it.resources.len()),
-    api!(DescribeLogDirsRequest, 1..=4, metadata::log_dirs, |it| it.topics.as_ref().map_or(0, Vec::len)),
+    api!(DescribeLogDirsRequest, 1..=4, log_dirs::describe, |it| it.topics.as_ref().map_or(0, Vec::len)),
     api!(SaslAuthenticateRequest, 0..=2, sasl::authenticate),
     api!(CreatePartitionsRequest, 0..=3, topics::grow, |it| it.topics.len()),
     api!(DeleteGroupsRequest, 0..=2, groups::delete_groups, |it| it.groups_names.len()),
@@ -116,6 +120,13 @@ static APIS: &[Api] = &[
     api!(DescribeUserScramCredentialsRequest, 0..=0, credentials::describe, |it| it.users.as_ref().map_or(0, Vec::len)),
     api!(AlterUserScramCredentialsRequest, 0..=0, credentials::alter, |it| it.deletions.len() + it.upsertions.len()),
     api!(DescribeClusterRequest, 0..=2, metadata::describe_cluster),
+    api!(AlterReplicaLogDirsRequest, 1..=2, log_dirs::alter, |it| items(&it.dirs, |it| tools::items(Some(&it.topics)))),
+    api!(ElectLeadersRequest, 0..=2, elections::elect, |it| tools::items(it.topics.as_deref())),
+    api!(AlterPartitionReassignmentsRequest, 0..=1, reassignments::alter, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(ListPartitionReassignmentsRequest, 0..=0, reassignments::list, |it| tools::items(it.topics.as_deref())),
+    api!(SetReplicaCountRequest, 0..=0, reassignments::set_count),
+    api!(DescribeQuorumRequest, 0..=2, quorum::describe, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(DescribeTopicPartitionsRequest, 0..=0, pages::describe, |it| it.topics.len()),
     api!(CopyRecordsRequest, 0..=0, crate::copies::copy, |it| it.partitions.len()),
     api!(DescribeProducersRequest, 0..=0, transactions::describe_producers,
         |it| items(&it.topics, |it| it.partition_indexes.len())),
@@ -157,25 +168,26 @@ async fn api_versions(cx: &Context, request: ApiVersionsRequest) -> ApiVersionsR
     let name = &request.client_software_name;
     cx.session.is_java.store(name == "apache-kafka-java", Relaxed);
     let is_librdkafka = name.contains("rdkafka") || name.starts_with("confluent-kafka");
-    let features = [(TRANSACTION_VERSION, 2), (GROUP_VERSION, 1)];
-    let supported = features.map(|(name, level)| SupportedFeatureKey {
-        name: name.into(),
-        min_version: 0,
-        max_version: level,
-    });
-    let finalized = features.map(|(name, level)| FinalizedFeatureKey {
+    // Each feature has its name, its lowest level and its present one.
+    let features = [METADATA_VERSION, (TRANSACTION_VERSION, 0, 2), (GROUP_VERSION, 0, 1)];
+    // Older clients cannot read a feature whose lowest level is 0.
+    let supported = features.into_iter().filter(|it| cx.version >= 4 || it.1 > 0).map(
+        |(name, min_version, max_version)| SupportedFeatureKey {
+            name: name.into(),
+            min_version,
+            max_version,
+        },
+    );
+    let has_extensions = cx.node().cached_catalog().has_extensions();
+    let enabled = features.into_iter().filter(|it| has_extensions || it.0 != GROUP_VERSION);
+    let finalized = enabled.map(|(name, _, level)| FinalizedFeatureKey {
         name: name.into(),
         min_version_level: level,
         max_version_level: level,
     });
-    let has_extensions = cx.node().cached_catalog().has_extensions();
     ApiVersionsResponse {
-        // Older clients cannot read a feature whose lowest level is 0.
-        supported_features: if cx.version >= 4 { supported.into() } else { Vec::new() },
-        finalized_features: finalized
-            .into_iter()
-            .filter(|it| has_extensions || it.name != GROUP_VERSION)
-            .collect(),
+        supported_features: supported.collect(),
+        finalized_features: finalized.collect(),
         finalized_features_epoch: 1 + i64::from(has_extensions),
         ..versions(is_librdkafka)
     }

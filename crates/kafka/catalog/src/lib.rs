@@ -3,6 +3,7 @@
 //! | trait | what it reads and changes |
 //! |---|---|
 //! | [`TopicDirectory`] | topics, coordinators and producer ids |
+//! | [`PlacementDirectory`] | the replicas that clients choose for partitions |
 //! | [`BrokerDirectory`] | the members that serve Kafka clients |
 //! | [`FeedDirectory`] | change feeds |
 //! | [`SettingsDirectory`] | the defaults of topic configs, and the limits of coordinators |
@@ -16,6 +17,7 @@ mod capacity;
 mod deletions;
 mod feeds;
 mod internal;
+mod placement;
 mod settings;
 mod topics;
 
@@ -30,6 +32,7 @@ pub use capacity::{CapacityRefusal, TopicCapacity};
 pub use deletions::remembering_deletions;
 pub use feeds::{FEED_SETTING, FORMER_REDIS_FEED_SETTING, FeedDirectory, FeedRefusal};
 pub use internal::{OFFSETS_TOPIC, OFFSETS_TOPIC_ID, is_reserved_name};
+pub use placement::{PlacementDirectory, Reassignment};
 pub use settings::{ClusterSettings, SettingValues, SettingsDirectory, topic_key};
 pub use topics::{
     COORDINATORS, NewTopic, PRODUCER_ID_BLOCK, SETTINGS_BYTES_MAX, TOPIC_PARTITIONS_MAX,

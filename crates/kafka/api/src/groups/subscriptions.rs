@@ -8,9 +8,7 @@ use quorate_kafka_groups::limits::PARTITIONS_MAX;
 use quorate_kafka_groups::{Command, Reply};
 use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_wire::ErrorCode;
-use regex_automata::nfa::thompson::pikevm::PikeVM;
-use regex_automata::nfa::thompson::{self, WhichCaptures};
-use regex_automata::util::syntax;
+use regex_lite::{Regex, RegexBuilder};
 
 use super::ask;
 use crate::access::{Operation, Resource};
@@ -20,7 +18,9 @@ use crate::errors::Refused;
 /// How often a connection looks again without a reason. Of two concurrent lookups, the older one may have been applied last.
 const REFRESH_SECONDS: u64 = 300;
 /// The most memory of a compiled expression. It also bounds the time for each character of a name.
-const COMPILED_BYTES_MAX: usize = 256 << 10;
+const COMPILED_BYTES_MAX: usize = 128 << 10;
+/// A search takes memory for each capturing group in each state.
+const CAPTURES_MAX: usize = 64;
 /// How many names are matched before other connections get a turn.
 const NAMES_PER_TURN: usize = 16;
 
@@ -78,14 +78,12 @@ async fn matching(
 ) -> Result<Vec<String>, Refused> {
     let regex =
         compile(pattern).map_err(|why| Refused::new(ErrorCode::INVALID_REGULAR_EXPRESSION, why))?;
-    let (mut cache, mut names) = (regex.create_cache(), Vec::new());
+    let mut names = Vec::new();
     let topics = Vec::from_iter(catalog.topics.values());
     for some in topics.chunks(NAMES_PER_TURN) {
         for topic in some {
             let name = topic.name.as_str();
-            if cx.may(Operation::Describe, Resource::Topic(name))
-                && regex.is_match(&mut cache, name)
-            {
+            if cx.may(Operation::Describe, Resource::Topic(name)) && regex.is_match(name) {
                 names.push(name.to_owned());
             }
         }
@@ -94,19 +92,16 @@ async fn matching(
     Ok(names)
 }
 
-/// Names are ASCII, so no Unicode tables are needed.
-fn compile(pattern: &str) -> Result<PikeVM, String> {
-    let (pattern, ascii) =
-        (without_quotes(pattern), syntax::Config::new().unicode(false).utf8(false));
-    // Within the anchors' parentheses, `a)(b` would be valid.
-    syntax::parse_with(&pattern, &ascii).map_err(|error| error.to_string())?;
-    let bounded = thompson::Config::new()
-        .utf8(false)
-        .which_captures(WhichCaptures::Implicit)
-        .nfa_size_limit(Some(COMPILED_BYTES_MAX));
-    let built =
-        PikeVM::builder().syntax(ascii).thompson(bounded).build(&format!("^(?:{pattern})$"));
-    built.map_err(|error| error.to_string())
+fn compile(pattern: &str) -> Result<Regex, String> {
+    let build = |text: &str| {
+        RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).build().map_err(|it| it.to_string())
+    };
+    let pattern = without_quotes(pattern);
+    // It is first compiled alone, because `a)(b` would be valid within the parentheses below.
+    if build(&pattern)?.captures_len() > CAPTURES_MAX {
+        return Err("the expression has too many capturing groups; use (?:...) instead".into());
+    }
+    build(&format!("^(?:{pattern})$"))
 }
 
 /// Rewrites RE2's `\Q…\E`, which Java's `Pattern.quote` produces and the parser lacks.
@@ -128,7 +123,7 @@ mod tests {
     #[test]
     fn an_expression_matches_whole_names_and_has_a_bounded_size() {
         let regex = compile(r"(^eu-.*)|\Qa.b\E\d+|(?i)log").unwrap();
-        let matches = |name: &str| regex.is_match(&mut regex.create_cache(), name);
+        let matches = |name: &str| regex.is_match(name);
         assert!(["eu-west", "a.b12", "LOG"].into_iter().all(matches));
         assert!(!["neu-west", "axb12", "logs"].into_iter().any(matches));
         assert!(["(", "a)(b", "(a{1000}){1000}"].into_iter().all(|it| compile(it).is_err()));
