@@ -22,10 +22,6 @@ impl Uuid {
     pub const ZERO: Self = Self([0; 16]);
 }
 
-/// A struct that may be null. A byte before it says whether it is.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Nullable<T>(pub Option<T>);
-
 /// Why bytes are not a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
@@ -229,18 +225,6 @@ impl Field for Uuid {
 
     fn write(&self, writer: &mut Writer) {
         writer.output.extend_from_slice(&self.0);
-    }
-}
-
-impl<T: Field> Field for Nullable<T> {
-    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        (i8::read(reader)? >= 0).then(|| T::read(reader)).transpose().map(Self)
-    }
-
-    fn write(&self, writer: &mut Writer) {
-        let marker: i8 = if self.0.is_some() { 1 } else { -1 };
-        marker.write(writer);
-        self.0.iter().for_each(|value| value.write(writer));
     }
 }
 

@@ -40,7 +40,7 @@ pub mod messages;
 
 pub use api::{AnyRequest, AnyResponse, ApiKey};
 pub use codec::{
-    DECODED_BYTES_BASE, DECODED_BYTES_PER_BYTE, DecodeError, Nullable, REQUEST_ELEMENTS_MAX,
+    DECODED_BYTES_BASE, DECODED_BYTES_PER_BYTE, DecodeError, REQUEST_ELEMENTS_MAX,
     STRING_BYTES_MAX, Uuid,
 };
 pub use error_code::ErrorCode;

@@ -13,7 +13,7 @@ use quorate_kafka_wire::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DescribedAssignment,
     DescribedConsumer, DescribedConsumerGroup, DescribedPartitions, OwnedPartitions,
 };
-use quorate_kafka_wire::{ErrorCode, Nullable, Uuid};
+use quorate_kafka_wire::{ErrorCode, Uuid};
 
 use super::members::{new_member_id, shortened};
 use super::{ask, check_room, subscriptions};
@@ -61,7 +61,7 @@ pub(crate) async fn heartbeat(
         member_id,
         member_epoch: standing.epoch,
         heartbeat_interval_ms: interval_ms(cx, standing.is_waiting) as i32,
-        assignment: Nullable(assignment),
+        assignment,
         ..Default::default()
     }
 }

@@ -54,6 +54,24 @@ macro_rules! structs {
     )*};
 }
 
+/// Lets a struct be null. A byte before it says whether it is.
+macro_rules! nullable_struct {
+    ($name:ident) => {
+        impl $crate::codec::Field for Option<$name> {
+            fn read(reader: &mut $crate::codec::Reader) -> Result<Self, $crate::DecodeError> {
+                let marker: i8 = $crate::codec::Field::read(reader)?;
+                (marker >= 0).then(|| <$name as $crate::codec::Field>::read(reader)).transpose()
+            }
+
+            fn write(&self, writer: &mut $crate::codec::Writer) {
+                let marker: i8 = if self.is_some() { 1 } else { -1 };
+                $crate::codec::Field::write(&marker, writer);
+                self.iter().for_each(|value| $crate::codec::Field::write(value, writer));
+            }
+        }
+    };
+}
+
 macro_rules! first {
     ($first:expr, $($rest:expr,)*) => {
         $first

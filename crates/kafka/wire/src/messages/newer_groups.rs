@@ -1,6 +1,6 @@
 //! Groups with the consumer protocol, and the first request of a share group's member, which brokers refuse.
 
-use crate::{ErrorCode, Nullable, Uuid};
+use crate::{ErrorCode, Uuid};
 
 /// The feature whose level 1 means that brokers serve the consumer protocol.
 pub const GROUP_VERSION: &str = "group.version";
@@ -34,7 +34,7 @@ structs! {
         member_id: Option<String>,
         member_epoch: i32,
         heartbeat_interval_ms: i32,
-        assignment: Nullable<ConsumerAssignment>,
+        assignment: Option<ConsumerAssignment>,
     }
 
     /// See [`ConsumerGroupHeartbeatResponse::assignment`].
@@ -115,3 +115,5 @@ structs! {
         assignment: i8 = -1,
     }
 }
+
+nullable_struct!(ConsumerAssignment);

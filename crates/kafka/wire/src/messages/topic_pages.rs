@@ -1,7 +1,6 @@
 //! The metadata of topics, in pages.
 
-use crate::codec::{Field, Reader, Writer};
-use crate::{DecodeError, ErrorCode, Uuid};
+use crate::{ErrorCode, Uuid};
 
 structs! {
     /// Asks for a page of partitions. An empty list means all topics.
@@ -53,14 +52,4 @@ structs! {
     }
 }
 
-/// A struct that may be null follows a byte, which is negative for null.
-impl Field for Option<PageCursor> {
-    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        (i8::read(reader)? >= 0).then(|| PageCursor::read(reader)).transpose()
-    }
-
-    fn write(&self, writer: &mut Writer) {
-        i8::write(&if self.is_some() { 1 } else { -1 }, writer);
-        self.iter().for_each(|cursor| cursor.write(writer));
-    }
-}
+nullable_struct!(PageCursor);
