@@ -24,8 +24,10 @@ sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("t
 
 import oracle_access
 import oracle_configs  # noqa: F401 (it adds its cases to CASES)
+import oracle_consumers  # noqa: F401 (it adds its cases to CASES)
 import oracle_fetching  # noqa: F401 (it adds its cases to CASES)
 import oracle_offsets  # noqa: F401 (it adds its cases to CASES)
+import oracle_placement  # noqa: F401 (it adds its cases to CASES)
 import oracle_transactions  # noqa: F401 (it adds its cases to CASES)
 from clusters import Cluster
 from kafka_connection import SECRET, Connection
@@ -36,6 +38,7 @@ from oracle_cases import CASES, Case
 
 # Patterns for "CASE/LABEL/PATH: Kafka VALUE, Quorate VALUE", each with its reason.
 KNOWN = {
+    r"^consumer_refusals/.*unknown group/ErrorCode: Kafka 69, Quorate 25": "The member joins again instead of failing.",
     r"^every_config/.*after.max.ms/.*Value: Kafka '3600000', Quorate '92": "Existing applications may write any timestamp.",
     r"^every_config/.*/min.insync.replicas/(Synonyms|ConfigSource)": "Kafka's controller sets the default for the cluster.",
     r"^every_config/\w+/(flush.ms|retention.ms|segment.(jitter.)?ms|remote.storage.enable)/Synonyms": "Kafka omits this default.",
@@ -44,7 +47,6 @@ KNOWN = {
     r"^(produce|idempotence|txn_produce).*/LogStartOffset: Kafka 0, Quorate -1": "A refused batch gets no offsets at all.",
     r"^(idempotence|txn_produce)/.*/LogAppendTimeMs: Kafka \d+, Quorate -1": "Kafka calls a duplicate's own time the broker's.",
     r"^(fetch/unknown|as_user_Fetch).*/AbortedTransactions: Kafka \[\], Quorate None": "Both mean that there are none.",
-    r"^(log_dirs|as_user_DescribeLogDirs)/.*/(Total|Usable)Bytes: .* Quorate -1": "The size of the disk is reported as unknown.",
     r"^(create_topics/only validated|as_user_CreateTopics/.*)/Topics/0/TopicId": "A topic that is not created gets no id.",
     r"^as_user_JoinGroup/.*/MemberId: Kafka ''": "A refusal repeats the id that the member has sent.",
     r"^as_user_DescribeUserScram.*/User: Kafka '', Quorate 'unknown'": "A refusal repeats the name that was asked for.",
@@ -53,6 +55,7 @@ KNOWN = {
 # Each broker chooses these numbers. Only whether there is one is compared.
 OWN_NUMBERS = {"NodeId", "LeaderId", "ControllerId", "Port", "LeaderEpoch", "ProducerId"}
 OWN_NUMBERS |= {"TotalBytes", "UsableBytes", "PartitionSize", "TransactionStartTimeMs", "LastTimestamp", "CoordinatorEpoch"}
+OWN_NUMBERS |= {"HeartbeatIntervalMs"}
 OWN_TEXTS = {"ClusterId", "LogDir"}
 PROSE = {"ErrorMessage", "BatchIndexErrorMessage"}
 # Old message formats are advertised for the sake of older librdkafka, and refused.

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use quorate_access::users::VerifiedLogin;
 use quorate_core::NodeId;
+use quorate_frontend::certificate_names::CertificateNames;
 use quorate_kafka_wire::messages::{
     ListGroupsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     OffsetFetchRequest, OffsetFetchRequestGroup,
@@ -53,6 +54,8 @@ pub struct GroupSummary {
     pub name: String,
     /// Its state, by Kafka's name.
     pub state: String,
+    /// Its protocol: `classic` or `consumer`.
+    pub protocol: String,
     /// The topic, partition and offset of each commit; or the name of the error.
     pub offsets: Result<Vec<(String, i32, i64)>, String>,
 }
@@ -71,7 +74,7 @@ pub struct Extent {
 }
 
 impl Browser {
-    /// Opens a session for a client at this address.
+    /// Opens a session for a client at this address. A certificate logs in as it does on a connection, in place of `login`.
     ///
     /// # Errors
     /// See [`BrowseError`].
@@ -79,9 +82,12 @@ impl Browser {
         service: Arc<Service>,
         address: SocketAddr,
         login: Option<VerifiedLogin>,
+        certificate: Option<Arc<CertificateNames>>,
     ) -> Result<Self, BrowseError> {
         let session = Session::new(service, address);
-        if let Some(login) = login {
+        if let Some(names) = certificate {
+            session.admission.show_certificate(names).await;
+        } else if let Some(login) = login {
             session.set_login(login);
         }
         // Like Java's client, the console asks any broker for all groups.
@@ -157,7 +163,12 @@ impl Browser {
                 code if code.is_error() => Err(code.to_string()),
                 _ => Ok(commits.collect()),
             };
-            GroupSummary { name: group.group_id, state: group.group_state, offsets }
+            GroupSummary {
+                name: group.group_id,
+                state: group.group_state,
+                protocol: group.group_type,
+                offsets,
+            }
         });
         Ok((summaries.collect(), next))
     }

@@ -46,7 +46,8 @@ impl DataView for KafkaView {
                 user: it.user,
                 credential: Credential::Cluster,
             });
-            let browser = Browser::open(self.0.clone(), request.caller, login).await;
+            let browser =
+                Browser::open(self.0.clone(), request.caller, login, request.certificate).await;
             let browser = browser.map_err(refusal)?;
             let answer = match request.call.as_str() {
                 "topics" => topic_page(browser.topics(&from, PAGE_ITEMS + 1).await),
@@ -86,8 +87,8 @@ fn topic_page(topics: Vec<(String, Vec<PartitionSummary>)>) -> Value {
     json!({ "items": Vec::from_iter(items), "next": topics.get(PAGE_ITEMS).map(|(name, _)| name) })
 }
 
-fn group(GroupSummary { name, state, offsets }: &GroupSummary) -> Value {
-    json!({ "name": name, "state": state, "offsets": offsets.as_ref().ok(), "error": offsets.as_ref().err() })
+fn group(GroupSummary { name, state, protocol, offsets }: &GroupSummary) -> Value {
+    json!({ "name": name, "state": state, "protocol": protocol, "offsets": offsets.as_ref().ok(), "error": offsets.as_ref().err() })
 }
 
 fn refusal(error: BrowseError) -> Refusal {

@@ -26,6 +26,10 @@ pub struct KafkaFlags {
     #[arg(long, value_name = "BYTES", env = "QUORATE_KAFKA_QUOTA_BYTES", default_value_t = 0)]
     pub kafka_quota_bytes: u64,
 
+    /// How many topics, and how many consumer groups, /metrics names [default: 1000, or 0 while authentication is on]
+    #[arg(long, value_name = "N", env = "QUORATE_KAFKA_METRICS_NAMES")]
+    pub kafka_metrics_names: Option<usize>,
+
     /// Serve the Kafka API too, beside each port for clients: at 9092, if that is 2379
     #[arg(long, env = "QUORATE_KAFKA", action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -104,6 +108,8 @@ pub struct KafkaKeyspaceConfig {
     pub quota_bytes: Option<u64>,
     /// The value of `broker.rack`, which is the zone of a node without `--zone`.
     pub rack: Option<String>,
+    /// How many topics and groups have metrics of their own.
+    pub metrics_names: Option<usize>,
 }
 
 /// The Kafka API of a node.
@@ -140,7 +146,7 @@ impl KafkaFlags {
             warnings
                 .push("KAFKA_… variables and --kafka-config have no effect without --kafka".into());
         }
-        Ok(KafkaKeyspaceConfig { api, quota_bytes, rack })
+        Ok(KafkaKeyspaceConfig { api, quota_bytes, rack, metrics_names: self.kafka_metrics_names })
     }
 }
 

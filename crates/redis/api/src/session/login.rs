@@ -81,7 +81,8 @@ async fn check(
     let checked = match (&session.service.acl, &session.service.users, str::from_utf8(password)) {
         (Some(acl), ..) => acl.authenticate(user, password, &host_of(session)).await,
         (None, Some(users), Ok(password)) => {
-            let checked = users.log_in(user.to_owned(), password.to_owned()).await;
+            let checked =
+                users.log_in(user.to_owned(), password.to_owned(), host_of(session)).await;
             checked.map_err(|error| Unavailable::NotDone(error.to_string()))
         }
         _ => Ok(None),
@@ -177,9 +178,15 @@ fn describe(session: &Session) -> Value {
 impl Session {
     /// Logs a new session in by its client's certificate, if certificates log users in.
     pub(crate) async fn show_certificate(&mut self, names: Option<Arc<CertificateNames>>) {
-        if let Some(names) = names {
-            self.certificate = Some(names.clone());
-            self.access.show_certificate(names).await;
+        let Some(names) = names else { return };
+        self.certificate = Some(names.clone());
+        self.access.show_certificate(names.clone()).await;
+        let facts = &self.service.settings.startup.facts;
+        if facts.iter().any(|(name, value)| *name == "tls-auth-clients-user" && value == "CN")
+            && let (Some(acl), Some(name)) = (&self.service.acl, &names.mapped)
+            && let Some(login) = acl.certified_login(name)
+        {
+            self.access.set_login(Some(login));
         }
     }
 
