@@ -103,6 +103,23 @@ pub struct BrokerEntry {
     /// Whether it was last started without the Kafka API.
     #[prost(bool, tag = "5")]
     pub is_closed: bool,
+    /// Its listeners, if they have names. The first has the address above. They belong to level 18.
+    #[prost(message, repeated, tag = "10")]
+    pub listeners: Vec<BrokerListener>,
+}
+
+/// The address that a broker advertises to the clients of one listener.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct BrokerListener {
+    /// The listener's name, in upper case.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The host.
+    #[prost(string, tag = "2")]
+    pub host: String,
+    /// The port.
+    #[prost(uint32, tag = "3")]
+    pub port: u32,
 }
 
 impl BrokerRegistry {

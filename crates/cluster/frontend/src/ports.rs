@@ -44,8 +44,10 @@ pub struct NodeSockets {
 pub struct ClientTls {
     /// The certificates, if the node has any.
     pub acceptor: Option<Acceptor>,
-    /// None unless certificates log users in.
-    name_rules: Option<Arc<NameRules>>,
+    /// The rules for the names of certificates.
+    pub name_rules: Arc<NameRules>,
+    /// Whether certificates log users in.
+    names_users: bool,
     /// Whether a client needs a certificate.
     pub demands_certificate: bool,
 }
@@ -98,7 +100,8 @@ impl ClientTls {
     pub fn load(config: &Option<TlsConfig>) -> Result<Self, PortError> {
         Ok(ClientTls {
             acceptor: acceptor(config, "clients")?,
-            name_rules: config.as_ref().is_some_and(|tls| tls.names_users).then(Arc::default),
+            name_rules: Arc::default(),
+            names_users: config.as_ref().is_some_and(|tls| tls.names_users),
             demands_certificate: config
                 .as_ref()
                 .is_some_and(|tls| tls.port.demands_certificate && !tls.is_certificate_optional),
@@ -107,13 +110,14 @@ impl ClientTls {
 
     /// The same, with other rules for the names of certificates.
     pub fn with_name_rules(self, rules: Arc<NameRules>) -> Self {
-        ClientTls { name_rules: self.name_rules.is_some().then_some(rules), ..self }
+        ClientTls { name_rules: rules, ..self }
     }
 
     /// The listener for a port, with TLS if the port uses it.
     pub fn listener(&self, (listener, is_tls): BoundPort) -> ClientListener {
         let tls = self.acceptor.clone().filter(|_| is_tls);
-        ClientListener::with_tls(listener, tls).naming_users(self.name_rules.clone())
+        ClientListener::with_tls(listener, tls)
+            .naming_users(self.names_users.then(|| self.name_rules.clone()))
     }
 }
 

@@ -82,7 +82,7 @@ impl Browser {
         login: Option<VerifiedLogin>,
         certificate: Option<Arc<CertificateNames>>,
     ) -> Result<Self, BrowseError> {
-        let session = Session::new(service, address);
+        let session = Session::new(service, Arc::default(), address);
         if let Some(names) = certificate {
             session.admission.show_certificate(names).await;
         } else if let Some(login) = login {

@@ -15,7 +15,7 @@ use quorate_access::logins::sleep_until;
 use quorate_duties::until;
 use quorate_frontend::memory::Reservation;
 use quorate_frontend::spans::{self, OpenSpan, Operation};
-use quorate_kafka_wire::{ApiKey, RequestHeader};
+use quorate_kafka_wire::{ApiKey, REQUEST_BYTES_MAX, RequestHeader};
 use quorate_tls::Stream;
 use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
@@ -26,12 +26,11 @@ use crate::apis::{self, Replying};
 use crate::context::{Context, Reply, Session};
 use crate::errors::Close;
 use crate::frames::{self, Frames, SMALL_BYTES};
+use crate::long_requests::{self, FieldStream};
 
 /// How long requests in flight may take after the client has closed its side, or the node has begun to stop.
 pub(crate) const LAST_REPLIES_WITHIN: Duration = Duration::from_secs(2);
-/// The largest Produce request.
-pub(crate) const PRODUCE_BYTES_MAX: usize = 32 << 20;
-/// The largest request of another API. Decoding one takes several times its size.
+/// The largest request without records. Decoding one takes several times its size.
 const OTHER_BYTES_MAX: usize = 4 << 20;
 /// The window, and the least that a request takes of it.
 const WINDOW_BYTES: usize = 16 << 20;
@@ -85,12 +84,23 @@ async fn read_requests<'a>(
     begun: mpsc::UnboundedSender<InFlight<'a>>,
 ) -> Result<(), Close> {
     while let Some(length) = frames.length().await? {
-        let is_permitted = session.admission.is_permitted();
-        if length > if is_permitted { PRODUCE_BYTES_MAX } else { SMALL_BYTES } {
+        let is_permitted = session.is_permitted();
+        if length > if is_permitted { REQUEST_BYTES_MAX } else { SMALL_BYTES } {
             return Err(Close::TooLarge);
         }
         session.throttle.before_reading(length).await;
         let mut memory = session.service.request_memory.reservation();
+        if long_requests::is_long(session, length) {
+            let Ok(_share) = window.acquire_many(WINDOW_BYTES as u32).await else { break };
+            let (fields, began) =
+                (FieldStream::new(&mut frames, length, &mut memory), Some(Instant::now()));
+            // The box keeps the state of this rare path out of each connection.
+            let reply = Box::pin(long_requests::begin(session, fields)).await?;
+            if begun.send(InFlight { reply, needs_access: true, began, _share, memory }).is_err() {
+                break;
+            }
+            continue;
+        }
         let frame = frames.body(length, &mut memory).await?;
         let is_produce = is_permitted && frame.starts_with(&ApiKey::Produce.code().to_be_bytes());
         let is_copy = is_permitted && frame.starts_with(&ApiKey::CopyRecords.code().to_be_bytes());

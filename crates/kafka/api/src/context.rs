@@ -23,6 +23,7 @@ use crate::access::sasl::LoginState;
 use crate::audit::{Audited, Entry};
 use crate::errors::{self, Close, Refused};
 use crate::frames::SMALL_BYTES;
+use crate::listener::ListenerRules;
 use crate::service::{Config, Service};
 use crate::throttle::ConnectionThrottle;
 
@@ -33,14 +34,15 @@ const CATALOG_WITHIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MS_MIN: i32 = 1_000;
 const TIMEOUT_MS_MAX: i32 = 120_000;
 /// The most topics and partitions that one request names, and about the memory that each takes until it is answered.
-const ITEMS_MAX: usize = 1 << 15;
-const ITEM_BYTES: usize = 256;
+pub(crate) const ITEMS_MAX: usize = 1 << 15;
+pub(crate) const ITEM_BYTES: usize = 256;
 /// The audit log cuts a name here. No topic has a longer one.
 const OBJECT_BYTES_MAX: usize = 1024;
 
 /// The state of one connection.
 pub(crate) struct Session {
     pub(crate) service: Arc<Service>,
+    pub(crate) listener: Arc<ListenerRules>,
     pub(crate) admission: AccessGrant,
     pub(crate) throttle: ConnectionThrottle,
     /// Whether ApiVersions has named Kafka's own Java client.
@@ -76,8 +78,13 @@ pub(crate) struct Reply {
 }
 
 impl Session {
-    pub(crate) fn new(service: Arc<Service>, address: SocketAddr) -> Self {
+    pub(crate) fn new(
+        service: Arc<Service>,
+        listener: Arc<ListenerRules>,
+        address: SocketAddr,
+    ) -> Self {
         Session {
+            listener,
             admission: AccessGrant::new(Some(service.users.clone())),
             throttle: ConnectionThrottle::default(),
             is_java: AtomicBool::new(false),
@@ -124,9 +131,22 @@ impl Session {
         rights.clone()
     }
 
+    /// Whether the connection may use the API, by the node's copy of the users.
+    pub(crate) fn is_permitted(&self) -> bool {
+        self.admission.is_permitted() && !self.owes_sasl_login()
+    }
+
+    /// An operator who declares a SASL listener relies on it, so it is not open while authentication is off.
+    fn owes_sasl_login(&self) -> bool {
+        self.listener.demands_sasl
+            && self.admission.login().is_none()
+            && self.redis_login.get().is_none()
+    }
+
     /// Fails unless the connection may use the API now.
     pub(crate) async fn confirm(&self) -> Result<(), Close> {
         match self.admission.confirm().await {
+            Ok(()) if self.owes_sasl_login() => return Err(Close::NoSaslLogin),
             Ok(()) => self.was_admitted.store(true, Ordering::Relaxed),
             Err(AccessDenial::NoLease) => return Err(Close::NoLease),
             Err(AccessDenial::Revoked) if self.was_admitted.load(Ordering::Relaxed) => {
@@ -141,7 +161,7 @@ impl Session {
     pub(crate) async fn revoked(&self) {
         loop {
             let change = self.admission.next_change();
-            if self.admission.is_permitted() {
+            if self.is_permitted() {
                 self.was_admitted.store(true, Ordering::Relaxed);
             } else if self.was_admitted.load(Ordering::Relaxed) {
                 return;
@@ -208,7 +228,7 @@ impl Context {
     /// The host and port at which this client reaches a broker; none if the broker lacks the connection's listener.
     /// Every reply that names an address takes it from here, and no client is sent to a broker without one.
     pub(crate) fn address_of(&self, broker: &CatalogBroker) -> Option<(String, i32)> {
-        Some((broker.host.clone(), broker.port.into()))
+        self.session.listener.address_of(broker).map(|(host, port)| (host.to_owned(), port))
     }
 
     /// The topics and brokers with every acknowledged change; none if root does not confirm them soon.

@@ -14,10 +14,10 @@ use tokio::time::timeout_at;
 
 use crate::access::{Operation, Resource};
 use crate::backpressure::Appending;
-use crate::configs::table::BATCH_BYTES_MAX;
 use crate::context::{Context, deadline};
 use crate::errors::{self, Refused, code_of};
 use crate::offsets::partition;
+use crate::sizes::BatchLimit;
 
 pub(crate) async fn copy(cx: &Context, request: CopyRecordsRequest) -> CopyRecordsResponse {
     // An old catalog could let a late copy into a topic that producers write by now.
@@ -68,14 +68,13 @@ async fn send(
         return Err(Refused::new(ErrorCode::POLICY_VIOLATION, why));
     }
     let invalid = |error: BatchError| Refused::new(error.code(), error.to_string());
-    if records.len() > BATCH_BYTES_MAX as usize {
-        return Err(Refused::new(ErrorCode::MESSAGE_TOO_LARGE, "a batch has more than 16 MiB"));
-    }
+    let limit = BatchLimit::of(cx, catalog);
+    limit.check(records.len())?;
     let turn = Arc::clone(&cx.session.service.decompressions).acquire_owned().await;
     // The thread holds the turn, because it goes on when the client hangs up.
     let checked = spawn_blocking(move || {
         let _turn = turn;
-        batch::copy(&records, base_offset..end_offset)
+        batch::copy(&records, base_offset..end_offset, limit.inflated_bytes())
     });
     let batches = checked.await.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)?.map_err(invalid)?;
     let size = batches.len();

@@ -23,8 +23,6 @@ use crate::offsets::{READ_COMMITTED, off_loop, partition, reply_to_read, unreada
 
 /// The most records in one response, unless its first batch is larger.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
-/// The first batch is read whatever the limit is. A larger one than this is counted only when it has been read.
-const USUAL_BATCH_BYTES: usize = 1 << 20;
 const WAIT_MS_MAX: i32 = 60_000;
 /// A node keeps each wait until its timeout, even after the client has left. So a long poll is split into short waits.
 const WAIT_STEP: Duration = Duration::from_secs(1);
@@ -258,20 +256,9 @@ async fn read(
     let stable_offset = records.stable_offset();
     let mut fits = true;
     if !records.is_empty() && (is_first || limit > 0) {
-        let expected = (records.bytes() as usize).min(if is_first {
-            limit.max(USUAL_BATCH_BYTES)
-        } else {
-            limit
-        });
-        fits = reserve(cx, taken + expected, is_first && may_wait).await;
-        if fits {
-            let is_in_memory = records.is_in_memory();
-            let read = move || match is_committed {
-                true => records.read_committed(limit, is_first),
-                false => records.read(limit, is_first).map(|bytes| (bytes, Vec::new())),
-            };
-            let read = if is_in_memory { read() } else { off_loop(cx, read).await? };
-            let (bytes, aborted) = read.map_err(|error| unreadable(cx, &error))?;
+        let read = read_reserved(cx, records, (limit, taken, may_wait), is_committed).await?;
+        fits = read.is_some();
+        if let Some((bytes, aborted)) = read {
             cx.reply_memory().force(memory_for(taken + bytes.len()));
             if let Some(all) = data.aborted_transactions.as_mut() {
                 all.extend(aborted.into_iter().map(
@@ -287,6 +274,38 @@ async fn read(
     (data.high_watermark, data.last_stable_offset) = (end_offset, stable_offset);
     data.log_start_offset = start_offset;
     Ok(fits)
+}
+
+/// The records for [`read`], with the aborted transactions among them; none if the node lacks the memory.
+async fn read_reserved(
+    cx: &Context,
+    records: Records,
+    (limit, taken, may_wait): (usize, usize, bool),
+    is_committed: bool,
+) -> Result<Option<(Bytes, Vec<Aborted>)>, ErrorCode> {
+    let read = move |records: &Records, at_least_one: bool| match is_committed {
+        true => records.read_committed(limit, at_least_one),
+        false => records.read(limit, at_least_one).map(|bytes| (bytes, Vec::new())),
+    };
+    if !reserve(cx, taken + limit.min(records.bytes() as usize), taken == 0 && may_wait).await {
+        return Ok(None);
+    }
+    let is_in_memory = records.is_in_memory();
+    let within_limit = move || (read(&records, false), records);
+    let (found, records) =
+        if is_in_memory { within_limit() } else { off_loop(cx, within_limit).await? };
+    let found = found.map_err(|error| unreadable(cx, &error))?;
+    if taken > 0 || !found.0.is_empty() {
+        return Ok(Some(found));
+    }
+    // The first batch is beyond the limit, and may have 100 MiB. So it gets its memory before it is read.
+    let (length, records) = off_loop(cx, move || (records.first_batch_bytes(), records)).await?;
+    let length = length.map_err(|error| unreadable(cx, &error))?;
+    if !reserve(cx, length, may_wait).await {
+        return Ok(None);
+    }
+    let found = off_loop(cx, move || read(&records, true)).await?;
+    found.map(Some).map_err(|error| unreadable(cx, &error))
 }
 
 /// Reserves for so many bytes of records in all. Only a fetch without records may wait, so no two wait for each other.

@@ -9,6 +9,7 @@
 //! | `plugin/` | declares the flags, and starts the keyspace in a server |
 //! | `admin/` | has the commands, metrics and console view of topics and feeds |
 //! | `serve.rs`, `connection.rs`, `frames.rs` | accept clients, read their requests, and answer in order |
+//! | `long_requests.rs` | reads and appends a long Produce request in parts |
 //! | `browse.rs` | runs the reads of the console in a session |
 //! | `apis.rs` | the table of APIs, for dispatch, ApiVersions and the docs |
 //! | `produce.rs`, `backpressure.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
@@ -18,9 +19,10 @@
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
 //! | `access/` | logs a connection in, says what it may do, and changes ACLs, SCRAM verifiers and quotas |
 //! | `properties/` | reads the `KAFKA_…` variables and a `server.properties` |
+//! | `sizes.rs` | limits a batch by the memory budget and the feature level |
 //! | `throttle.rs` | slows down a client that is over its quota |
 //! | `errors.rs`, `audit.rs` | turn failures into Kafka's codes, and describe changes for the audit log |
-//! | `context.rs`, `service.rs` | what one request, one connection and all connections have |
+//! | `context.rs`, `listener.rs`, `service.rs` | what one request, one connection, one listener and all connections have |
 //!
 //! What must never live here: a rule about data, and Raft. The API never repeats a write: the client does.
 //!
@@ -41,6 +43,8 @@ mod errors;
 mod fetch;
 mod frames;
 mod groups;
+mod listener;
+mod long_requests;
 mod metadata;
 mod offsets;
 mod offsets_topic;
@@ -49,10 +53,10 @@ mod produce;
 mod properties;
 mod serve;
 mod service;
+mod sizes;
 mod throttle;
 mod topics;
 mod transactions;
 
 pub use access::{Syncing, UserTable};
-pub use serve::{Serving, serve};
 pub use service::{Config, Service};

@@ -19,6 +19,8 @@ use crate::configs::cluster::CREATES_TOPICS;
 use crate::context::Context;
 use crate::topics;
 
+/// The first version of Metadata whose clients know that a leader may lack their listener.
+const LISTENERS_VERSION: i16 = 6;
 const BROKER_ENDPOINTS: i8 = 1;
 const CONTROLLER_ENDPOINTS: i8 = 2;
 /// The name of the only log directory. Clients have no use for a node's real paths.
@@ -146,9 +148,14 @@ fn describe(
     let partition = |(partition_index, shard): (i32, &KafkaShard)| {
         let mut answer = MetadataResponsePartition { partition_index, ..Default::default() };
         let leader = leaders.get(&shard.group);
-        match leader.and_then(|it| Some((catalog.broker_of(it.node)?.id, it.epoch))) {
-            Some(leader) => (answer.leader_id, answer.leader_epoch) = leader,
-            None => (answer.leader_id, answer.error_code) = (-1, ErrorCode::LEADER_NOT_AVAILABLE),
+        match leader.and_then(|it| Some((catalog.broker_of(it.node)?, it.epoch))) {
+            Some((broker, epoch)) if cx.session.listener.address_of(broker).is_some() => {
+                (answer.leader_id, answer.leader_epoch) = (broker.id, epoch);
+            }
+            Some(_) if cx.version >= LISTENERS_VERSION => {
+                (answer.leader_id, answer.error_code) = (-1, ErrorCode::LISTENER_NOT_FOUND);
+            }
+            _ => (answer.leader_id, answer.error_code) = (-1, ErrorCode::LEADER_NOT_AVAILABLE),
         }
         cx.count(answer.error_code);
         let mut replicas: Vec<_> =

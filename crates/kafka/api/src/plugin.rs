@@ -1,18 +1,18 @@
 //! Kafka's topics in a server: their flags, ports, duties and API.
 
 mod flags;
+mod listeners;
+mod ports;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_access::{AuthCache, UsersBarrier};
 use quorate_admin::audit::{self, part};
 use quorate_admin::metrics::requests::RequestMetrics;
-use quorate_admin::security::OpenWhile;
 use quorate_feed::RedisCheck;
 use quorate_frontend::listener::KeepAlive;
-use quorate_frontend::ports::{BoundPort, NodeSockets, PortError, listen};
-use quorate_kafka_catalog::SettingValues;
+use quorate_frontend::ports::{NodeSockets, PortError};
+use quorate_kafka_catalog::{BrokerListener, SettingValues};
 use quorate_kafka_keyspace::brokers::{self, BrokerSettings};
 use quorate_kafka_keyspace::{KafkaClient, verdicts};
 use quorate_kv::store::AuthTable;
@@ -26,14 +26,14 @@ use crate::configs::startup;
 pub use crate::properties::PropertyError;
 use crate::{Config, Service, Syncing, UserTable};
 pub use flags::{KafkaConfig, KafkaFlagError, KafkaFlags, KafkaKeyspaceConfig};
-
-/// How often a starting node checks whether it is a broker.
-const CHECK_EVERY: Duration = Duration::from_millis(20);
+pub use listeners::ClientPorts;
+use listeners::ListenerConfig;
+use ports::BoundListener;
 
 /// The plug-in for topics, their coordinators and change feeds.
 pub struct KafkaPlugin {
     config: KafkaKeyspaceConfig,
-    ports: Vec<BoundPort>,
+    listeners: Vec<BoundListener>,
 }
 
 struct NodeUserTable {
@@ -45,7 +45,7 @@ struct NodeUserTable {
 impl KafkaPlugin {
     /// A plug-in that has no ports yet.
     pub fn new(config: KafkaKeyspaceConfig) -> Self {
-        KafkaPlugin { config, ports: Vec::new() }
+        KafkaPlugin { config, listeners: Vec::new() }
     }
 
     /// The settings for the cluster that the node was started with.
@@ -74,34 +74,8 @@ impl KafkaPlugin {
             redis: parts.redis_access(),
         });
         let service = Arc::new(Service::new(node.client.clone(), node.logins(), table, config));
-        for listener in self.ports.drain(..).map(|port| node.tls.listener(port)) {
-            let (client, users) = (KafkaClient::new(&node.client), node.users.clone());
-            let (service, mut stopped) = (service.clone(), node.stopped.clone());
-            let own = api.settings.clone();
-            parts.listeners.spawn(async move {
-                // Clients wait in the backlog until it is known whether they must log in, and Metadata can name this node.
-                let is_ready = async {
-                    users.changed(0).await;
-                    while client.cached_catalog().broker_of(me).is_none()
-                        || client.cached_catalog().awaits_settings(me, Some(&own))
-                    {
-                        tokio::time::sleep(CHECK_EVERY).await;
-                    }
-                    client.loops_started().await;
-                };
-                tokio::select! {
-                    () = is_ready => {}
-                    _ = stopped.changed() => return Ok(()),
-                }
-                crate::serve(listener, service, stopped).await
-            });
-        }
-        for at in &api.listen {
-            parts.security.add_client_port(
-                *at,
-                node.tls.demands_certificate,
-                OpenWhile::AuthenticationIsOff,
-            );
+        for listener in self.listeners.drain(..) {
+            listener.start(&service, &api.settings, node, parts);
         }
         parts.needs_scram = true;
         let metrics = &mut parts.mounts.metrics;
@@ -113,9 +87,8 @@ impl KafkaPlugin {
 
 impl KeyspacePlugin for KafkaPlugin {
     fn listen(&mut self, _: &mut NodeSockets) -> Result<(), PortError> {
-        for at in self.config.api.iter().flat_map(|api| &api.listen) {
-            let listener = listen("clients of the Kafka API", "kafka-listen", at.address)?;
-            self.ports.push((listener.into(), at.is_tls));
+        for listener in self.config.api.iter().flat_map(|api| &api.listeners) {
+            self.listeners.push(BoundListener::bind(listener)?);
         }
         Ok(())
     }
@@ -134,8 +107,9 @@ impl KeyspacePlugin for KafkaPlugin {
         KafkaClient::new(&node.client).limit_partitions(node.client.memory().bytes());
         verdicts::start(&node.client);
         let broker = self.config.api.as_ref().map(|api| BrokerSettings {
-            host: api.advertised.host.clone(),
-            port: api.advertised.port,
+            host: api.listeners[0].advertised.host.clone(),
+            port: api.listeners[0].advertised.port,
+            listeners: api.listeners.iter().filter_map(entry_of).collect(),
             event_loops: node.event_loops,
             has_zone: node.has_zone,
             for_cluster: api.settings.clone(),
@@ -168,6 +142,15 @@ impl UserTable for NodeUserTable {
     fn await_all_nodes(&self) -> Syncing<'_> {
         self.barrier.pass()
     }
+}
+
+/// What the directory holds about a listener; none if the listener has no name.
+fn entry_of(ListenerConfig { rules, advertised, .. }: &ListenerConfig) -> Option<BrokerListener> {
+    (!rules.name.is_empty()).then(|| BrokerListener {
+        name: rules.name.clone(),
+        host: advertised.host.clone(),
+        port: advertised.port.into(),
+    })
 }
 
 fn log(Audited { method, user, object, outcome }: &Audited) {

@@ -25,9 +25,10 @@ use crate::audit::Entry;
 use crate::backpressure::Appending;
 use crate::closed;
 use crate::configs::rules::{TopicRules, beyond_majority};
-use crate::context::{Context, deadline};
+use crate::context::{self, Context, deadline};
 use crate::errors::{self, Close, Refused};
 use crate::offsets::{has_all, partition};
+use crate::sizes::{BatchLimit, USUAL_BATCH_BYTES_MAX};
 use crate::transactions::{self, Tickets};
 
 /// So much is checked on the connection's thread at a time, which is an event loop's too. It takes about a millisecond.
@@ -38,6 +39,12 @@ const ZSTD_VERSION: i16 = 7;
 const ACKS_ALL: i16 = -1;
 /// About the memory that a response takes for each bad record that it names.
 const NAMED_RECORD_BYTES: usize = 256;
+
+/// The batches of a request by topic, while their partitions have yet to answer.
+pub(crate) struct SentBatches {
+    topics: Vec<(String, Vec<Append>)>,
+    deadline: Instant,
+}
 
 /// One batch of a request.
 struct Append {
@@ -66,11 +73,21 @@ impl<T: Into<Refused>> From<T> for Rejection {
     }
 }
 
-/// Checks the batches of a request, and sends them to their partitions in order.
 pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
-    let ProduceRequest { transactional_id, acks, timeout_ms, topic_data } =
-        ProduceRequest::decode(body, cx.version)?;
-    cx.admit_items(items(&topic_data, |topic| topic.partition_data.len()))?;
+    let request = ProduceRequest::decode(body, cx.version)?;
+    cx.admit_items(items(&request.topic_data, |topic| topic.partition_data.len()))?;
+    let acks = request.acks;
+    let sent = send_all(&cx, request).await;
+    Ok(Box::pin(async move {
+        let mut response = ProduceResponse::default();
+        sent.finish(&cx, &mut response).await;
+        reply(cx, acks, response).await
+    }))
+}
+
+/// Checks the batches of a request, and sends them to their partitions in order.
+pub(crate) async fn send_all(cx: &Context, request: ProduceRequest) -> SentBatches {
+    let ProduceRequest { transactional_id, acks, timeout_ms, topic_data } = request;
     let refusal = match (acks, transactional_id.as_deref()) {
         (-1..=1, None) => None,
         (-1..=1, id) => cx.check_producer(id).err(),
@@ -83,7 +100,7 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
     };
     let catalog = cx.catalog_that(is_known).await;
     let tickets = match transactional_id.filter(|_| refusal.is_none()) {
-        Some(id) => Some(Tickets::get(&cx, &catalog, &id, &topic_data).await),
+        Some(id) => Some(Tickets::get(cx, &catalog, &id, &topic_data).await),
         None => None,
     };
     let (mut topics, mut checked_bytes) = (Vec::new(), 0);
@@ -98,31 +115,42 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
             let (index, entry) = (data.index, cx.audit("Produce", &topic.name));
             let sent = match refusal {
                 Some(code) => Err(code.into()),
-                None => send(&cx, &catalog, &topic.name, data, acks, tickets.as_ref()).await,
+                None => send(cx, &catalog, &topic.name, data, acks, tickets.as_ref()).await,
             };
             appends.push(Append { index, sent, entry });
         }
         topics.push((topic.name, appends));
     }
-    let deadline = deadline(timeout_ms);
-    Ok(Box::pin(async move {
-        let mut response = ProduceResponse::default();
-        for (name, appends) in topics {
+    SentBatches { topics, deadline: deadline(timeout_ms) }
+}
+
+impl SentBatches {
+    /// Awaits the partitions, and adds their answers to a response.
+    pub(crate) async fn finish(self, cx: &Context, response: &mut ProduceResponse) {
+        for (name, appends) in self.topics {
             let mut partition_responses = Vec::with_capacity(appends.len());
             for append in appends {
-                partition_responses.push(finish(&cx, append, deadline).await);
+                partition_responses.push(finish(cx, append, self.deadline).await);
             }
             response.responses.push(TopicProduceResponse { name, partition_responses });
         }
-        if acks != 0 {
-            cx.report_throttle(&mut response);
-            return cx.reply(&response);
-        }
-        // A closed connection is the only way to make such a producer read the metadata again.
-        let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        let error = partitions.map(|it| it.error_code).find(|code| code.is_error());
-        error.map_or(Ok(None), |code| Err(Close::Unacknowledged(code)))
-    }))
+    }
+}
+
+/// Encodes the response, if the producer wants one.
+pub(crate) async fn reply(
+    cx: Context,
+    acks: i16,
+    mut response: ProduceResponse,
+) -> Result<Option<context::Reply>, Close> {
+    if acks != 0 {
+        cx.report_throttle(&mut response);
+        return cx.reply(&response);
+    }
+    // A closed connection is the only way to make such a producer read the metadata again.
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let error = partitions.map(|it| it.error_code).find(|code| code.is_error());
+    error.map_or(Ok(None), |code| Err(Close::Unacknowledged(code)))
 }
 
 async fn send(
@@ -137,7 +165,12 @@ async fn send(
     let (topic, shard) = partition(catalog, name, data.index)?;
     closed::check(topic)?;
     let batch = data.records.unwrap_or_default();
-    let rules = TopicRules::of(&topic.settings);
+    let mut rules = TopicRules::of(&topic.settings);
+    if rules.batch.batch_bytes_max > USUAL_BATCH_BYTES_MAX {
+        let limit = BatchLimit::of(cx, catalog);
+        limit.check(batch.len())?;
+        rules.batch = limit.bound(rules.batch);
+    }
     let replicas = shard.replicas.len().min(topic.replicas as usize);
     let awaited = beyond_majority(rules.replicas_min, replicas).filter(|_| acks == ACKS_ALL);
     if let Some(count) = awaited {

@@ -1,7 +1,6 @@
 //! The port: accepts connections, in TLS or not, and ends them when the node stops.
 
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 
 use quorate_frontend::listener::ClientListener;
@@ -11,25 +10,17 @@ use tokio::task::JoinSet;
 
 use crate::connection;
 use crate::context::Session;
+use crate::errors::Close;
+use crate::listener::ListenerRules;
 use crate::service::Service;
-
-/// What [`serve`] returns.
-pub type Serving = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
 
 /// Serves clients at a listener until `stopped` changes or its sender is gone. Requests in flight then have a moment to end.
 ///
 /// # Errors
 /// If the port is lost.
-pub fn serve(
+pub(crate) async fn serve(
     listener: ClientListener,
-    service: Arc<Service>,
-    stopped: watch::Receiver<()>,
-) -> Serving {
-    Box::pin(accept_all(listener, service, stopped))
-}
-
-async fn accept_all(
-    listener: ClientListener,
+    rules: Arc<ListenerRules>,
     service: Arc<Service>,
     mut stopped: watch::Receiver<()>,
 ) -> io::Result<()> {
@@ -43,9 +34,13 @@ async fn accept_all(
             Some(_) = connections.join_next() => continue,
             accepted = accepting.next() => accepted?,
         };
+        if rules.is_additional && !service.topics.cached_catalog().has_extensions() {
+            service.log_closed(accepted.address(), &Close::AdditionalListener);
+            continue;
+        }
         let thread = service.node.event_loops().next_thread().cloned();
         let is_elsewhere = thread.is_some();
-        let (service, stopped) = (service.clone(), stopped.clone());
+        let (service, rules, stopped) = (service.clone(), rules.clone(), stopped.clone());
         let served = async move {
             let _permit = permit;
             // The protocol has no message that a client would understand here.
@@ -53,8 +48,9 @@ async fn accept_all(
             if is_elsewhere {
                 stream.move_to_this_thread();
             }
-            let session = Arc::new(Session::new(service.clone(), caller.address));
-            if let Some(names) = caller.certified_user() {
+            let session = Arc::new(Session::new(service.clone(), rules, caller.address));
+            if let Some(names) = caller.certified_user().filter(|_| !session.listener.demands_sasl)
+            {
                 session.admission.show_certificate(names).await;
             }
             if let Err(why) = connection::serve(stream, session, stopped).await {

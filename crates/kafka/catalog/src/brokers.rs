@@ -2,7 +2,7 @@
 //!
 //! No node forwards requests to a partition. So a member without the Kafka API may have replicas, but should lead none.
 
-use quorate_catalog::topics::BrokerEntry;
+use quorate_catalog::topics::{BrokerEntry, BrokerListener};
 use quorate_core::NodeId;
 use quorate_multiraft::directory::Directory;
 use quorate_raft::Membership;
@@ -20,6 +20,7 @@ pub trait BrokerDirectory {
         &self,
         node: NodeId,
         address: (&str, u16),
+        listeners: &[BrokerListener],
         root: &Membership,
     ) -> Option<Directory>;
 
@@ -40,6 +41,7 @@ impl BrokerDirectory for Directory {
         &self,
         node: NodeId,
         (host, port): (&str, u16),
+        listeners: &[BrokerListener],
         root: &Membership,
     ) -> Option<Directory> {
         let mut next = self.successor();
@@ -49,6 +51,7 @@ impl BrokerDirectory for Directory {
             node: node.0,
             host: host.into(),
             port: port.into(),
+            listeners: listeners.to_vec(),
             ..BrokerEntry::default()
         };
         match registry.brokers.iter_mut().find(|known| known.node == node.0) {

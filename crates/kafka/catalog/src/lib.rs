@@ -22,7 +22,7 @@ mod topics;
 pub use quorate_catalog::broker_settings::SettingsRecord;
 pub use quorate_catalog::feeds::FeedEntry;
 pub use quorate_catalog::topics::{
-    BrokerEntry, COORDINATOR_KEYSPACE, TOPIC_PREFIX, TOPIC_REPLICAS,
+    BrokerEntry, BrokerListener, COORDINATOR_KEYSPACE, TOPIC_PREFIX, TOPIC_REPLICAS,
 };
 
 pub use brokers::BrokerDirectory;

@@ -21,6 +21,8 @@ pub use login::{SaslLogin, ScramHash};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+/// A large batch must also get through a slow link.
+const TIME_PER_MIB: Duration = Duration::from_secs(1);
 const REPLY_BYTES_MAX: u32 = 128 << 20;
 
 /// How to connect to the brokers of one cluster.
@@ -114,18 +116,19 @@ async fn exchange<R: Request>(
 }
 
 async fn round_trip(stream: &mut Stream, request: &[u8]) -> io::Result<Vec<u8>> {
-    within(ANSWER_WITHIN, async {
+    let time_for = |bytes: usize| ANSWER_WITHIN + TIME_PER_MIB * (bytes >> 20) as u32;
+    let asking = async {
         stream.write_all(request).await?;
         stream.flush().await?;
-        let length = stream.read_u32().await?;
-        if length > REPLY_BYTES_MAX {
-            return Err(io::Error::other("it is no Kafka port"));
-        }
-        let mut frame = vec![0; length as usize];
-        stream.read_exact(&mut frame).await?;
-        Ok(frame)
-    })
-    .await
+        stream.read_u32().await
+    };
+    let length = within(time_for(request.len()), asking).await?;
+    if length > REPLY_BYTES_MAX {
+        return Err(io::Error::other("it is no Kafka port"));
+    }
+    let mut frame = vec![0; length as usize];
+    within(time_for(frame.len()), stream.read_exact(&mut frame)).await?;
+    Ok(frame)
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {

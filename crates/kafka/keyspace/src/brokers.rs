@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_duties::LocalNode;
 use quorate_duties::service::Role;
-use quorate_kafka_catalog::SettingValues;
+use quorate_kafka_catalog::{BrokerListener, SettingValues};
 use quorate_root::error::Error;
 use tracing::{info, warn};
 
@@ -30,6 +30,8 @@ pub struct BrokerSettings {
     pub host: String,
     /// The port that the node advertises.
     pub port: u16,
+    /// Its listeners, if they have names. The first has the address above.
+    pub listeners: Vec<BrokerListener>,
     /// The number of event loops, if the coordinators are the cluster's first shards.
     pub event_loops: u32,
     /// Whether the node has a zone. The coordinators then wait for the zones of the other members.
@@ -48,6 +50,7 @@ pub fn start(node: &LocalNode, settings: Option<BrokerSettings>) -> impl Fn() ->
         node.spawn("broker registration", async move {
             register(&client, &settings).await;
             is_pending.store(false, SeqCst);
+            register_listeners(&client, &settings).await;
             keep_published(&client, &settings.for_cluster).await;
         });
     } else {
@@ -75,6 +78,24 @@ async fn register(client: &KafkaClient, settings: &BrokerSettings) {
     }
 }
 
+/// Registers again when the feature level allows names of listeners, if the first registration had to leave them out.
+async fn register_listeners(client: &KafkaClient, settings: &BrokerSettings) {
+    if client
+        .cached_catalog()
+        .broker_of(client.me())
+        .is_none_or(|it| it.listeners == settings.listeners)
+    {
+        return;
+    }
+    if settings.listeners.len() > 1 {
+        warn!("only the first Kafka listener is served until all members know feature level 18");
+    }
+    while !client.cached_catalog().has_extensions() {
+        client.next_round(PUBLISH_EVERY).await;
+    }
+    register(client, settings).await;
+}
+
 async fn attempt(
     client: &KafkaClient,
     settings: &BrokerSettings,
@@ -91,7 +112,7 @@ async fn attempt(
         client.create_coordinators(settings.event_loops).await?;
     }
     client.publish_settings(Some(&settings.for_cluster)).await?;
-    client.register_broker(client.me(), (&settings.host, settings.port)).await
+    client.register_broker(client.me(), (&settings.host, settings.port), &settings.listeners).await
 }
 
 async fn keep_catalog(client: KafkaClient) {

@@ -46,7 +46,7 @@ impl Aborted {
 
 impl Batch {
     /// No stored batch is longer, also after a compaction has compressed it again.
-    pub(crate) const BYTES_MAX: usize = 2 * batch::INFLATED_BYTES_MAX;
+    pub(crate) const BYTES_MAX: usize = batch::INFLATED_BYTES_MAX / 4 * 5;
 
     /// A batch that has its offset and epoch in its bytes.
     pub(crate) fn parse(bytes: Bytes) -> Option<Self> {

@@ -14,6 +14,8 @@ use crate::{Aborted, Found};
 
 /// A fetch reads from at most so many segments.
 const SEGMENTS_MAX: usize = 16;
+/// A longer batch is loaded only by a read that has room for it.
+const LONG_BATCH_BYTES: usize = 1 << 20;
 
 /// The batches from an offset on, as they were when a fetch found them.
 #[derive(Clone)]
@@ -164,6 +166,25 @@ impl Records {
         Ok((bytes, aborted))
     }
 
+    /// About the length of the first batch in the segments. A long batch is not loaded for that.
+    ///
+    /// # Errors
+    /// As [`Records::read`].
+    pub fn first_batch_bytes(&self) -> Result<usize, EngineError> {
+        let View { segments, offset } = &self.view;
+        for segment in segments.iter() {
+            let mut reader = segment.noting(segment.read_near(*offset))?;
+            while let Some(length) = segment.noting(reader.next_length())? {
+                if length > LONG_BATCH_BYTES
+                    || segment.noting(reader.next())?.is_some_and(|it| it.end_offset > *offset)
+                {
+                    return Ok(length);
+                }
+            }
+        }
+        Ok(0)
+    }
+
     /// The batches, and the offset after them.
     fn read_with_end(
         &self,
@@ -183,12 +204,17 @@ impl Records {
         }
         for segment in segments.iter() {
             let mut reader = segment.noting(segment.read_near(*offset))?;
-            while let Some(batch) = segment.noting(reader.next())? {
-                if batch.end_offset <= *offset {
-                    continue;
-                }
+            while let Some(length) = segment.noting(reader.next_length())? {
                 let fits =
-                    output.len() + batch.len() <= bytes_max || (at_least_one && output.is_empty());
+                    output.len() + length <= bytes_max || (at_least_one && output.is_empty());
+                if !fits && length > LONG_BATCH_BYTES {
+                    return Ok((output.into(), end));
+                }
+                let Some(batch) =
+                    segment.noting(reader.next())?.filter(|it| it.end_offset > *offset)
+                else {
+                    continue;
+                };
                 if !fits || batch.base_offset >= self.upto {
                     return Ok((output.into(), end));
                 }

@@ -5,6 +5,9 @@ use bytes::Bytes;
 use crate::codec::{Field, REQUEST_ELEMENTS_MAX, Reader, Writer};
 use crate::{ApiKey, DecodeError};
 
+/// The longest request: the default of Kafka's `socket.request.max.bytes`, which clients assume.
+pub const REQUEST_BYTES_MAX: usize = 100 << 20;
+
 /// What precedes every request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {

@@ -44,4 +44,4 @@ pub use codec::{
     STRING_BYTES_MAX, Uuid,
 };
 pub use error_code::ErrorCode;
-pub use frame::{Message, Request, RequestHeader, Response};
+pub use frame::{Message, REQUEST_BYTES_MAX, Request, RequestHeader, Response};

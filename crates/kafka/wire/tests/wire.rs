@@ -353,7 +353,7 @@ fn a_copy_keeps_offsets_drops_producers_and_covers_gaps_with_markers() {
         let empty = batch::retain(&at(15, compression), |_| false).unwrap();
         let source = [at(10, compression), empty, at(far, compression)].concat();
         let (mut next, mut seen) = (11, Vec::new());
-        for batch in batch::split(&batch::copy(&source, 11..far + 5).unwrap()) {
+        for batch in batch::split(&batch::copy(&source, 11..far + 5, INFLATED_BYTES_MAX).unwrap()) {
             let (header, bytes) = batch.unwrap();
             assert_eq!((batch::verify(bytes), header.base_offset), (Ok(header), next));
             assert!(header.producer_id == -1 && !header.is_transactional());
@@ -368,7 +368,7 @@ fn a_copy_keeps_offsets_drops_producers_and_covers_gaps_with_markers() {
     }
     let one = at(10, Compression::None);
     for (source, offsets) in [(one.repeat(2), 10..20), (one.clone(), 10..12), (one, 13..20)] {
-        assert!(batch::copy(&source, offsets).is_err());
+        assert!(batch::copy(&source, offsets, INFLATED_BYTES_MAX).is_err());
     }
-    assert!(batch::copy(&[], 0..i64::MAX).unwrap().len() < 7 << 20);
+    assert!(batch::copy(&[], 0..i64::MAX, 0).unwrap().len() < 7 << 20);
 }

@@ -250,14 +250,11 @@ impl Config {
             &settings.listen_client_urls,
             &mut warnings,
         )?;
-        let keyspaces = KeyspaceConfigs::check(
-            &settings,
-            &listen_client,
-            &advertise_client_urls,
-            &mut warnings,
-        )?;
-        listen_client.extend(http);
         let client_tls = client_side(&settings)?.plan(&settings.tls, &data_dir, &mut warnings)?;
+        let (urls, tls) = (&advertise_client_urls, client_tls.as_ref());
+        let keyspaces =
+            KeyspaceConfigs::check(&settings, &listen_client, urls, tls, &mut warnings)?;
+        listen_client.extend(http);
         let peer_urls = ports_of("listen-peer-urls", &settings.listen_peer_urls)?;
         let peer_tls = TlsSide::peers(&settings.tls, peer_urls.clone()).plan(
             &settings.tls,

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use clap::{Arg, Args};
 use quorate_api_consul::plugin::{RegistryConfig, RegistryFlags, RegistryPlugin};
 use quorate_api_etcd::plugin::{EtcdFlags, EtcdKeyspaceConfig, EtcdPlugin};
-use quorate_api_kafka::plugin::{KafkaFlags, KafkaKeyspaceConfig, KafkaPlugin};
+use quorate_api_kafka::plugin::{ClientPorts, KafkaFlags, KafkaKeyspaceConfig, KafkaPlugin};
 use quorate_api_redis::plugin::{RedisFlags, RedisKeyspaceConfig, RedisPlugin, Standalone};
+use quorate_frontend::port_tls::TlsConfig;
 use quorate_frontend::socket_file::SocketFile;
 use quorate_plugin::{KeyspacePlugin, PluginNeeds};
 
@@ -79,12 +80,14 @@ impl KeyspaceConfigs {
         settings: &Settings,
         clients: &[Listener],
         client_urls: &[String],
+        tls: Option<&TlsConfig>,
         warnings: &mut Vec<String>,
     ) -> Result<Self, ConfigError> {
         let KeyspaceFlags { redis, etcd, kafka, registry } = &settings.keyspaces;
+        let ports = ClientPorts { listen: clients, urls: client_urls, tls };
         Ok(KeyspaceConfigs {
             redis: redis.check(clients).map_err(refused)?,
-            kafka: kafka.check(clients, client_urls, warnings).map_err(refused)?,
+            kafka: kafka.check(ports, warnings).map_err(refused)?,
             registry: registry.check(settings.max_txn_ops).map_err(refused)?,
             etcd: etcd.check()?,
         })

@@ -81,6 +81,9 @@ pub(crate) async fn handshake(
     }
     let bearer = session.service.node.state::<NodeLogins>().takes_tokens().then_some(OAUTHBEARER);
     let (error_code, step) = match Mechanism::ALL.iter().find(|it| it.name() == request.mechanism) {
+        _ if !session.listener.allows(&request.mechanism) => {
+            (ErrorCode::UNSUPPORTED_SASL_MECHANISM, Step::Failed)
+        }
         Some(mechanism) => (ErrorCode::NONE, Step::Token(Expected::ScramName(*mechanism))),
         None if request.mechanism == PLAIN => (ErrorCode::NONE, Step::Token(Expected::Password)),
         None if bearer == Some(request.mechanism.as_str()) => {
@@ -91,6 +94,7 @@ pub(crate) async fn handshake(
     *state = LoginState { step, has_bare_tokens: cx.version == 0 };
     cx.count(error_code);
     let names = [PLAIN].into_iter().chain(Mechanism::ALL.map(Mechanism::name)).chain(bearer);
+    let names = names.filter(|name| session.listener.allows(name));
     Ok(SaslHandshakeResponse { error_code, mechanisms: names.map(Into::into).collect() })
 }
 

@@ -4,12 +4,11 @@ use quorate_frontend::clock;
 use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_wire::batch::{Compression, Rules};
 
-use super::table::{BATCH_BYTES_MAX, CODECS, SPECS, Settings, invalid};
+use super::table::{CODECS, SPECS, Settings, invalid};
 use crate::errors::Refused;
+use crate::sizes::USUAL_BATCH_BYTES_MAX;
 
 const BATCH_BYTES_DEFAULT: usize = 1_048_588;
-/// The largest batch that members below feature level 18 take.
-const EARLIER_BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// What a topic demands of a batch now.
 pub(crate) struct TopicRules {
@@ -37,9 +36,7 @@ impl TopicRules {
                         .find(|it| CODECS[*it as usize] == value.as_str());
                 }
                 "max.decompressed.message.bytes" => batch.inflated_record_bytes_max = number(),
-                "max.message.bytes" => {
-                    batch.batch_bytes_max = number().min(BATCH_BYTES_MAX as usize)
-                }
+                "max.message.bytes" => batch.batch_bytes_max = number(),
                 "message.timestamp.after.max.ms" => after_ms = value.parse().ok(),
                 "message.timestamp.before.max.ms" => before_ms = value.parse().ok(),
                 "message.timestamp.type" => has_append_time = value == "LogAppendTime",
@@ -79,7 +76,7 @@ pub(crate) fn check_level(
             | "max.decompressed.message.bytes"
             | "message.timestamp.after.max.ms"
             | "message.timestamp.before.max.ms" => value != spec.default,
-            "max.message.bytes" => number > EARLIER_BATCH_BYTES_MAX,
+            "max.message.bytes" => number > USUAL_BATCH_BYTES_MAX,
             "min.insync.replicas" => beyond_majority(number, replicas).is_some(),
             _ => false,
         };

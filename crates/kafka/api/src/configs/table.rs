@@ -10,8 +10,6 @@ use crate::errors::Refused;
 /// The configs that were set for a topic.
 pub(crate) type Settings = BTreeMap<String, String>;
 
-/// The largest batch, whatever `max.message.bytes` says. A batch is one entry of a Raft log.
-pub(crate) const BATCH_BYTES_MAX: i64 = 16 << 20;
 const INT_MAX: i64 = i32::MAX as i64;
 const UNLIMITED: &str = "9223372036854775807";
 const WEEK_MS: &str = "604800000";

@@ -1,18 +1,14 @@
-//! The Kafka flags: where a node serves the API, and which address it gives to clients.
-//!
-//! A Kafka client learns one address for each broker, and speaks TLS to all of them or to none. So if a port for clients has
-//! TLS, the Kafka API is served only beside such ports.
+//! The Kafka flags, and the configuration that a node gets from them and from Kafka's settings.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 use quorate_frontend::flags::{BadValue, count};
-use quorate_frontend::ports::Listener;
-use quorate_frontend::url::HttpUrl;
 use quorate_kafka_catalog::SettingValues;
+use quorate_kafka_wire::REQUEST_BYTES_MAX;
 use thiserror::Error;
 
+use super::listeners::{self, ClientPorts, ListenerConfig};
 use crate::configs::startup;
 use crate::properties::{Properties, PropertyError};
 
@@ -37,13 +33,17 @@ pub struct KafkaFlags {
     #[arg(default_value_t = 9092 - 2379)]
     pub kafka_port_offset: u16,
 
-    /// Where to listen for Kafka clients instead; with TLS if a port for clients has it
-    #[arg(long, value_name = "IP:PORT", env = "QUORATE_KAFKA_LISTEN")]
+    /// Where to listen for Kafka clients instead: IP:PORT, with TLS if a port for clients has it, or a list of NAME://HOST:PORT
+    #[arg(long, value_name = "LIST", env = "QUORATE_KAFKA_LISTEN")]
     pub kafka_listen: Option<String>,
 
-    /// Where Kafka clients reach this node [default: the host of --advertise-client-urls, and the port that it listens on]
-    #[arg(long, value_name = "HOST:PORT", env = "QUORATE_KAFKA_ADVERTISE")]
+    /// Where Kafka clients reach this node, in the same form [default: the host of --advertise-client-urls, and its own port]
+    #[arg(long, value_name = "LIST", env = "QUORATE_KAFKA_ADVERTISE")]
     pub kafka_advertise: Option<String>,
+
+    /// NAME:PROTOCOL for each Kafka listener that is not named PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL after its protocol
+    #[arg(long, value_name = "LIST", env = "QUORATE_KAFKA_PROTOCOLS")]
+    pub kafka_protocols: Option<String>,
 
     /// A server.properties with settings under Kafka's names; variables such as KAFKA_NUM_PARTITIONS win over it
     #[arg(long, value_name = "FILE", env = "QUORATE_KAFKA_CONFIG")]
@@ -77,20 +77,10 @@ pub enum KafkaFlagError {
         /// The distance from that port.
         offset: u16,
     },
-    /// An address of the Kafka API that cannot be listened on, or not be connected to.
-    #[error(
-        "--{flag} {value:?}: write HOST:PORT, as in 10.0.0.1:9092; a node listens on an IP, and cannot advertise 0.0.0.0"
-    )]
-    Address {
-        /// The flag's name.
-        flag: &'static str,
-        /// The value as it was written.
-        value: String,
-    },
     /// A number is out of range.
     #[error(transparent)]
     BadValue(#[from] BadValue),
-    /// A setting under one of Kafka's names is invalid.
+    /// A listener, or a setting under one of Kafka's names, is invalid.
     #[error(transparent)]
     Property(#[from] PropertyError),
 }
@@ -107,10 +97,8 @@ pub struct KafkaKeyspaceConfig {
 /// The Kafka API of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KafkaConfig {
-    /// The addresses to listen on; at least one.
-    pub listen: Vec<Listener>,
-    /// Where clients are told to reach this node.
-    pub advertised: HttpUrl,
+    /// At least one.
+    pub(crate) listeners: Vec<ListenerConfig>,
     /// How many partitions a topic has if its creator does not say.
     pub partitions: u32,
     /// Whether a client's first use of a topic creates it.
@@ -120,16 +108,15 @@ pub struct KafkaConfig {
 }
 
 impl KafkaFlags {
-    /// Checks the flags. `clients` and `client_urls` are the node's client ports and their advertised URLs.
+    /// Checks the flags.
     pub fn check(
         &self,
-        clients: &[Listener],
-        client_urls: &[String],
+        clients: ClientPorts<'_>,
         warnings: &mut Vec<String>,
     ) -> Result<KafkaKeyspaceConfig, KafkaFlagError> {
         let quota_bytes = Some(self.kafka_quota_bytes).filter(|bytes| *bytes > 0);
         let mut properties = Properties::read(self.kafka_config.as_deref().filter(|_| self.kafka))?;
-        let api = api(self, &mut properties, clients, client_urls, warnings)?;
+        let api = api(self, &mut properties, clients, warnings)?;
         if self.kafka {
             warnings.extend(properties.warnings());
         } else if self.kafka_config.is_some() || !properties.warnings().is_empty() {
@@ -143,75 +130,29 @@ impl KafkaFlags {
 fn api(
     settings: &KafkaFlags,
     properties: &mut Properties,
-    clients: &[Listener],
-    client_urls: &[String],
+    clients: ClientPorts<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<Option<KafkaConfig>, KafkaFlagError> {
     if !settings.kafka {
-        let addresses =
-            [("listen", &settings.kafka_listen), ("advertise", &settings.kafka_advertise)];
+        let addresses = [
+            ("listen", &settings.kafka_listen),
+            ("advertise", &settings.kafka_advertise),
+            ("protocols", &settings.kafka_protocols),
+        ];
         let given = addresses.into_iter().filter(|(_, value)| value.is_some());
         warnings.extend(given.map(|(it, _)| format!("--kafka-{it} has no effect without --kafka")));
         return Ok(None);
     }
-    let listen = listeners(settings, clients)?;
-    let Some(first) = listen.first() else {
-        return Err(KafkaFlagError::NoListener);
-    };
-    let advertised = match &settings.kafka_advertise {
-        Some(value) => address("kafka-advertise", value, |url| !url.is_unspecified())?,
-        None => default_address(settings, first, client_urls),
-    };
-    if advertised.is_unspecified() {
-        warnings.push(format!(
-            "Kafka clients are sent to {}, which works only on this machine; give --kafka-advertise",
-            advertised.authority()
-        ));
-    }
+    let other_size = properties
+        .take("socket.request.max.bytes")
+        .filter(|it| it.value != REQUEST_BYTES_MAX.to_string());
+    warnings.extend(other_size.map(|it| it.refuse("the limit is always 100 MiB").to_string()));
     Ok(Some(KafkaConfig {
-        listen,
-        advertised,
+        listeners: listeners::read(settings, properties, clients, warnings)?,
         partitions: count("kafka-partitions", settings.kafka_partitions, PARTITIONS_MAX)?,
         creates_topics: settings.kafka_auto_create_topics,
         settings: startup::take(properties, warnings)?,
     }))
-}
-
-fn listeners(settings: &KafkaFlags, clients: &[Listener]) -> Result<Vec<Listener>, KafkaFlagError> {
-    let is_tls = clients.iter().any(|client| client.is_tls);
-    if let Some(value) = &settings.kafka_listen {
-        let url = address("kafka-listen", value, |url| url.socket_addr().is_some())?;
-        return Ok(Vec::from_iter(url.socket_addr().map(|address| Listener { address, is_tls })));
-    }
-    let offset = settings.kafka_port_offset;
-    let beside = |client: &Listener| {
-        let port = client.address.port();
-        let above = port
-            .checked_add(offset)
-            .filter(|_| port != 0)
-            .ok_or(KafkaFlagError::NoPort { port, offset })?;
-        Ok(Listener { address: SocketAddr::new(client.address.ip(), above), is_tls })
-    };
-    clients.iter().filter(|client| client.is_tls == is_tls).map(beside).collect()
-}
-
-/// The host that etcd clients are given, with the port of the listener. A listener with an address of its own is reached there.
-fn default_address(settings: &KafkaFlags, listener: &Listener, client_urls: &[String]) -> HttpUrl {
-    let Listener { address, is_tls } = *listener;
-    let has_own_host = settings.kafka_listen.is_some() && !address.ip().is_unspecified();
-    let urls = client_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok());
-    let told = urls.filter(|_| !has_own_host).min_by_key(|url| url.is_tls != is_tls);
-    let host = told.map_or_else(|| address.ip().to_string(), |url| url.host);
-    HttpUrl { is_tls, host, port: address.port() }
-}
-
-fn address(
-    flag: &'static str,
-    value: &str,
-    is_usable: fn(&HttpUrl) -> bool,
-) -> Result<HttpUrl, KafkaFlagError> {
-    let url = format!("http://{value}").parse().ok().filter(is_usable);
-    url.ok_or_else(|| KafkaFlagError::Address { flag, value: value.into() })
 }
 
 #[cfg(test)]
@@ -220,49 +161,11 @@ mod tests {
 
     use super::*;
 
-    type Addresses = Result<(String, String), String>;
-
-    fn beside(client: &str, url: &str, change: impl FnOnce(&mut KafkaFlags)) -> Addresses {
-        let mut flags = KafkaFlags { kafka: true, ..defaults() };
-        change(&mut flags);
-        let client = Listener { address: client.parse().unwrap(), is_tls: false };
-        let config = flags.check(&[client], &[url.into()], &mut Vec::new());
-        let api = config.map_err(|error| error.to_string())?.api.unwrap();
-        Ok((api.listen[0].address.to_string(), api.advertised.authority()))
-    }
-
-    fn kafka(change: impl FnOnce(&mut KafkaFlags)) -> Addresses {
-        beside("127.0.0.1:2379", "http://127.0.0.1:2379", change)
-    }
-
-    #[test]
-    fn the_advertised_address_follows_the_listener_unless_it_is_given() {
-        let at = |listen: &str, advertised: &str| Ok((listen.into(), advertised.into()));
-        assert_eq!(kafka(|_| ()), at("127.0.0.1:9092", "127.0.0.1:9092"));
-        assert_eq!(kafka(|it| it.kafka_listen = Some("[::1]:7".into())), at("[::1]:7", "[::1]:7"));
-        let everywhere = beside("0.0.0.0:2379", "http://db.example:2379", |_| ());
-        assert_eq!(everywhere, at("0.0.0.0:9092", "db.example:9092"));
-        let mapped = |it: &mut KafkaFlags| it.kafka_advertise = Some("gate.example:19092".into());
-        assert_eq!(kafka(mapped), at("127.0.0.1:9092", "gate.example:19092"));
-    }
-
     #[test]
     fn an_address_without_the_api_gets_a_warning() {
         let settings = KafkaFlags { kafka_listen: Some("[::1]:7".into()), ..defaults() };
         let mut warnings = Vec::new();
-        settings.check(&[], &[], &mut warnings).unwrap();
+        settings.check(ClientPorts::default(), &mut warnings).unwrap();
         assert!(warnings.contains(&"--kafka-listen has no effect without --kafka".into()));
-    }
-
-    #[test]
-    fn an_address_that_cannot_work_is_refused_with_its_flag() {
-        for (flag, outcome) in [
-            ("--kafka-listen", kafka(|it| it.kafka_listen = Some("db.example:9092".into()))),
-            ("--kafka-advertise", kafka(|it| it.kafka_advertise = Some("0.0.0.0:9092".into()))),
-            ("--kafka-advertise", kafka(|it| it.kafka_advertise = Some("PLAINTEXT://a:1".into()))),
-            ("--kafka-port-offset", kafka(|it| it.kafka_port_offset = 65_000)),
-        ] {
-            assert!(outcome.unwrap_err().starts_with(flag));
-        }
     }
 }

@@ -28,6 +28,7 @@ const OF_ACCESS: [&str; 5] = ["authorizer", ".users", ".passwords", "allow.every
 pub struct PropertyError(pub(crate) String);
 
 /// One setting.
+#[derive(Clone)]
 pub(crate) struct Property {
     /// The value, without blanks and quotes around it.
     pub(crate) value: String,
@@ -42,6 +43,11 @@ pub(crate) struct Property {
 pub(crate) struct Properties(BTreeMap<String, Property>);
 
 impl Property {
+    /// The value of a flag that stands for a setting.
+    pub(crate) fn of_flag(flag: &str, value: &str) -> Self {
+        Property { value: value.into(), written: flag.into(), place: None }
+    }
+
     /// An error that names the variable, or the file and the line. It does not show the value.
     pub(crate) fn refuse(&self, why: &str) -> PropertyError {
         let place = self.place.as_ref().map(|place| format!("{place}: ")).unwrap_or_default();

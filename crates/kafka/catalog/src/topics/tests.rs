@@ -104,11 +104,11 @@ fn small_topics_spread_their_leaders_and_avoid_the_event_loop_of_root() -> Resul
 #[test]
 fn a_broker_keeps_its_id_and_no_id_is_used_twice() {
     let register = |directory: Directory, node, port, root: &Membership| {
-        directory.register_broker(NodeId(node), ("h", port), root).expect("something changes")
+        directory.register_broker(NodeId(node), ("h", port), &[], root).expect("something changes")
     };
     let (before, after) = (root([70, 80]), root([70, 90]));
     let directory = register(register(first(1), 70, 1, &before), 80, 2, &before);
-    assert_eq!(directory.register_broker(NodeId(70), ("h", 1), &before), None);
+    assert_eq!(directory.register_broker(NodeId(70), ("h", 1), &[], &before), None);
     let directory = register(register(directory, 70, 5, &after), 90, 3, &after);
     let brokers = directory.brokers().map(|it| (it.id, it.node, it.port));
     assert!(brokers.eq([(1, 70, 5), (3, 90, 3)]));
@@ -119,7 +119,7 @@ fn a_broker_keeps_its_id_and_no_id_is_used_twice() {
 
 fn with_brokers(nodes: &[u64]) -> Directory {
     let register =
-        |it: Directory, node: &u64| it.register_broker(NodeId(*node), ("h", 1), &root(1..=3));
+        |it: Directory, node: &u64| it.register_broker(NodeId(*node), ("h", 1), &[], &root(1..=3));
     nodes.iter().try_fold(first(1), register).expect("they are new")
 }
 

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use quorate_command::error::CliError;
-use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::batch::{Builder, Compression, partition_of_key};
 use quorate_kafka_wire::messages::{
     InitProducerIdRequest, PartitionProduceData, ProduceRequest, TopicProduceData,
 };
+use quorate_kafka_wire::{ErrorCode, REQUEST_BYTES_MAX};
 
 use super::is_transient;
 use crate::brokers::{Brokers, RetryPacer, TIMEOUT_MS, check, check_message, check_partition};
@@ -23,8 +23,8 @@ use crate::brokers::{Brokers, RetryPacer, TIMEOUT_MS, check, check_message, chec
 const BATCH_BYTES: usize = 256 << 10;
 /// About what a record takes beside its key and value.
 const RECORD_BYTES: usize = 16;
-/// No topic takes a longer record.
-const LINE_BYTES_MAX: u64 = 16 << 20;
+/// A request with a longer record might be too long.
+const LINE_BYTES_MAX: u64 = REQUEST_BYTES_MAX as u64 - 1024;
 
 #[derive(Debug, Args)]
 pub(super) struct ProduceArgs {
@@ -75,7 +75,11 @@ pub(super) async fn run(brokers: &mut Brokers, args: ProduceArgs) -> Result<(), 
         let read = input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
         match read.map_err(CliError::Input)? as u64 {
             0 => break,
-            LINE_BYTES_MAX => return Err(CliError::NotDone("a line has 16 MiB or more".into())),
+            LINE_BYTES_MAX => {
+                return Err(CliError::NotDone(
+                    "a line does not fit into a request of 100 MiB".into(),
+                ));
+            }
             _ => producer.add(line.strip_suffix(b"\n").unwrap_or(&line)).await?,
         }
     }

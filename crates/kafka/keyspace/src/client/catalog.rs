@@ -8,8 +8,8 @@ use quorate_core::{GroupId, NodeId};
 use quorate_duties::event_loops::ClusterView;
 use quorate_duties::event_loops::EventLoop;
 use quorate_kafka_catalog::{
-    BrokerDirectory, COORDINATOR_KEYSPACE, ClusterSettings, OFFSETS_TOPIC, OFFSETS_TOPIC_ID,
-    TopicDirectory, TopicKeyspace,
+    BrokerDirectory, BrokerListener, COORDINATOR_KEYSPACE, ClusterSettings, OFFSETS_TOPIC,
+    OFFSETS_TOPIC_ID, TopicDirectory, TopicKeyspace,
 };
 use quorate_multiraft::directory::{Directory, Keyspace, ShardEntry, SharedMap};
 use quorate_root::members::MemberInfo;
@@ -50,6 +50,8 @@ pub struct CatalogBroker {
     pub host: String,
     /// The port that it advertises.
     pub port: u16,
+    /// Its listeners, if they have names. The first has the address above.
+    pub listeners: Vec<BrokerListener>,
     /// Its zone, which Kafka calls a rack.
     pub zone: Option<String>,
     /// False while root's leader finds it silent, recovering or out of space. It may still lead partitions then.
@@ -110,6 +112,7 @@ impl TopicCatalog {
                 node,
                 host: broker.host.clone(),
                 port: broker.port.try_into().ok()?,
+                listeners: broker.listeners.clone(),
                 zone: Some(zone).filter(|zone| !zone.is_empty()),
                 is_available: !directory.is_unavailable(node),
             })

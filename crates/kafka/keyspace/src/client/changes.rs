@@ -8,12 +8,12 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_duties::event_loops::ClusterView;
 use quorate_kafka_catalog::{
-    BrokerDirectory, NewTopic, OFFSETS_TOPIC_ID, TopicCapacity, TopicDirectory, TopicRefusal,
-    remembering_deletions,
+    BrokerDirectory, BrokerListener, NewTopic, OFFSETS_TOPIC_ID, TopicCapacity, TopicDirectory,
+    TopicRefusal, remembering_deletions,
 };
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
-use quorate_root::levels::{KAFKA, MANY_PARTITIONS, REPLICA_COUNTS};
+use quorate_root::levels::{KAFKA, KAFKA_EXTENSIONS, MANY_PARTITIONS, REPLICA_COUNTS};
 
 use super::{CatalogTopic, TopicId};
 use crate::KafkaClient;
@@ -180,9 +180,12 @@ impl KafkaClient {
         &self,
         node: NodeId,
         address: (&str, u16),
+        listeners: &[BrokerListener],
     ) -> Result<(), TopicError> {
         self.change(|cluster| {
-            Ok((with_coordinators(cluster)?.register_broker(node, address, &cluster.members), ()))
+            let listeners = if cluster.level >= KAFKA_EXTENSIONS.0 { listeners } else { &[] };
+            let directory = with_coordinators(cluster)?;
+            Ok((directory.register_broker(node, address, listeners, &cluster.members), ()))
         })
         .await
     }

@@ -391,6 +391,17 @@ impl Segment {
 }
 
 impl Reader<'_> {
+    /// The length of the next batch, which is neither loaded nor checked yet; none at the segment's end.
+    pub(crate) fn next_length(&mut self) -> Result<Option<usize>, EngineError> {
+        let left = self.segment.extent.bytes.saturating_sub(self.cursor.position);
+        if left == 0 {
+            return Ok(self.segment.tail.get(self.cursor.in_tail).map(Batch::len));
+        }
+        self.fill(FRAME_HEADER_BYTES)?;
+        let length = (&self.buffer[1..]).get_u32();
+        if u64::from(length) > left { Err(self.damage()) } else { Ok(Some(length as usize)) }
+    }
+
     /// The next batch; none at the segment's end.
     pub(crate) fn next(&mut self) -> Result<Option<Batch>, EngineError> {
         let (Segment { files, extent, tail, .. }, at) = (self.segment, self.cursor.position);

@@ -14,7 +14,7 @@ fn copy(replica: &mut Replica, start_offset: i64, range: std::ops::Range<i64>, a
         one
     };
     let (source, base_offset) = (Vec::from_iter(at.iter().flat_map(batch)), range.start);
-    let batches = batch::copy(&source, range).unwrap().into();
+    let batches = batch::copy(&source, range, batch::INFLATED_BYTES_MAX).unwrap().into();
     let settings = Settings::of(&Keyspace::default());
     let copied = Copied::new(Stretch { start_offset, base_offset, batches }, &settings, 0);
     let stamp = Stamp { term: 2, time_ms: 0 };

@@ -16,7 +16,9 @@ use super::BatchError;
 /// The most that the records of a compressed batch may take. Decompression needs up to four times as much while it runs.
 ///
 /// Stored batches are read under this limit too, so it may rise but never fall.
-pub const INFLATED_BYTES_MAX: usize = 32 << 20;
+pub const INFLATED_BYTES_MAX: usize = 100 << 20;
+/// The same for a new batch, unless its topic is for large batches. Members below feature level 18 read no more.
+pub const USUAL_INFLATED_BYTES_MAX: usize = 32 << 20;
 
 /// The level of gzip, unless a topic sets another.
 pub(super) const GZIP_LEVEL: u32 = 6;
@@ -50,13 +52,17 @@ impl Compression {
         }
     }
 
-    pub(super) fn decompress(self, input: &[u8]) -> Result<Cow<'_, [u8]>, BatchError> {
+    pub(super) fn decompress(
+        self,
+        input: &[u8],
+        bytes_max: usize,
+    ) -> Result<Cow<'_, [u8]>, BatchError> {
         match self {
             Self::None => return Ok(Cow::Borrowed(input)),
-            Self::Gzip => gzip(input),
-            Self::Snappy => snappy(input),
-            Self::Lz4 => lz4(input),
-            Self::Zstd => zstd(input),
+            Self::Gzip => gzip(input, bytes_max),
+            Self::Snappy => snappy(input, bytes_max),
+            Self::Lz4 => lz4(input, bytes_max),
+            Self::Zstd => zstd(input, bytes_max),
         }
         .map(Cow::Owned)
     }
@@ -106,19 +112,19 @@ fn zstd_frame(input: &[u8]) -> Option<Vec<u8>> {
     is_equal.then_some(frame)
 }
 
-fn read_limited(decoder: impl Read) -> Result<Vec<u8>, BatchError> {
-    let mut limited = decoder.take(INFLATED_BYTES_MAX as u64 + 1);
+fn read_limited(decoder: impl Read, bytes_max: usize) -> Result<Vec<u8>, BatchError> {
+    let mut limited = decoder.take(bytes_max as u64 + 1);
     let mut output = Vec::new();
     limited.read_to_end(&mut output).map_err(|_| UNREADABLE)?;
-    if output.len() > INFLATED_BYTES_MAX { Err(BatchError::InflatesTooFar) } else { Ok(output) }
+    if output.len() > bytes_max { Err(BatchError::InflatesTooFar) } else { Ok(output) }
 }
 
-fn gzip(mut input: &[u8]) -> Result<Vec<u8>, BatchError> {
-    let output = read_limited(flate2::bufread::GzDecoder::new(&mut input))?;
+fn gzip(mut input: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
+    let output = read_limited(flate2::bufread::GzDecoder::new(&mut input), bytes_max)?;
     if input.is_empty() { Ok(output) } else { Err(UNREADABLE) }
 }
 
-fn lz4(input: &[u8]) -> Result<Vec<u8>, BatchError> {
+fn lz4(input: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     const INDEPENDENT_BLOCKS: u8 = 1 << 5;
     // The library takes the end of the input for the end of a frame. With these bytes after it, a frame must end by itself.
     const GUARD: &[u8] = &[0xff; 4];
@@ -126,20 +132,20 @@ fn lz4(input: &[u8]) -> Result<Vec<u8>, BatchError> {
         return Err(UNREADABLE);
     }
     let mut guarded = input.chain(GUARD);
-    let output = read_limited(lz4_flex::frame::FrameDecoder::new(&mut guarded))?;
+    let output = read_limited(lz4_flex::frame::FrameDecoder::new(&mut guarded), bytes_max)?;
     let (rest, guard) = guarded.into_inner();
     if rest.is_empty() && guard == GUARD { Ok(output) } else { Err(UNREADABLE) }
 }
 
-fn zstd(mut input: &[u8]) -> Result<Vec<u8>, BatchError> {
+fn zstd(mut input: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     // The library reports an absent content size as 0, so the frame's descriptor must tell the two apart.
     let declares_size = input.get(4).is_some_and(|descriptor| descriptor & 0xe0 != 0);
     // A new decoder grows its buffer with the output, whatever window the frame declares.
     let mut decoder = ruzstd::decoding::FrameDecoder::new();
     decoder.init(&mut input).map_err(|_| UNREADABLE)?;
-    let strategy = BlockDecodingStrategy::UptoBytes(INFLATED_BYTES_MAX + 1);
+    let strategy = BlockDecodingStrategy::UptoBytes(bytes_max + 1);
     let finished = decoder.decode_blocks(&mut input, strategy).map_err(|_| UNREADABLE)?;
-    if !finished || decoder.can_collect() > INFLATED_BYTES_MAX {
+    if !finished || decoder.can_collect() > bytes_max {
         return Err(BatchError::InflatesTooFar);
     }
     let output = decoder.collect().unwrap_or_default();
@@ -149,10 +155,10 @@ fn zstd(mut input: &[u8]) -> Result<Vec<u8>, BatchError> {
     if input.is_empty() && checksum_fits && size_fits { Ok(output) } else { Err(UNREADABLE) }
 }
 
-fn snappy(input: &[u8]) -> Result<Vec<u8>, BatchError> {
+fn snappy(input: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     let mut output = Vec::new();
     let Some(framed) = input.strip_prefix(b"\x82SNAPPY\0") else {
-        return snappy_block(input, &mut output).map(|()| output);
+        return snappy_block(input, &mut output, bytes_max).map(|()| output);
     };
     // Two version numbers precede the blocks. Consumers know no others.
     let mut blocks = framed.strip_prefix(b"\0\0\0\x01\0\0\0\x01").ok_or(UNREADABLE)?;
@@ -160,13 +166,13 @@ fn snappy(input: &[u8]) -> Result<Vec<u8>, BatchError> {
         let (length, rest) = blocks.split_first_chunk().ok_or(UNREADABLE)?;
         let (block, rest) =
             rest.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or(UNREADABLE)?;
-        snappy_block(block, &mut output)?;
+        snappy_block(block, &mut output, bytes_max)?;
         blocks = rest;
     }
     Ok(output)
 }
 
-fn snappy_block(block: &[u8], output: &mut Vec<u8>) -> Result<(), BatchError> {
+fn snappy_block(block: &[u8], output: &mut Vec<u8>, bytes_max: usize) -> Result<(), BatchError> {
     // Snappy's densest element gives 64 bytes for 3, so a larger claim is false and gets no memory.
     const RATIO_MAX: usize = 22;
     let length = snap::raw::decompress_len(block).map_err(|_| UNREADABLE)?;
@@ -174,7 +180,7 @@ fn snappy_block(block: &[u8], output: &mut Vec<u8>) -> Result<(), BatchError> {
     if length / RATIO_MAX > block.len() {
         return Err(UNREADABLE);
     }
-    if length > INFLATED_BYTES_MAX - start {
+    if length > bytes_max - start {
         return Err(BatchError::InflatesTooFar);
     }
     output.resize(start + length, 0);

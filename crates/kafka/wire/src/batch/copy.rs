@@ -21,8 +21,8 @@ const INFLATED_BYTES_MAX: usize = 32 << 20;
 /// from the first offset on, with their offsets, timestamps and compression.
 ///
 /// # Errors
-/// If a batch is damaged, is a control batch, is out of order or reaches beyond `offsets`.
-pub fn copy(source: &[u8], offsets: Range<i64>) -> Result<Vec<u8>, BatchError> {
+/// If a batch is damaged, is a control batch, is out of order, reaches beyond `offsets`, or decompresses beyond `bytes_max`.
+pub fn copy(source: &[u8], offsets: Range<i64>, bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     if offsets.start < 0 || offsets.end < offsets.start {
         return Err(BatchError::Invalid("its offsets are no range"));
     }
@@ -47,7 +47,7 @@ pub fn copy(source: &[u8], offsets: Range<i64>) -> Result<Vec<u8>, BatchError> {
             return Ok(output);
         }
         next = next.max(header.base_offset);
-        match adopt(bytes, next, &mut inflated)? {
+        match adopt(bytes, next, bytes_max, &mut inflated)? {
             Some(batch) => output.extend_from_slice(&batch),
             None => fill(&mut output, next..header.last_offset() + 1),
         }
@@ -58,8 +58,13 @@ pub fn copy(source: &[u8], offsets: Range<i64>) -> Result<Vec<u8>, BatchError> {
 }
 
 /// The batch from an offset on, without its producer, whose id may be another's here. None if it has no records there.
-fn adopt(batch: &[u8], from: i64, inflated: &mut usize) -> Result<Option<Vec<u8>>, BatchError> {
-    let records = Records::of(batch)?;
+fn adopt(
+    batch: &[u8],
+    from: i64,
+    bytes_max: usize,
+    inflated: &mut usize,
+) -> Result<Option<Vec<u8>>, BatchError> {
+    let records = Records::within(batch, bytes_max)?;
     let old = *records.header();
     let mut header = BatchHeader {
         base_offset: from,

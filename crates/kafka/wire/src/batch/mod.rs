@@ -25,7 +25,7 @@ mod records;
 mod validation;
 mod writing;
 
-pub use compression::{Compression, INFLATED_BYTES_MAX};
+pub use compression::{Compression, INFLATED_BYTES_MAX, USUAL_INFLATED_BYTES_MAX};
 pub use copy::copy;
 pub use header::{BatchHeader, HEADER_BYTES, assign, set_log_append_time, split, verify};
 pub use marker::Marker;
@@ -54,8 +54,8 @@ pub enum BatchError {
     /// See [`Rules::batch_bytes_max`].
     #[error("the record batch is larger than max.message.bytes")]
     TooLarge,
-    /// See [`INFLATED_BYTES_MAX`].
-    #[error("the record batch decompresses to more than {} MiB", INFLATED_BYTES_MAX >> 20)]
+    /// See [`Rules::inflated_bytes_max`].
+    #[error("the record batch decompresses to more than max.message.bytes and --memory allow")]
     InflatesTooFar,
 }
 

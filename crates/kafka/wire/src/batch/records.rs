@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{BatchError, BatchHeader};
+use super::{BatchError, BatchHeader, INFLATED_BYTES_MAX};
 use crate::codec::take_varint;
 
 /// The decompressed records of one batch.
@@ -38,8 +38,14 @@ impl<'a> Records<'a> {
     /// # Errors
     /// If the batch is incomplete, or cannot be decompressed within the limit.
     pub fn of(batch: &'a [u8]) -> Result<Self, BatchError> {
+        Self::within(batch, INFLATED_BYTES_MAX)
+    }
+
+    /// The same, with a lower limit for the records of a compressed batch.
+    pub(super) fn within(batch: &'a [u8], bytes_max: usize) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(batch)?;
-        Ok(Self { header, bytes: header.compression()?.decompress(header.payload(batch)?)? })
+        let bytes = header.compression()?.decompress(header.payload(batch)?, bytes_max)?;
+        Ok(Self { header, bytes })
     }
 
     /// The batch's header.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::compression::GZIP_LEVEL;
 use super::header::{DELETE_HORIZON, LOG_APPEND_TIME};
 use super::writing::assemble;
-use super::{BatchError, BatchHeader, Compression, INFLATED_BYTES_MAX, Records, verify};
+use super::{BatchError, BatchHeader, Compression, Records, USUAL_INFLATED_BYTES_MAX, verify};
 
 /// The most records that a rejection names. A small compressed batch can hold millions.
 const NAMED_RECORDS_MAX: usize = 1 << 15;
@@ -17,6 +17,8 @@ const NO_TIMESTAMP: i64 = -1;
 pub struct Rules {
     /// The largest batch as it is sent, and as it is stored: `max.message.bytes`.
     pub batch_bytes_max: usize,
+    /// The most that a compressed batch holds, up to [`INFLATED_BYTES_MAX`](super::INFLATED_BYTES_MAX).
+    pub inflated_bytes_max: usize,
     /// Whether every record needs a key, as in a compacted topic.
     pub keys_required: bool,
     /// The largest record in a compressed batch: `max.decompressed.message.bytes`.
@@ -64,9 +66,10 @@ pub struct Validated {
 }
 
 impl Rules {
-    /// The rules that accept every sound batch as it is.
+    /// The rules that accept every sound batch of a usual size as it is.
     pub const NONE: Rules = Rules {
         batch_bytes_max: usize::MAX,
+        inflated_bytes_max: USUAL_INFLATED_BYTES_MAX,
         keys_required: false,
         inflated_record_bytes_max: usize::MAX,
         timestamp_min: i64::MIN,
@@ -106,11 +109,12 @@ pub fn validate(mut bytes: Bytes, rules: Rules) -> Result<Validated, Rejected> {
         header.attributes &= !LOG_APPEND_TIME;
         bytes = resealed(&mut header, &bytes);
     }
-    let (records, sent) = (Records::of(&bytes)?, header.compression()?);
+    let (records, sent) =
+        (Records::within(&bytes, rules.inflated_bytes_max)?, header.compression()?);
     let max_timestamp = check_records(&records, &rules, sent != Compression::None)?;
     if let Some(wanted) = rules.compression.filter(|wanted| *wanted != sent) {
         // No reader here could decompress such a batch.
-        if records.bytes.len() > INFLATED_BYTES_MAX {
+        if records.bytes.len() > rules.inflated_bytes_max {
             return Err(BatchError::InflatesTooFar.into());
         }
         header.max_timestamp = max_timestamp;

@@ -134,7 +134,9 @@ impl Operator {
             self.last_topic_id += 1;
             let id = self.last_topic_id.to_be_bytes();
             directory.create_topic(&policy.topic(self.scale), id, &root).ok()?
-        } else if let Some(next) = directory.register_broker(machine, ("localhost", 9092), &root) {
+        } else if let Some(next) =
+            directory.register_broker(machine, ("localhost", 9092), &[], &root)
+        {
             next
         } else if clients.is_healed() || !self.has_changes {
             return None;

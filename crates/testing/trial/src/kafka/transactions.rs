@@ -249,6 +249,7 @@ async fn become_broker(node: LocalNode) {
         Some(BrokerSettings {
             host,
             port: 9092,
+            listeners: Vec::new(),
             event_loops,
             has_zone: false,
             for_cluster: [].into(),

@@ -7,7 +7,7 @@ use quorate_kafka_wire::messages::{
     CopiedPartition, CopiedPartitionResult, CopyRecordsRequest, FetchPartition, FetchRequest,
     FetchTopic, PartitionData,
 };
-use quorate_kafka_wire::{ErrorCode, Uuid};
+use quorate_kafka_wire::{ErrorCode, REQUEST_BYTES_MAX, Uuid};
 
 use super::reader::{PartitionSide, entries};
 use super::tombstones::{Moment, SourceCompaction};
@@ -18,9 +18,10 @@ use crate::topic::committed::{CommittedRecords, READ_COMMITTED, cut_to, headers,
 /// What a round fetches from all brokers together, and from one partition.
 const ROUND_BYTES: usize = 16 << 20;
 const PARTITION_BYTES: i32 = 4 << 20;
-/// The largest batch that the cluster stores, and the records of one request to it.
-const BATCH_BYTES_MAX: usize = 16 << 20;
-const REQUEST_BYTES_MAX: usize = 24 << 20;
+/// The largest batch that fits into a request.
+const BATCH_BYTES_MAX: usize = REQUEST_BYTES_MAX - 1024;
+/// The records of one request to the cluster, unless it has only one piece.
+const PIECES_BYTES_MAX: usize = 20 << 20;
 /// How long a round waits for records if no partition lags.
 const WAIT_MS: i32 = 200;
 /// The last version of Fetch that names topics. The next has their ids, so it cannot read a new topic of the same name.
@@ -301,7 +302,7 @@ impl Follower<'_> {
         }
         if records.len() > BATCH_BYTES_MAX {
             return Err(Fault::stop(&format!(
-                "{what} has a batch of more than 16 MiB at offset {base}"
+                "{what} has a batch at offset {base} that does not fit into a request of 100 MiB"
             )));
         }
         piece.copied.records = records.into();
@@ -348,7 +349,7 @@ impl Follower<'_> {
             let Some(leader) = leader else { continue };
             let (bytes, sent) = by_leader.entry(leader).or_default();
             // A piece that does not fit is fetched again.
-            if *bytes + piece.copied.records.len() <= REQUEST_BYTES_MAX {
+            if sent.is_empty() || *bytes + piece.copied.records.len() <= PIECES_BYTES_MAX {
                 *bytes += piece.copied.records.len();
                 sent.push(piece);
             }
