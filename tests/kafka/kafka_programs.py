@@ -40,7 +40,7 @@ def kafkajs() -> Path:
 
 @cache
 def go_clients() -> Path:
-    """The folder of the programs `franz`, `sarama` and `load`."""
+    """The folder of the programs `burst`, `franz`, `sarama` and `load`."""
     return go_programs("kafka-go", HERE / "go-clients")
 
 
