@@ -171,7 +171,9 @@ async fn send(
         limit.check(batch.len())?;
         rules.batch = limit.bound(rules.batch);
     }
-    let replicas = shard.replicas.len().min(topic.replicas as usize);
+    let wanted =
+        if shard.assigned.is_empty() { topic.replicas as usize } else { shard.assigned.len() };
+    let replicas = shard.replicas.len().min(wanted);
     let awaited = beyond_majority(rules.replicas_min, replicas).filter(|_| acks == ACKS_ALL);
     if let Some(count) = awaited {
         check_replicas(catalog, shard, count)?;

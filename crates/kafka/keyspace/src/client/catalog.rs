@@ -98,6 +98,10 @@ pub struct KafkaShard {
     pub joining: Option<NodeId>,
     /// For a partition of `__consumer_offsets`, the coordinator whose journal it shows.
     pub journal: Option<u32>,
+    /// The nodes that a client has chosen, in its order; none if the cluster chooses.
+    pub assigned: Box<[NodeId]>,
+    /// The nodes from before a reassignment that is in progress; else none.
+    pub original: Box<[NodeId]>,
     pub(super) epoch_base: u64,
 }
 
@@ -258,6 +262,7 @@ impl CatalogTopic {
             ..CatalogTopic::default()
         };
         topic.settings.insert("cleanup.policy".into(), "compact".into());
+        topic.own_settings = topic.settings.clone();
         Some(Arc::new(topic))
     }
 
@@ -281,6 +286,8 @@ impl KafkaShard {
             preferred_leader: entry.preferred_leader(),
             joining: entry.joining(),
             journal: None,
+            assigned: entry.assigned().collect(),
+            original: entry.original().collect(),
             epoch_base: entry.epoch_base(),
         }
     }
