@@ -249,7 +249,7 @@ fn a_reassignment_lasts_until_the_replicas_have_moved_or_it_is_cancelled()
 -> Result<(), TopicRefusal> {
     let (root, id, mut empty) = (root(1..=3), [1; 16], first(1));
     for node in (1..=3).map(NodeId) {
-        empty = empty.register_broker(node, ("host", 1), &root).expect("it is new");
+        empty = empty.register_broker(node, ("host", 1), &[], &root).expect("it is new");
     }
     let created = empty.create_topic(&topic("a", 1), id, &root)?.with_assignments(
         &empty,
