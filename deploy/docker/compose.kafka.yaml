@@ -1,24 +1,13 @@
 # Adds the Kafka API: docker compose -f deploy/docker/compose.yaml -f deploy/docker/compose.kafka.yaml up
-# Clients on the host connect to 127.0.0.1:9092, and clients in the same network to n1:29092.
+# Clients are sent to the mapped ports, so they must run on the host.
+# For clients in the same network, remove QUORATE_KAFKA_ADVERTISE. For both kinds, see docs/kafka/listeners.md.
 services:
   n1:
-    environment:
-      QUORATE_KAFKA: "true"
-      QUORATE_KAFKA_LISTEN: HOST://:9092,NETWORK://:29092
-      QUORATE_KAFKA_ADVERTISE: HOST://127.0.0.1:9092,NETWORK://n1:29092
-      QUORATE_KAFKA_PROTOCOLS: HOST:PLAINTEXT,NETWORK:PLAINTEXT
+    environment: {QUORATE_KAFKA: "true", QUORATE_KAFKA_ADVERTISE: "127.0.0.1:9092"}
     ports: ["127.0.0.1:9092:9092"]
   n2:
-    environment:
-      QUORATE_KAFKA: "true"
-      QUORATE_KAFKA_LISTEN: HOST://:9092,NETWORK://:29092
-      QUORATE_KAFKA_ADVERTISE: HOST://127.0.0.1:9102,NETWORK://n2:29092
-      QUORATE_KAFKA_PROTOCOLS: HOST:PLAINTEXT,NETWORK:PLAINTEXT
+    environment: {QUORATE_KAFKA: "true", QUORATE_KAFKA_ADVERTISE: "127.0.0.1:9102"}
     ports: ["127.0.0.1:9102:9092"]
   n3:
-    environment:
-      QUORATE_KAFKA: "true"
-      QUORATE_KAFKA_LISTEN: HOST://:9092,NETWORK://:29092
-      QUORATE_KAFKA_ADVERTISE: HOST://127.0.0.1:9112,NETWORK://n3:29092
-      QUORATE_KAFKA_PROTOCOLS: HOST:PLAINTEXT,NETWORK:PLAINTEXT
+    environment: {QUORATE_KAFKA: "true", QUORATE_KAFKA_ADVERTISE: "127.0.0.1:9112"}
     ports: ["127.0.0.1:9112:9092"]
