@@ -12,7 +12,7 @@ import re
 import socket
 import struct
 import threading
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -59,7 +59,13 @@ class Call:
 class Network:
     """Starts the nodes of a cluster behind relays."""
 
-    def __init__(self, cluster: Cluster, count: int, arguments: Sequence[str]) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        count: int,
+        arguments: Sequence[str],
+        environment: Callable[[int], Mapping[str, str]] = lambda _: {},
+    ) -> None:
         self.nodes, self.side, self.calls = cluster.nodes, set[Node](), set[Call]()
         # Pairs of a caller and its target.
         self.cuts = set[tuple[Node, Node]]()
@@ -72,7 +78,7 @@ class Network:
         cluster.cleanup.callback(is_over.set)
         cluster.until("the relays listen", is_listening.is_set)
         for index in range(count):
-            cluster.nodes.append(RelayedNode(cluster.binary, index, ports, cluster.directory, None, arguments))
+            cluster.nodes.append(RelayedNode(cluster.binary, index, ports, cluster.directory, None, arguments, environment(index)))
             cluster.cleanup.callback(cluster.nodes[-1].kill)
         for node in cluster.nodes:
             cluster.await_ready(node)

@@ -3,7 +3,7 @@
 from contextlib import closing, suppress
 
 import pytest
-from clusters import NO_ELECTIONS
+from clusters import NO_ELECTIONS, broker_count
 from kafka_connection import SECRET, WITHIN_S, Connection, error_codes, produce_request
 from kafka_programs import HERE, java, python_clients
 from kafka_protocol import batch, batches
@@ -32,6 +32,7 @@ class Zones:
 
     def __init__(self, cluster):
         self.cluster, nodes = cluster, cluster.nodes
+        cluster.until("all are brokers", lambda: all(broker_count(node) == len(nodes) for node in nodes))
         cluster.until("the balancer is off", lambda: nodes[0].command("shards", "placement", "--balancer", "off") is not None)
         self.topic = Topic(cluster, "orders", replicas=len(nodes))
         self.topic.write()
@@ -52,8 +53,12 @@ class Zones:
             return partitions_in(broker.ask("Fetch", 16, **self.request(offset, epoch) | {"RackId": node.name} | fields))[0]
 
 
+def rack_of(index):
+    return {"KAFKA_BROKER_RACK": f"n{index + 1}"}
+
+
 def start_zones(cluster, count):
-    cluster.start_kafka(count, NO_ELECTIONS, lambda index: {"KAFKA_BROKER_RACK": f"n{index + 1}"})
+    cluster.start_kafka(count, NO_ELECTIONS, rack_of)
     return Zones(cluster)
 
 
@@ -181,12 +186,7 @@ def consumer_command(client, brokers, rack):
 @pytest.mark.full
 @pytest.mark.parametrize("client", ["librdkafka", "java"])
 def test_a_consumer_reads_in_its_zone_and_goes_on_when_that_follower_is_cut_off(cluster, client):
-    network = Network(cluster, 3, ["--kafka", "--kafka-port-offset", str(KAFKA_PORT_OFFSET)])
-    for node in cluster.nodes:
-        node.stop()
-        node.arguments += ["--zone", node.name]
-        node.start()
-        cluster.await_ready(node)
+    network = Network(cluster, 3, ["--kafka", "--kafka-port-offset", str(KAFKA_PORT_OFFSET)], rack_of)
     zones = Zones(cluster)
     topic, follower = zones.topic, zones.follower
     # The follower's metadata grows old while it is cut off.
