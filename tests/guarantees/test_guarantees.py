@@ -196,12 +196,20 @@ def one_wrong_clock(table):
 
 
 def access(table):
-    """The deletion of a user ends its access on open connections, and stops its feeds."""
+    """`quorate revoke` and the deletion of a user each end its access on open connections, and stop its feeds."""
     nodes = table.start(3, ("--bcrypt-cost", "4"))
     for user in ("root", "app"):
         run(table.cluster, "user", "add", f"{user}:{SECRET}", *at(nodes[0]))
-        run(table.cluster, "user", "grant-role", user, "root", *at(nodes[0]))
     run(table.cluster, "auth", "enable", *at(nodes[0]))
+    grants = [f"--{kind}=*" for kind in ("etcd", "redis", "topic", "group", "transactional-id", "service", "consul-key")]
+    access_ends(table, nodes, ("grant", "app", *grants), ("revoke", "app", *grants))
+    access_ends(table, nodes, ("user", "grant-role", "app", "root"), ("user", "delete", "app"))
+
+
+def access_ends(table, nodes, giving, taking):
+    """Runs a command that gives the user "app" all columns, and then a command that takes them away."""
+    as_root = ("--user", f"root:{SECRET}", *at(nodes[0]))
+    run(table.cluster, *giving, *as_root)
     table.user, feeds = "app", table[Feeds]
     feeds.replace(table.client(nodes[0]))
     # A refusal may close a connection, so reads and writes each have their own.
@@ -211,7 +219,7 @@ def access(table):
         column.check(reader)
 
     table.user = "root"
-    run(table.cluster, "user", "delete", "app", "--user", f"root:{SECRET}", *at(nodes[0]))
+    run(table.cluster, *taking, *as_root)
     for column, writer, reader in cells:
         for _connections in ("open", "new"):
             with pytest.raises(FAILURES):
