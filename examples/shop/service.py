@@ -25,12 +25,15 @@ from waitress.server import create_server
 
 NAME, PORT = os.environ["SHOP_SERVICE"], int(os.environ["SHOP_PORT"])
 INSTANCE = f"{NAME}-{PORT}"
+# The certificate logs this service in on every API. `rights.py` has its grants.
+CACERT, CERT, KEY = os.environ["SHOP_CACERT"], os.environ["SHOP_CERT"], os.environ["SHOP_KEY"]
 CALL_TIMEOUT_S = 3
 # After these errors, a request may or may not have happened. So each write of the shop is safe to repeat.
 OUTAGES = (redis.RedisError, requests.RequestException, consul.ConsulException)
 
-db = redis.Redis(os.environ["SHOP_REDIS_HOST"], int(os.environ["SHOP_REDIS_PORT"]), decode_responses=True)
-registry = consul.Consul()  # at CONSUL_HTTP_ADDR
+REDIS = os.environ["SHOP_REDIS_HOST"], int(os.environ["SHOP_REDIS_PORT"])
+db = redis.Redis(*REDIS, decode_responses=True, ssl=True, ssl_ca_certs=CACERT, ssl_certfile=CERT, ssl_keyfile=KEY)
+registry = consul.Consul(verify=CACERT, cert=(CERT, KEY))  # at CONSUL_HTTP_ADDR
 app = Flask(NAME, root_path=str(Path(__file__).parent))
 log = logging.getLogger(NAME)
 

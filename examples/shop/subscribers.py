@@ -9,11 +9,12 @@ from confluent_kafka import KafkaError, Producer
 from model import EVENTS, Order
 from redis import WatchError
 from redis.client import Pipeline
-from service import INSTANCE, db, log, serve
+from service import CACERT, CERT, INSTANCE, KEY, db, log, serve
 
 RECENT_ORDERS = 25
 VIEW_CHECKPOINT, KAFKA_CHECKPOINT, KAFKA_LOCK = "{view}checkpoint", "{kafka}checkpoint", "{kafka}lock"
-producer = Producer({"bootstrap.servers": os.environ["SHOP_KAFKA"]})
+TLS = {"security.protocol": "SSL", "ssl.ca.location": CACERT, "ssl.certificate.location": CERT, "ssl.key.location": KEY}
+producer = Producer({"bootstrap.servers": os.environ["SHOP_KAFKA"], **TLS})
 
 
 def events_after(position: Any) -> list[tuple[str, dict[str, str]]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import ssl
 import struct
 import time
 from collections import deque
@@ -19,9 +20,11 @@ SECRET = "s3cr3t"
 
 
 class Connection:
-    def __init__(self, port: int, user: str | None = None) -> None:
+    def __init__(self, port: int, user: str | None = None, tls: ssl.SSLContext | None = None) -> None:
         self.port, self.user = port, user
         self.socket = socket.create_connection(("127.0.0.1", port), WITHIN_S)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")
         self.input = self.socket.makefile("rb")
         self.sent = 0
         self.pending: deque[tuple[int, Codec]] = deque()

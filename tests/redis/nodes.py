@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 import subprocess
 import time
 import urllib.request
@@ -149,8 +150,8 @@ def ask(node: Node, *words: str | int) -> Reply:
 class PatientConnection(Connection):
     """A connection that repeats a command which has timed out, as it may on a busy machine. It is for commands that can be repeated."""
 
-    def __init__(self, port: int) -> None:
-        super().__init__(port, WITHIN_S)
+    def __init__(self, port: int, tls: ssl.SSLContext | None = None) -> None:
+        super().__init__(port, WITHIN_S, tls)
 
     def ask(self, *words: str | bytes | int) -> Reply:
         return self.ask_all([words])[0]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -43,13 +44,15 @@ Reply = Error | Status | Unordered | Push | int | float | bytes | None | list["R
 class Connection:
     """A connection, in RESP2 until it says HELLO 3. A text in place of the port is the path of a Unix socket."""
 
-    def __init__(self, port: int | str, within_s: float = WITHIN_S) -> None:
+    def __init__(self, port: int | str, within_s: float = WITHIN_S, tls: ssl.SSLContext | None = None) -> None:
         if isinstance(port, str):
             self.socket = socket.socket(socket.AF_UNIX)
             self.socket.settimeout(within_s)
             self.socket.connect(port)
         else:
             self.socket = socket.create_connection(("127.0.0.1", port), timeout=within_s)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")
         self.file = self.socket.makefile("rb")
 
     def close(self) -> None:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import os
 import signal
+import ssl
 import subprocess
 import sys
 import time
 from collections.abc import Mapping
 from contextlib import closing, suppress
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
@@ -23,11 +24,20 @@ SOURCE = ROOT / "examples" / "shop"
 NODES = 5
 
 
-def request(port: int, path: str, body: str | None = None, content_type: str = "application/json") -> tuple[int, str]:
-    """The status and body of a GET, or with a body of a POST. The status is 0 if there is no response."""
-    with closing(HTTPConnection("127.0.0.1", port, timeout=WITHIN_S)) as connection:
+def request(
+    port: int,
+    path: str,
+    body: str | None = None,
+    content_type: str = "application/json",
+    tls: ssl.SSLContext | None = None,
+    method: str = "POST",
+) -> tuple[int, str]:
+    """The status and body of a GET, or with a body of `method`. The status is 0 if there is no response."""
+    host = f"127.0.0.1:{port}"
+    connection = HTTPSConnection(host, timeout=WITHIN_S, context=tls) if tls else HTTPConnection(host, timeout=WITHIN_S)
+    with closing(connection):
         try:
-            connection.request("GET" if body is None else "POST", path, body, {"Content-Type": content_type})
+            connection.request("GET" if body is None else method, path, body, {"Content-Type": content_type})
             response = connection.getresponse()
             return response.status, response.read().decode()
         except (OSError, HTTPException):
@@ -40,6 +50,7 @@ class Shop:
     def __init__(self, cluster: Cluster, instances: int, source: Path = SOURCE) -> None:
         self.cluster, self.directory, self.port = cluster, cluster.directory, free_base_port(2 + NODES)
         self.prometheus_port = self.port + 3
+        self.certs = self.directory / "quorate" / "certs"
         self.killed: set[int] = set()
         self.node_ports = range(self.port + 20, self.port + 20 + 10 * NODES, 10)
         python = python_with("shop", *(source / "requirements.txt").read_text().split())
@@ -100,15 +111,22 @@ class Shop:
 
     def restart_nodes(self) -> None:
         os.kill(self.pid("quorate"), signal.SIGUSR1)
-        self.cluster.until("all nodes are ready", lambda: all(request(port, "/readyz")[0] == 200 for port in self.node_ports))
+        tls = self.tls()
+        self.cluster.until("all nodes are ready", lambda: all(request(it, "/readyz", tls=tls)[0] == 200 for it in self.node_ports))
         self.killed.clear()
 
     def live_port(self) -> int:
         """The client port of a node that is up. The balancer needs a moment to notice a dead one."""
         return next(port for index, port in enumerate(self.node_ports) if index not in self.killed)
 
-    def connect(self) -> closing[PatientConnection]:
-        return closing(PatientConnection(self.live_port() + 2))
+    def tls(self, user: str = "root") -> ssl.SSLContext:
+        """Logs a user in by its certificate."""
+        context = ssl.create_default_context(cafile=self.certs / "ca.pem")
+        context.load_cert_chain(self.certs / f"client-{user}.pem", self.certs / f"client-{user}.key")
+        return context
+
+    def connect(self, user: str = "root") -> closing[PatientConnection]:
+        return closing(PatientConnection(self.live_port() + 2, self.tls(user)))
 
     def spans(self) -> list[dict[str, Any]]:
         file = self.directory / "spans"

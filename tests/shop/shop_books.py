@@ -86,7 +86,9 @@ class Books:
             self.histories[order_id].append(kind)
         self.confirmed = [order for order, state in zip(orders, self.states) if state == "done"]
         broker = f"127.0.0.1:{shop.live_port() + 6}"
-        topic = subprocess.check_output([kcat(), "-b", broker, "-C", "-t", "orders", "-e", "-q"], timeout=WITHIN_S)
+        files = {"ca": "ca.pem", "certificate": "client-root.pem", "key": "client-root.key"}
+        login = ["-Xsecurity.protocol=SSL", *(f"-Xssl.{kind}.location={shop.certs / name}" for kind, name in files.items())]
+        topic = subprocess.check_output([kcat(), "-b", broker, *login, "-C", "-t", "orders", "-e", "-q"], timeout=WITHIN_S)
         self.records = [
             (record["order"]["id"], record["version"], record["type"]) for record in map(json.loads, topic.splitlines())
         ]

@@ -19,6 +19,7 @@ import pytest
 from local_cluster import free_base_port
 from running_shop import SOURCE, Shop, request
 from shop_books import Books, Form, is_at_rest
+from shop_rights import needed, permitted
 
 CLIENTS = 8
 SERVICES = ("saga", "stock", "payment", "subscribers", "orders")
@@ -91,8 +92,13 @@ def check_a_late_do_is_refused(shop: Shop) -> None:
     late = Form("late", "Ada", "tea", 1)
     body = json.dumps(late._asdict() | {"total_cents": late.total_cents})
     for service in ("stock", "payment"):
-        port = json.loads(request(shop.live_port(), f"/v1/catalog/service/{service}")[1])[0]["ServicePort"]
+        port = json.loads(request(shop.live_port(), f"/v1/catalog/service/{service}", tls=shop.tls())[1])[0]["ServicePort"]
         assert [json.loads(request(port, path, body)[1]) for path in ("/undo", "/do")] == [{"outcome": "undone"}] * 2
+
+
+def check_each_program_is_refused_outside_its_rights(shop: Shop) -> None:
+    users = (*SERVICES, "gateway", "prometheus")
+    assert {user: permitted(shop, user) for user in users} == {user: needed(user) for user in users}
 
 
 def check_the_cart_works_with_one_node(shop: Shop) -> None:
@@ -124,6 +130,7 @@ def test_a_few_orders_add_up_after_a_service_and_two_nodes_are_killed(cluster):
     check_orders_under_faults(shop, 20, [partial(shop.kill, "stock-1"), partial(shop.kill_nodes, 0, 1)])
     check_requests(shop)
     check_a_late_do_is_refused(shop)
+    check_each_program_is_refused_outside_its_rights(shop)
     check_the_cart_works_with_one_node(shop)
     assert shop.press_ctrl_c() == []
 
