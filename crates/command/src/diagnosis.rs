@@ -62,6 +62,10 @@ fn about_refusal(error: &ClientError) -> Option<&'static str> {
                 "The user's grants and roles do not permit it: `quorate user get NAME` lists them.",
             ),
             "etcdserver: user name not found" => Some("`quorate user list` names the users, and `quorate user add` creates one."),
+            "etcdserver: too many requests" => Some(
+                "The request had no effect. The node's log names a full share of its --memory, and `quorate user quota list` \
+                 shows the users' quotas.",
+            ),
             "etcdserver: mvcc: database space exceeded" => Some(
                 "A node has no room, and `quorate status` names it: give it a larger disk or quota, or delete keys and run \
                  `quorate compact`. If only its disk is full, the other nodes take writes.",

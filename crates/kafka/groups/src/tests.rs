@@ -292,6 +292,22 @@ fn offsets_in_use_and_groups_with_members_are_not_deleted() {
 }
 
 #[test]
+fn a_full_budget_refuses_newcomers_and_lets_members_rebalance() {
+    let shard = Shard::stable(&["a1", "b"]);
+    let refusal = |group: &str, command: Command, bytes_max: usize| {
+        crate::admission::refusal(&shard.state.store, &Request::new(group, command), bytes_max)
+    };
+    let join = |join: Join| Command::Join(Box::new(join));
+    let commit = || Command::Commit(Commit::default());
+    assert_eq!(refusal("g", join(new("c")), 1 << 20), None);
+    assert_eq!(refusal("g", join(new("c")), 1), Some(Refusal::GROUP_MAX_SIZE_REACHED));
+    assert_eq!(refusal("other", commit(), 1), Some(Refusal::INVALID_COMMIT_OFFSET_SIZE));
+    for command in [join(again("b")), join(new("a2")), Command::Sync(Sync::default()), commit()] {
+        assert_eq!(refusal("g", command, 1), None);
+    }
+}
+
+#[test]
 fn limits_refuse_and_change_nothing() {
     let large = |id: &str, bytes| Join {
         protocols: vec![Protocol { name: "range".into(), metadata: vec![0; bytes].into() }],

@@ -118,7 +118,10 @@ async fn ask(cx: &Context, group: &str, command: Command) -> Result<Reply, Error
 pub(crate) async fn send(cx: &Context, request: Request) -> Result<Reply, ErrorCode> {
     let deletes = matches!(request.command, Command::Delete(()) | Command::DeleteOffsets(_));
     match cx.node().ask_coordinator(request).await {
-        Ok(Reply::Refused(refusal)) => Err(code_of(refusal)),
+        Ok(Reply::Refused(refusal)) => {
+            log_limit(cx, refusal);
+            Err(code_of(refusal))
+        }
         Ok(reply) => Ok(reply),
         Err(failure) if deletes && failure.certainty() != Certainty::DidNotHappen => {
             Err(ErrorCode::REQUEST_TIMED_OUT)
@@ -134,6 +137,23 @@ pub(crate) fn check_room(cx: &Context, bytes: usize) -> Result<(), ErrorCode> {
         true if cx.reserve(bytes).is_ok() => Ok(()),
         true => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
         false => Err(ErrorCode::MESSAGE_TOO_LARGE),
+    }
+}
+
+/// Most responses of a coordinator have no room for a text, so the log names the limits.
+fn log_limit(cx: &Context, refusal: Refusal) {
+    let of_limits = [
+        Refusal::GROUP_MAX_SIZE_REACHED,
+        Refusal::MESSAGE_TOO_LARGE,
+        Refusal::INVALID_COMMIT_OFFSET_SIZE,
+        Refusal::POLICY_VIOLATION,
+    ];
+    if of_limits.contains(&refusal) && cx.session.service.log_throttle.is_news("coordinator limit")
+    {
+        tracing::warn!(
+            error_code = refusal.code,
+            "a group or transaction has met a fixed limit, or its coordinator has used up 1/128 of its leader's --memory"
+        );
     }
 }
 
