@@ -83,6 +83,16 @@ def test_a_read_across_shards_waits_for_room_only_if_it_is_long(cluster: Cluster
     assert is_right and EVICTION in node.log.read_text()
 
 
+def test_more_writers_than_the_window_admits_each_get_their_previous_value(cluster: Cluster) -> None:
+    (node,) = cluster.start(1, ("--memory", "128MiB"))
+    key, values = b64(b"key"), [b64(b"%d" % number) for number in range(100)]
+    call(node, "put", key=key, value=values[0])
+    with ThreadPoolExecutor(32) as pool:
+        previous = list(pool.map(lambda it: call(node, "put", key=key, value=it, prev_kv=True)["prev_kv"], values[1:]))
+    previous += call(node, "deleterange", key=key, prev_kv=True)["prev_kvs"]
+    assert sorted(it["value"] for it in previous) == sorted(values)
+
+
 def test_a_script_beyond_the_budget_is_told_the_limit_and_has_no_effect(cluster: Cluster) -> None:
     (node,) = cluster.start(1, ("--redis", "--memory", "128MiB"))
     script = "redis.call('SET', KEYS[1], 1) local s = ('x'):rep(1024):rep(1024) return #(" + "..".join("s" * 40) + ")"

@@ -325,7 +325,7 @@ def restore(cluster: Cluster) -> None:
 
 def main() -> None:
     stop_when_terminated()
-    # Both keyspaces share the directory, the balancer and the data loops.
+    # Both keyspaces share the directory and the balancer, but no event loop.
     os.environ |= {"QUORATE_REDIS": "true", "QUORATE_REDIS_PORT_OFFSET": "2", "QUORATE_EVENT_LOOPS": "2"}
     with (
         tempfile.TemporaryDirectory(prefix="quorate-shards-") as folder,
@@ -339,8 +339,8 @@ def main() -> None:
         with_stock_watch(cluster, under_load)
         operate(cluster)
         replicas = (cluster.directory / "cluster" / "n1").rglob("engine/100????")
-        strays = [path for path in replicas if not path.parent.parent.name.startswith("loop-")]
-        assert not strays, f"root's event loop has replicas: {strays}"
+        strays = [path for path in replicas if path.parent.parent.name.startswith("loop-")]
+        assert not strays, f"the data loops have replicas of etcd's shards: {strays}"
         delete_many(cluster)
         restore(cluster)
 

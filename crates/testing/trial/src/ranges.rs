@@ -94,6 +94,12 @@ pub fn judge_large(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     testbed.run(parts, &|config| {
         configure(seed, mutants, config);
         config.placement.split_directly_bytes = 0;
+        if event_loops(seed) == 3 && seed % 4 == 3 {
+            config.layout = Some(node::event_loops::LoopLayout::Own {
+                range_loops: 1,
+                first_slots: vec![0].into(),
+            });
+        }
     })
 }
 
