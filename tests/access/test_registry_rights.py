@@ -2,15 +2,19 @@
 
 import base64
 import json
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection
+from pathlib import Path
 
 import pytest
+from clusters import http
+from consul_programs import python_clients
 from deployments import consul_command
 from nodes import WITHIN_S
 from registries import LOOPBACK_PROBES, PASSING, PREFIX, after, await_registry, start_quorate
-from restoring import b64
+from restoring import at, b64, restore, run
 
 ROOT = "root:secret"
 CATALOG = f"{PREFIX}catalog/"
@@ -44,6 +48,10 @@ def etcd(agent, path, body, token=None):
 
 def etcd_token(agent, user):
     return etcd(agent, "auth/authenticate", {"name": user, "password": "secret"})["token"]
+
+
+def listed(cluster, user):
+    return json.loads(run(cluster, "service", "list", "--json", "--user", user, *at(cluster.nodes[0])).stdout)
 
 
 def field(output, name):
@@ -98,6 +106,7 @@ def test_a_user_cannot_pass_for_another_service(cluster, by):
     web = root._replace(token="web:secret")
     root.register("payment", "web-pay", Check=PASSING)
     assert web.call("GET", "catalog/services").status == 403
+    run(cluster, "service", "list", "--user=web:secret", *at(cluster.nodes[0]), code=1)
     if by == "grant":
         administer(cluster, "grant web --service web")
     else:
@@ -120,6 +129,10 @@ def test_a_user_cannot_pass_for_another_service(cluster, by):
         assert "permission denied" in str(etcd(root, path, body, token)), path
     assert (web.get("catalog/services"), list(web.get("agent/checks"))) == ({"web": []}, ["service:web-1"])
     assert (web.passing("web"), web.passing("payment"), root.passing("payment")) == ({"web-1"}, set(), {"web-pay"})
+    assert [(it["instance"], len(it["checks"])) for it in listed(cluster, "web:secret")] == [("web-1", 1)]
+    for body, names in (({}, ["web"]), ({"service": "web"}, ["web-1"]), ({"service": "payment"}, [])):
+        status, page = http(cluster.nodes[0], "/console/api/services/list", json.dumps(body).encode(), {"Authorization": token})
+        assert status == 200 and [it["name"] for it in json.loads(page)["items"]] == names
 
 
 @pytest.mark.parametrize("flags", [(), pytest.param(("--shards", "3"), marks=pytest.mark.full)])
@@ -133,6 +146,8 @@ def test_no_etcd_request_shows_the_headers_of_a_check(cluster, flags):
         value = base64.b64decode(etcd(root, "kv/range", key, login)["kvs"][0]["value"])
         assert b"payment" in value and (b"header-sample" in value) == is_shown
     assert "service:payment" in cluster.nodes[0].command("service", "list", "--json", "--user", "web:secret")
+    records = [base64.b64decode(it["value"]) for it in etcd(root, "services/list", {}, token)["records"]]
+    assert len(records) == 2 and b"header-sample" not in b"".join(records)
     compare, write = [key | {"target": "VALUE", "result": "LESS", "value": b64("x")}], [{"request_put": key}]
     for path, body in (
         ("kv/range", key | {"sort_target": "VALUE", "sort_order": "DESCEND"}),
@@ -142,6 +157,49 @@ def test_no_etcd_request_shows_the_headers_of_a_check(cluster, flags):
         *(("kv/txn", {"success": [{"request_range": key}], "failure": it}) for it in ([], write)),
     ):
         assert "permission denied" in str(etcd(root, path, body, token)), (path, body)
+
+
+def test_a_long_list_of_services_has_each_readable_instance_once(cluster):
+    (root,) = start(cluster)
+    names = [f"i-{number:02}" for number in range(60)]
+    for number, name in enumerate(names):
+        root.register("payment" if number % 3 else "web", name, Tags=["t" * 30_000])
+    administer(cluster, "grant web --service web --read-only")
+    assert sorted(it["instance"] for it in listed(cluster, ROOT)) == names
+    assert [it["instance"] for it in listed(cluster, "web:secret")] == names[::3]
+
+
+@pytest.mark.full
+def test_a_feed_of_checks_needs_the_right_to_their_secrets(cluster):
+    [node] = cluster.start_kafka(1, ("--consul", "--bcrypt-cost", "4"))
+    for line in (f"user add {ROOT}", "user add web:secret", "auth enable"):
+        run(cluster, *line.split(), *at(node))
+    run(cluster, "acl", "add", "web", "--allow=all", "--topic=fed", "--user", ROOT, "-b", f"127.0.0.1:{node.kafka_port}")
+    permit(cluster, "read", CATALOG)
+    create = ("feed", "create", "--keyspace=etcd", f"--prefix={CATALOG}", "--topic=fed", "--user=web:secret", *at(node))
+    assert "may read all keys" in run(cluster, *create, code=1).stderr
+    administer(cluster, f"role grant-permission web read {PREFIX} --prefix")
+    run(cluster, *create)
+
+
+def test_a_backup_keeps_policies_tokens_and_the_bootstrap(cluster):
+    (root,) = start(cluster)
+    root.put("acl/bootstrap")
+    root.put("acl/policy", {"Name": "app", "Rules": 'key_prefix "app/" { policy = "write" }'})
+    secret = root.put("acl/token", {"Policies": [{"Name": "app"}]})["SecretID"]
+    backup = cluster.directory / "backup"
+    run(cluster, "snapshot", "save", backup, "--user", ROOT, *at(cluster.nodes[0]))
+    root = root._replace(port=restore(cluster, backup, 1, ("--consul",))[0].port)
+    await_registry(cluster, [root])
+    assert [root._replace(token=secret).call("PUT", f"kv/{key}").status for key in ("app/a", "b")] == [200, 403]
+    assert b"no longer allowed" in root.call("PUT", "acl/bootstrap").body
+
+
+@pytest.mark.full
+def test_py_consul_manages_policies_and_tokens(cluster):
+    (root,) = start(cluster)
+    application = Path(__file__).parents[1] / "services/applications/py_consul_acl_app.py"
+    subprocess.run([python_clients(), application, str(root.port), ROOT], check=True, env={})
 
 
 @pytest.mark.full

@@ -1,13 +1,14 @@
 //! `quorate service`: the instances in the service registry.
 //!
-//! The command reads the registry's etcd keys. So it has the same endpoints, TLS and login as the others, and works through nodes
-//! without `--consul` too.
+//! The command has the same endpoints, TLS and login as the others, and works through nodes without `--consul` too.
 
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
+use quorate_client::Client;
 use quorate_client::proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_client::proto::mvccpb;
+use quorate_client::proto::shards::ServicesRequest;
 use quorate_kv::request::{KeyValue, LeaseId, RangeEnd, Revision};
 use quorate_registry::layout;
 use quorate_registry::records::{Check, Instance, Status};
@@ -72,10 +73,7 @@ impl pages::Reader for Catalog {
 /// `quorate service`
 pub(crate) fn run(args: ServiceArgs) -> Result<(), CliError> {
     let ServiceCommand::List { name, call } = args.command;
-    let (range, mut catalog) = (layout::catalog(), Catalog::default());
-    let RangeEnd::Before(range_end) = range.end else { unreachable!("the catalog is a prefix") };
-    let request = RangeRequest { key: range.start, range_end, ..RangeRequest::default() };
-    call.endpoints.ask(async |nodes| pages::walk(&nodes.client()?, request, &mut catalog).await)?;
+    let catalog = call.endpoints.ask(async |nodes| read_catalog(&nodes.client()?).await)?;
     let mut view = View::default();
     view.load(&catalog.kvs, catalog.revision);
 
@@ -85,7 +83,7 @@ pub(crate) fn run(args: ServiceArgs) -> Result<(), CliError> {
     };
     if let Some(name) = name.as_ref().filter(|_| instances.is_empty()) {
         return Err(CliError::NotDone(format!(
-            "the service {name:?} has no instance; `quorate service list` shows all services"
+            "the service {name:?} has no instance; `quorate service list` shows all services that you may read"
         )));
     }
     instances.sort_by_cached_key(|instance| instance.service.to_ascii_lowercase());
@@ -95,6 +93,33 @@ pub(crate) fn run(args: ServiceArgs) -> Result<(), CliError> {
     let header = ["service", "instance", "address", "health", "tags", "checks"];
     let rows: Vec<_> = instances.iter().map(|instance| row(&view, instance)).collect();
     print(&table::render(&header.map(|title| (title, Align::Left)), &rows))
+}
+
+/// The records that the user may read, all at one revision.
+async fn read_catalog(client: &Client) -> Result<Catalog, CliError> {
+    let (mut request, mut kvs) = (ServicesRequest::default(), Vec::new());
+    while let Some(page) = client.services(request).await? {
+        let after = page.records.last().map(|it| it.key.clone());
+        let revision = Revision(page.revision);
+        kvs.extend(page.records.into_iter().map(|it| KeyValue {
+            key: it.key,
+            create_revision: revision,
+            mod_revision: revision,
+            version: 1,
+            value: it.value,
+            lease: LeaseId(0),
+        }));
+        let Some(after) = after.filter(|_| page.has_more) else {
+            return Ok(Catalog { revision, kvs });
+        };
+        request = ServicesRequest { after, revision: revision.0 };
+    }
+    // A node of an earlier release shows the records only as etcd keys.
+    let (range, mut catalog) = (layout::catalog(), Catalog::default());
+    let RangeEnd::Before(range_end) = range.end else { unreachable!("the catalog is a prefix") };
+    let request = RangeRequest { key: range.start, range_end, ..RangeRequest::default() };
+    pages::walk(client, request, &mut catalog).await?;
+    Ok(catalog)
 }
 
 fn row(view: &View, instance: &Stored<Instance>) -> Vec<String> {

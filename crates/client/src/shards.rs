@@ -10,8 +10,8 @@ use crate::proto::shards::{
     AddDataNodeRequest, ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth,
     ListRequest, MoveRequest, Opening, OpeningsRequest, Partition, PartitionsRequest,
     PlacementRequest, PlacementResponse, Range, RangesRequest, RecoverRequest, RecoverResponse,
-    SetReplicasRequest, Shard, SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse,
-    VersionRequest, VersionResponse,
+    ServicesRequest, ServicesResponse, SetReplicasRequest, Shard, SplitRangeRequest, SplitRequest,
+    TopologyRequest, TopologyResponse, VersionRequest, VersionResponse,
 };
 
 impl Client {
@@ -137,6 +137,23 @@ impl Client {
             match self.ask(call).await {
                 Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
                 answer => Ok(answer?.keyspaces),
+            }
+        })
+    }
+
+    /// One page of the registry's records that the user may read. `None` if the node is an etcd, or of an earlier release.
+    pub fn services(
+        &self,
+        request: ServicesRequest,
+    ) -> BoxFuture<'_, Result<Option<ServicesResponse>, ClientError>> {
+        Box::pin(async move {
+            let call = |connection| {
+                let request = request.clone();
+                async move { ShardsClient::new(connection).services(request).await }
+            };
+            match self.ask(call).await {
+                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(None),
+                answer => answer.map(Some),
             }
         })
     }

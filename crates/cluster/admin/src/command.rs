@@ -69,6 +69,8 @@ pub enum Command {
     UserDescribe,
     /// Says whether a user's request would be allowed.
     UserCheck,
+    /// Lists the registry's instances and checks.
+    ServiceList,
 }
 
 /// Why a command failed.
@@ -143,6 +145,7 @@ impl Command {
         Command::UserChange,
         Command::UserDescribe,
         Command::UserCheck,
+        Command::ServiceList,
     ];
 
     /// The command's name in its service.
@@ -173,6 +176,7 @@ impl Command {
             Command::UserChange => "ChangeUser",
             Command::UserDescribe => "DescribeUser",
             Command::UserCheck => "CheckUser",
+            Command::ServiceList => "Services",
         }
     }
 
@@ -204,6 +208,7 @@ impl Command {
             Command::UserChange => "users/change",
             Command::UserDescribe => "users/describe",
             Command::UserCheck => "users/check",
+            Command::ServiceList => "services/list",
         }
     }
 
@@ -220,6 +225,7 @@ impl Command {
                 | Command::PartitionList
                 | Command::Topology
                 | Command::Openings
+                | Command::ServiceList
                 | Command::Version
                 | Command::QuotaList
                 | Command::Health
@@ -310,6 +316,7 @@ impl Command {
             | Command::PartitionList
             | Command::Topology
             | Command::Openings
+            | Command::ServiceList
             | Command::Version
             | Command::QuotaList
             | Command::Health => {

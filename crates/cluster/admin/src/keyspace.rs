@@ -22,7 +22,9 @@ use crate::wire;
 /// those whose API it does not serve.
 pub trait KeyspaceAdmin: fmt::Debug + Send + Sync {
     /// The name of a kind of shards, if the kind is this keyspace's.
-    fn kind_name(&self, kind: Kind) -> Option<&'static str>;
+    fn kind_name(&self, _: Kind) -> Option<&'static str> {
+        None
+    }
 
     /// Executes a command, if the command is this keyspace's.
     fn execute<'a>(&self, call: &'a CommandCall<'_>) -> Option<Executing<'a>>;

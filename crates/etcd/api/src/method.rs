@@ -281,7 +281,7 @@ impl Method {
     /// Whether a [local login](crate::local_login) may call it: it shows the state of the cluster, or saves a backup.
     pub(crate) fn needs_no_majority(self) -> bool {
         match self {
-            Method::Admin(command) => !command.is_change(),
+            Method::Admin(command) => !command.is_change() && command != Command::ServiceList,
             _ => matches!(self, Method::Status | Method::MemberList | Method::BackupSave),
         }
     }

@@ -47,7 +47,7 @@ pub(crate) async fn check(
 /// Whether the creator of an etcd feed may still read its keys.
 pub(crate) fn may_read_etcd(users: &AuthTable, feed: &FeedEntry) -> bool {
     let Some(creator) = creator_of(feed).filter(|_| users.is_enabled()) else { return true };
-    users.may_read_values(&creator, &etcd::with_prefix(&feed.prefix))
+    users.may_read(Some(&creator), &etcd::with_prefix(&feed.prefix))
 }
 
 /// Whether Kafka's ACLs allow an operation to the user of a command, with those on the subject of its certificate.

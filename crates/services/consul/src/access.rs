@@ -4,6 +4,7 @@
 //! token, a client certificate counts.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use http::header::AUTHORIZATION;
@@ -27,6 +28,8 @@ const LOGINS_MAX: usize = 16_384;
 pub(crate) struct Credentials {
     pub(crate) token: Option<String>,
     pub(crate) certificate: Option<Identity>,
+    /// Hosts take turns in the queue of password checks.
+    pub(crate) host: IpAddr,
 }
 
 /// The check of one token. All requests that bring the token meanwhile wait for it.
@@ -56,11 +59,11 @@ impl Logins {
     }
 
     /// Checks the password in a token.
-    async fn log_in(&self, token: &str) -> Result<Principal, ConsulError> {
+    async fn log_in(&self, token: &str, host: IpAddr) -> Result<Principal, ConsulError> {
         let (user, password) = token.split_once(':').ok_or_else(ConsulError::no_token)?;
         let check = self.check(token);
         let checking = check.get_or_try_init(|| async {
-            let login = self.users.log_in(user.into(), password.into(), String::new()).await?;
+            let login = self.users.log_in(user.into(), password.into(), host.to_string()).await?;
             Ok::<_, ConsulError>(
                 login.map(|it| Principal { user: it.user, checked_at: Some(it.revision) }),
             )
@@ -111,16 +114,16 @@ impl Service {
         };
         match known {
             Some(caller) => Ok(caller),
-            None => Box::pin(self.log_in(token)).await,
+            None => Box::pin(self.log_in(token, credentials.host)).await,
         }
     }
 
-    async fn log_in(&self, token: &str) -> Result<Caller, ConsulError> {
+    async fn log_in(&self, token: &str, host: IpAddr) -> Result<Caller, ConsulError> {
         let logins = self.agent.node().state::<NodeLogins>();
         let (name, secret) = token.split_once(':').unwrap_or(("", token));
         let identity = logins.verify_token(secret).await?;
         if identity.is_none() && token.contains(':') {
-            let user = self.logins.log_in(token).await?;
+            let user = self.logins.log_in(token, host).await?;
             // The user may be newer than this node's copy.
             self.agent.sync().await?;
             return Ok(Caller::of_user(Some(user)));

@@ -5,7 +5,7 @@
 //! | [`plugin`] | declares the flags, and starts the registry with its DNS and probes in a server |
 //! | [`decode`] | turns a request into a [`Call`](call::Call), without I/O |
 //! | `service` | checks access, executes the call, and builds the response |
-//! | `browse` | lists services and instances for the console |
+//! | `browse`, `listing` | list services and instances for the console, and for the command line |
 //! | `access`, `caller` | find the user or the token that has sent a request |
 //! | `permissions` | names the rights that a call needs |
 //! | `acl` | reads and changes policies and tokens |
@@ -28,6 +28,7 @@ pub mod decode;
 mod failure;
 mod grants;
 mod json;
+mod listing;
 mod members;
 mod metrics;
 mod permissions;

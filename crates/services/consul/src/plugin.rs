@@ -16,6 +16,7 @@ use quorate_root::levels;
 use tokio::net::UdpSocket;
 
 use crate::grants::RegistryGrants;
+use crate::listing::RegistryAdmin;
 use crate::{BODY_BYTES_MAX, Config, Service};
 pub use flags::{RegistryConfig, RegistryFlagError, RegistryFlags};
 
@@ -75,6 +76,7 @@ impl KeyspacePlugin for RegistryPlugin {
 
     fn start(&mut self, node: &PluginHost, parts: &mut NodeParts) {
         parts.grant_languages.push(Arc::new(RegistryGrants));
+        parts.admins.push(Arc::new(RegistryAdmin));
         let agent = Agent::start(&node.client, node.client.me(), self.config.is_served);
         if !self.config.is_served {
             // Other members may serve the registry, or this one did earlier. This key exists then.

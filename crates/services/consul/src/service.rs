@@ -113,6 +113,7 @@ impl Service {
         let credentials = Credentials {
             token: access::token(&head),
             certificate: certified_user.map(Identity::Certificate),
+            host: caller,
         };
         let span = self.agent.node().spans().and_then(|spans| span::begin(spans, &head));
         let mut usage = QuotaUsage::new(head.uri.path().len() + body.len());
@@ -162,7 +163,8 @@ impl Service {
         };
         let line = if self.config.audit { audit::Line::of(&call, user.clone()) } else { None };
         // A blocking query must not keep a password in memory.
-        let secret = credentials.token.filter(|_| matches!(call, Call::AclRead(..)));
+        let is_token = matches!(login, Ok((Caller::Token { .. }, _)));
+        let secret = credentials.token.filter(|_| is_token && matches!(call, Call::AclRead(..)));
         let mut has_succeeded = true;
         let response: Result<Response<Bytes>, ConsulError> = async {
             let (caller, is_synced) = login?;

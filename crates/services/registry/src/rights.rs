@@ -249,7 +249,7 @@ fn keys_of(resource: Resource) -> Option<KeyRange> {
         Resource::Service | Resource::Node => Some(layout::catalog()),
         Resource::Key => Some(Section::Value.tree("")),
         Resource::Session => Some(Section::Session.tree("")),
-        Resource::Agent | Resource::Acl | Resource::Operator => None,
+        Resource::Agent | Resource::Acl => None,
     }
 }
 

@@ -32,8 +32,6 @@ pub enum Resource {
     Agent = 5,
     /// Policies and tokens. The rule has no name.
     Acl = 6,
-    /// The operator's calls. The rule has no name.
-    Operator = 7,
 }
 
 /// The right that a [`Rule`] gives. Each includes the ones before it: as in Consul, `list` includes `read`.

@@ -28,11 +28,6 @@ impl AuthTable {
             roles.into_iter().flat_map(|(_, permissions)| permissions).cloned().chain(direct);
         all.any(|permission| permission.range.within(range).is_some())
     }
-
-    /// Whether a user may read the values of a range as they are stored.
-    pub fn may_read_values(&self, user: &Principal, range: &KeyRange) -> bool {
-        self.require_read(Some(user), range, Mutants::NONE).is_ok()
-    }
 }
 
 impl Rights<'_> {
