@@ -174,7 +174,8 @@ def test_a_feed_of_checks_needs_the_right_to_their_secrets(cluster):
     [node] = cluster.start_kafka(1, ("--consul", "--bcrypt-cost", "4"))
     for line in (f"user add {ROOT}", "user add web:secret", "auth enable"):
         run(cluster, *line.split(), *at(node))
-    run(cluster, "acl", "add", "web", "--allow=all", "--topic=fed", "--user", ROOT, "-b", f"127.0.0.1:{node.kafka_port}")
+    for line in ("topic create fed", "acl add web --allow=all --topic=fed"):
+        run(cluster, *line.split(), "--user", ROOT, "-b", f"127.0.0.1:{node.kafka_port}")
     permit(cluster, "read", CATALOG)
     create = ("feed", "create", "--keyspace=etcd", f"--prefix={CATALOG}", "--topic=fed", "--user=web:secret", *at(node))
     assert "may read all keys" in run(cluster, *create, code=1).stderr
