@@ -156,6 +156,8 @@ impl BackendWriter {
         if policies.encoded_len() > 0 {
             auth.push((POLICIES.to_vec(), policies.encode_to_vec()));
         }
+        // A bucket is a search tree, so the writer needs its keys in order.
+        auth.sort();
         let mut buckets: Vec<(&[u8], Bucket)> = vec![
             (AUTH, auth),
             (AUTH_ROLES, roles.collect()),
