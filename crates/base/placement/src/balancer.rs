@@ -25,7 +25,8 @@
 //! If none of them has a replica, one replica moves to them, whatever their zones.
 //!
 //! *Assignments.* A shard may name the members that are to have its replicas. That comes before zones and balance. Another member
-//! stands in for an assigned one that is lost or draining, until the assigned one can take the replica again.
+//! stands in for an assigned one that is lost or draining, until the assigned one can take the replica again. Replicas on
+//! members that the shard does not name still follow the zones.
 //!
 //! Omitted: the request load of shards, the capacity of members, and zones within zones.
 

@@ -60,7 +60,7 @@ impl Round<'_> {
         self.zones.share(member, others).saturating_sub(self.zones.limit(self.replicas_of(shard)))
     }
 
-    /// The replica that should move because its zone has too many.
+    /// The replica that should move because its zone has too many. An assignment pins only the replicas that it names.
     fn crowded_replica(&self, shard: &Shard) -> Option<NodeId> {
         let ranked = self.holders(shard).map(|member| {
             let node = self.members[member].node;
@@ -68,8 +68,10 @@ impl Round<'_> {
                 (self.excess(shard, member, None), !shard.can_be_served_by(node));
             (excess, !self.is_up(node), is_spare, self.loads[member], node)
         });
-        let (excess, .., node) = ranked.max()?;
-        (excess > 0 && self.rules.is_balancing && !shard.is_pinned).then_some(node)
+        let (excess, .., node) =
+            ranked.filter(|(.., node)| !shard.assigned.contains(node)).max()?;
+        let may_move = !shard.is_pinned || !shard.assigned.is_empty();
+        (excess > 0 && self.rules.is_balancing && may_move).then_some(node)
     }
 
     fn spread_of(&self, shard: &Shard) -> Option<Step> {

@@ -285,3 +285,15 @@ fn an_assignment_is_followed_and_other_members_stand_in_for_lost_and_draining_on
         "no replica goes before the assigned one is there"
     );
 }
+
+#[test]
+fn the_spare_replica_of_an_assignment_moves_to_the_third_zone() {
+    let mut cluster = Cluster::new(4, 1, 3);
+    for (node, zone) in [(1, 0), (2, 1), (3, 0), (4, 2)] {
+        cluster.member(node).zone = Some(Zone(zone));
+    }
+    let (nodes, assigned) = ([1, 2, 3].map(NodeId).into(), [3, 2].map(NodeId).into());
+    cluster.shards[0] = Shard { replicas: 3, nodes, assigned, is_pinned: true, ..Shard::default() };
+    cluster.settle();
+    assert_eq!(cluster.shards[0].nodes, [2, 3, 4].map(NodeId));
+}

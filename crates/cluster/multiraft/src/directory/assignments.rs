@@ -9,6 +9,7 @@ use quorate_raft::Membership;
 
 use super::placement::checked_replicas;
 use super::{Directory, ShardEntry, initial_members};
+use crate::member::holders;
 
 /// The nodes that a user has chosen for a partition.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
@@ -66,9 +67,15 @@ impl Directory {
     ) -> Result<(), &'static str> {
         self.assign(group, nodes, &[])?;
         let shard = self.placed_shard(group).ok_or("a partition that does not exist")?;
-        let spares = shard.nodes().filter(|it| !nodes.contains(it));
+        let holders = holders(root);
+        let zone_of = |node: NodeId| holders.iter().find(|it| it.node == node)?.zone;
+        let zones = Vec::from_iter(nodes.iter().filter_map(|it| zone_of(*it)));
+        // Only an assignment of two nodes needs a spare one.
+        let spare = shard.nodes().filter(|it| !nodes.contains(it)).min_by_key(|it| {
+            (self.is_unavailable(*it), zone_of(*it).is_some_and(|zone| zones.contains(&zone)))
+        });
         let count = shard.assigned_replicas().unwrap_or_default() as usize;
-        let members = initial_members(nodes.iter().copied().chain(spares).take(count), root);
+        let members = initial_members(nodes.iter().copied().chain(spare).take(count), root);
         if 2 * members.iter().filter(|it| self.unavailable.contains(&it.node)).count()
             >= members.len()
         {
