@@ -6,6 +6,7 @@
 //! | part | what it does | what it checks |
 //! |---|---|---|
 //! | `operator.rs` | creates, grows and deletes topics, and moves replicas | Raft's properties; every node learns the leaders |
+//! | `reassigner.rs` | assigns partitions to brokers, and cancels reassignments | each assignment is reached |
 //! | `topics.rs` | runs the producers and consumers of `clients.rs` | their `history.rs`; replicas catch up and are equal |
 //! | `group.rs` | runs the members of `consumer.rs` | fencing, offsets, assignments; the group settles |
 //! | `owners.rs` | runs the members of `reader.rs`, with both group protocols | no partition has two owners; the group settles |
@@ -22,6 +23,7 @@ mod operator;
 mod owners;
 mod policy;
 mod reader;
+mod reassigner;
 mod topics;
 mod transactions;
 
@@ -41,6 +43,7 @@ use group::{Group, Scenario};
 use operator::Operator;
 use owners::Owners;
 use policy::Policy;
+use reassigner::Reassigner;
 use topics::Topics;
 use transactions::Transactions;
 
@@ -70,6 +73,8 @@ pub enum Focus {
     Partitions,
     /// Partitions with large records, on disks of which one also rots.
     LargePartitions,
+    /// Partitions that are reassigned, also to a single broker, on sound disks.
+    Reassignments,
     /// As [`Focus::Partitions`], and consumers also fetch from followers.
     Followers,
     /// A consumer group whose members come and go.
@@ -202,7 +207,9 @@ impl Focus {
         // Without faults, consumers get much more done.
         let is_calm = match self {
             Focus::Partitions | Focus::LargePartitions | Focus::Followers => false,
-            Focus::Churn | Focus::Migration | Focus::Transactions => seed % 4 == 3,
+            Focus::Reassignments | Focus::Churn | Focus::Migration | Focus::Transactions => {
+                seed % 4 == 3
+            }
             Focus::Failovers | Focus::Death | Focus::LostVerdict => true,
         };
         let calm = Plan { replay: plan.replay.clone(), ..Plan::calm(seed, &plan.bounds) };
@@ -218,6 +225,7 @@ impl Focus {
             setting
                 .install(&mut testbed, Ensemble::default())
                 .with_if(self == Focus::Migration, owners)
+                .with_if(self == Focus::Reassignments, Reassigner::default())
         };
         testbed.run(parts, &|config| {
             let raft = &mut config.raft;
@@ -243,6 +251,7 @@ impl Focus {
             Focus::LargePartitions => {
                 (vec![Policy::Compacted, Policy::ForAnHour], LARGE, Harm::Rot, None)
             }
+            Focus::Reassignments => (vec![Policy::Compacted, Policy::BySize], 1, Harm::None, None),
             Focus::Churn => group(Scenario::Churn),
             Focus::Failovers => group(Scenario::Failovers),
             Focus::Death => group(Scenario::Death),

@@ -39,6 +39,13 @@ const LARGE_PARTITIONS: Trial = Trial {
     bounds: Focus::bounds,
     judge: |mutants, plan| Focus::LargePartitions.judge(mutants, plan),
 };
+const REASSIGNMENTS: Trial = Trial {
+    prefix: "REASSIGNMENTS",
+    arguments: "--test trial kafka::reassignments",
+    seeds: 6,
+    bounds: Focus::bounds,
+    judge: |mutants, plan| Focus::Reassignments.judge(mutants, plan),
+};
 const GROUP: Trial = Trial {
     prefix: "GROUP",
     arguments: "--test trial kafka::offsets",
@@ -142,6 +149,12 @@ fn records_survive_moves_crashes_and_faulty_disks() {
 fn followers_serve_only_committed_records_and_reset_no_consumer() {
     let Some(tallies) = FOLLOWERS.stand() else { return };
     assert!(tallies["Kafka fetches from followers"] > 0);
+}
+
+#[test]
+fn reassignments_end_and_lose_no_record() {
+    let Some(tallies) = REASSIGNMENTS.stand() else { return };
+    assert!(tallies["assignments reached"] > 0);
 }
 
 #[test]
