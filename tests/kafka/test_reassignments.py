@@ -65,6 +65,19 @@ def test_a_partition_grows_moves_and_shrinks_with_its_records(cluster):
         topic.ask(lambda it=node: it.kafka_port, producers)
 
 
+def test_a_topic_keeps_its_byte_counters_when_it_changes(cluster):
+    (node,) = cluster.start_kafka(1)
+    topic = Topic(cluster, "orders", replicas=1)
+    topic.write()
+    topic.read(0)
+    reassign(topic, [1])
+    await_replicas(topic, [1])
+    for way in ("produced", "fetched"):
+        assert node.metric(f"quorate_kafka_topic_{way}_bytes_total") > 0
+    with closing(Connection(node.kafka_port)) as broker:
+        assert [it["Name"] for it in broker.ask("DescribeTopicPartitions", 0)["Topics"]] == ["__consumer_offsets", "orders"]
+
+
 def test_the_metrics_name_only_so_many_topics(cluster):
     (node,) = cluster.start_kafka(1, ("--kafka-metrics-names", "1"))
     with closing(Connection(node.kafka_port)) as broker:

@@ -165,7 +165,7 @@ async fn fetch_partitions(cx: &Context, request: FetchRequest) -> Result<FetchRe
             Err(code) => data.error_code = code,
         }
         cx.count(data.error_code);
-        taken += data.records.as_ref().map_or(0, Bytes::len);
+        taken += data.records.as_ref().map_or(0, |it| count_fetched(&catalog, topic, it));
         let place = *places.entry(key(topic)).or_insert_with(|| {
             let (topic, topic_id) = (topic.topic.clone(), topic.topic_id);
             response.responses.push(FetchableTopicResponse { topic, topic_id, partitions: vec![] });
@@ -414,6 +414,16 @@ fn memory_for(record_bytes: usize) -> usize {
 /// A node with little memory gives shorter responses, so that several consumers are served at a time.
 fn response_bytes_max(cx: &Context) -> usize {
     RESPONSE_BYTES_MAX.min(cx.session.service.reply_memory.bytes() / 16)
+}
+
+/// Adds records to the metrics of their topic, and returns their size.
+fn count_fetched(catalog: &TopicCatalog, topic: &FetchTopic, records: &Bytes) -> usize {
+    if let Some(known) =
+        catalog.topic_with_id(topic.topic_id.0).or_else(|| catalog.topic(&topic.topic))
+    {
+        known.traffic.fetched_bytes.fetch_add(records.len() as u64, Relaxed);
+    }
+    records.len()
 }
 
 /// A request names a topic by one of the two, and the other is empty.

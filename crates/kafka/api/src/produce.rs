@@ -1,6 +1,7 @@
 //! Produce and InitProducerId. A batch is replicated and synced whatever `acks` says.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use quorate_frontend::memory::Reservation;
@@ -188,6 +189,7 @@ async fn send(
         check_replicas(catalog, shard, count)?;
     }
     let (Validated { header, bytes }, growth) = validate(cx, batch, rules.batch).await?;
+    topic.traffic.produced_bytes.fetch_add(bytes.len() as u64, Relaxed);
     let command = match tickets {
         _ if !header.is_transactional() => Command::Append(bytes),
         None => return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.into()),

@@ -25,7 +25,7 @@ use quorate_root::error::Certainty;
 use quorate_root::error::Error;
 
 use crate::{AskCoordinator, AskPartitions, GetLeaders, groups, log};
-pub use catalog::{CatalogBroker, CatalogTopic, KafkaShard, TopicCatalog, TopicId};
+pub use catalog::{CatalogBroker, CatalogTopic, KafkaShard, TopicCatalog, TopicId, TopicTraffic};
 pub use changes::TopicError;
 
 /// A node as a client of topics and coordinators. Cheap to clone.

@@ -28,7 +28,7 @@ pub use backup::KafkaBackup;
 pub use calls::{AskCoordinator, AskPartitions, GetLeaders, GetUnfinished, Unfinished};
 pub use client::{
     CatalogBroker, CatalogTopic, KafkaClient, KafkaLeader, KafkaShard, TopicCatalog, TopicError,
-    TopicId,
+    TopicId, TopicTraffic,
 };
 pub use quorate_kafka_catalog::{NewTopic, TopicRefusal};
 pub use quorate_kafka_groups as groups;

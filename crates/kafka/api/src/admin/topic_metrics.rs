@@ -1,13 +1,15 @@
-//! The metrics of single topics and consumer groups. They are read at each scrape, so no request pays for them.
+//! The metrics of single topics and consumer groups. Requests count only their bytes; a scrape reads the rest.
 //!
 //! A node reports the partitions and coordinators that it leads, so the values of all nodes add up.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::Ordering::Relaxed;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
@@ -19,6 +21,8 @@ use quorate_kafka_keyspace::{KafkaClient, KafkaShard, TopicCatalog};
 const NAMES_MAX: usize = 1_000;
 /// A scrape reads no further group once it has so many offsets for each permitted name.
 const OFFSETS_PER_NAME: usize = 16;
+/// Each series repeats the id of its group, so an offset counts once more for each so many bytes of that id.
+const ID_BYTES_PER_OFFSET: usize = 128;
 
 /// A family's name and its help.
 type Family = (&'static str, &'static str);
@@ -33,6 +37,14 @@ const START: Family = (
 const END: Family = (
     "quorate_kafka_topic_end_offset",
     "The sum of the end offsets of the partitions that this node leads",
+);
+const PRODUCED: Family = (
+    "quorate_kafka_topic_produced_bytes",
+    "Bytes of valid record batches that producers have sent to this node",
+);
+const FETCHED: Family = (
+    "quorate_kafka_topic_fetched_bytes",
+    "Bytes of record batches that consumers have fetched from this node",
 );
 const MEMBERS: Family =
     ("quorate_kafka_group_members", "Members of a consumer group that this node coordinates");
@@ -78,6 +90,8 @@ impl TopicMetrics {
             let here = || topic.partitions.iter().filter_map(|it| extents.get(&it.group.0));
             let (led, labels) =
                 (|| here().filter(|it| it.is_leader), [("topic", topic.name.as_str())]);
+            self.add(PRODUCED, &labels, topic.traffic.produced_bytes.load(Relaxed) as i64);
+            self.add(FETCHED, &labels, topic.traffic.fetched_bytes.load(Relaxed) as i64);
             self.add(BYTES, &labels, here().map(|it| it.bytes as i64).sum());
             self.add(START, &labels, led().map(|it| it.start_offset).fold(0, i64::saturating_add));
             self.add(END, &labels, led().map(|it| it.end_offset).fold(0, i64::saturating_add));
@@ -116,9 +130,15 @@ impl TopicMetrics {
 impl Collector for TopicMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         for ((name, help), series) in &self.0 {
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            let is_counter = [PRODUCED.0, FETCHED.0].contains(name);
+            let kind = if is_counter { MetricType::Counter } else { MetricType::Gauge };
+            let mut family = encoder.encode_descriptor(name, help, None, kind)?;
             for (labels, value) in series {
-                ConstGauge::new(*value).encode(family.encode_family(labels)?)?;
+                let sample = family.encode_family(labels)?;
+                match is_counter {
+                    true => ConstCounter::new(*value as u64).encode(sample)?,
+                    false => ConstGauge::new(*value).encode(sample)?,
+                }
             }
         }
         Ok(())
@@ -142,7 +162,11 @@ async fn led_groups(
             };
             let (count, page) = client.call_loop(shard.event_loop, call).await.unwrap_or_default();
             after = page.last().map(|it| it.id.clone());
-            room = room.saturating_sub(page.iter().map(|it| it.offsets.len()).sum());
+            room = room.saturating_sub(
+                page.iter()
+                    .map(|it| it.offsets.len() * (1 + it.id.len() / ID_BYTES_PER_OFFSET))
+                    .sum(),
+            );
             groups.extend(page);
             if after.is_none() {
                 total += count;

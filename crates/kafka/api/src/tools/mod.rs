@@ -19,7 +19,7 @@ pub(crate) fn items(topics: Option<&[TopicIndexes]>) -> usize {
 
 /// The meaning of a null list of topics.
 fn all_partitions(catalog: &TopicCatalog) -> Vec<TopicIndexes> {
-    let all = catalog.topics.values().map(|topic| TopicIndexes {
+    let all = catalog.topics.values().chain(&catalog.offsets_topic).map(|topic| TopicIndexes {
         name: topic.name.clone(),
         partitions: (0..).take(topic.partitions.len()).collect(),
     });

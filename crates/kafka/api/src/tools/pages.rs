@@ -83,6 +83,8 @@ fn candidates(
     room: usize,
 ) -> (Vec<MetadataRequestTopic>, Option<PageCursor>) {
     if names.is_empty() {
+        let internal = catalog.offsets_topic.iter().filter(|it| is_visible(cx, &it.name));
+        names.extend(internal.map(|it| it.name.clone()));
         let rest = catalog.topics.values_from(start.topic_name.as_bytes());
         // The first topic may have no partition left, and the last one is only for the cursor.
         names.extend(

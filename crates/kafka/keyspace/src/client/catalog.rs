@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
@@ -59,7 +60,7 @@ pub struct CatalogBroker {
 }
 
 /// A topic.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct CatalogTopic {
     /// Its name.
     pub name: String,
@@ -81,6 +82,17 @@ pub struct CatalogTopic {
     pub own_settings: BTreeMap<String, String>,
     /// The partitions, by their numbers.
     pub partitions: Vec<KafkaShard>,
+    /// The counters for the metrics. The topic keeps them in later catalogs.
+    pub traffic: Arc<TopicTraffic>,
+}
+
+/// The record batches of one topic that this node has exchanged with clients.
+#[derive(Debug, Default)]
+pub struct TopicTraffic {
+    /// The size of the valid batches from producers.
+    pub produced_bytes: AtomicU64,
+    /// The size of the batches for consumers.
+    pub fetched_bytes: AtomicU64,
 }
 
 /// A partition or a coordinator.
@@ -135,8 +147,12 @@ impl TopicCatalog {
             true => directory.partitioned_unlike(previous.directory()),
             false => directory.partitioned().collect(),
         };
-        for topic in changed.into_iter().filter_map(|it| CatalogTopic::of(it, directory, &cluster))
+        for mut topic in
+            changed.into_iter().filter_map(|it| CatalogTopic::of(it, directory, &cluster))
         {
+            if let Some(old) = previous.topic_with_id(topic.id) {
+                Arc::make_mut(&mut topic).traffic = Arc::clone(&old.traffic);
+            }
             by_id.insert(topic.id[..].into(), topic.clone());
             topics.insert(topic.name.as_bytes().into(), topic);
         }
@@ -238,6 +254,7 @@ impl CatalogTopic {
             settings: ClusterSettings::of(directory).of_topic(keyspace),
             own_settings: keyspace.settings.clone(),
             partitions: keyspace.shards.iter().map(|it| KafkaShard::of(it, cluster)).collect(),
+            traffic: Arc::default(),
         }))
     }
 
