@@ -47,7 +47,7 @@ def group_offset(broker, group, name):
 def test_another_cluster_is_followed_through_a_kill_until_the_switch(cluster):
     (_, old), (new,) = start_source(cluster), cluster.start_kafka(1)
     source, here, origin = connect(cluster, old.kafka_port), connect(cluster, new.kafka_port), addresses([old])
-    source.create_topic("orders", 2, {"retention.ms": "500000000"})
+    source.create_topic("orders", 2, {"retention.ms": "500000000", "retention.bytes": "-1"})
     source.produce("orders", batch(b"a", b"b", b"c", attributes=1, producer=7, epoch=0, sequence=0))
     topic(cluster, old, "delete-records", "orders", "--partition", "0", "--before-offset", "1")
     await_coordinator(source, "billing")

@@ -181,10 +181,10 @@ impl Follower<'_> {
             num_partitions: source.partitions.len() as i32,
             replication_factor: self.choice.replicas.unwrap_or(-1),
             assignments: Vec::new(),
-            configs: vec![CreatableTopicConfig {
-                name: FOLLOWS_CONFIG.into(),
-                value: Some(origin),
-            }],
+            // This cluster's default policy could compact records that the source keeps.
+            configs: [(FOLLOWS_CONFIG, origin), ("cleanup.policy", "delete".into())]
+                .map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value) })
+                .into(),
         };
         let request = CreateTopicsRequest {
             topics: vec![topic],
@@ -239,14 +239,20 @@ impl Follower<'_> {
             let Some(value) = &theirs.value else { continue };
             let is_own = theirs.config_source == TOPIC_SOURCE;
             match to.get(name) {
-                Some(ours) if ours.value == theirs.value => {}
                 Some(ours) if !ours.read_only => {
-                    let default = ours.synonyms.iter().find(|it| it.source != TOPIC_SOURCE);
-                    let is_default = default.is_some_and(|it| it.value == theirs.value);
-                    if !self.refused.contains(&[topic.into(), name.clone(), value.clone()]) {
-                        changes.push((name, value, is_default && !is_own));
+                    let is_set = ours.config_source == TOPIC_SOURCE;
+                    let synonym = ours.synonyms.iter().find(|it| it.source != TOPIC_SOURCE);
+                    let default =
+                        if is_set { synonym.map(|it| &it.value) } else { Some(&ours.value) };
+                    // A topic's own value stays its own, because the cluster's default may change.
+                    let inherits = !is_own && default == Some(&theirs.value);
+                    if (ours.value != theirs.value || is_set == inherits)
+                        && !self.refused.contains(&[topic.into(), name.clone(), value.clone()])
+                    {
+                        changes.push((name, value, inherits));
                     }
                 }
+                Some(ours) if ours.value == theirs.value => {}
                 _ if is_own => {
                     self.note(&format!(
                         "topic {topic}: {name}={value} is not supported, and is left out"
