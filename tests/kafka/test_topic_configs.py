@@ -6,6 +6,7 @@ import pytest
 from kafka_connection import EARLIEST, LATEST, Connection
 from kafka_protocol import TIME, batch
 from oracle_configs import DAY_MS, change, codecs, described, outcome
+from restoring import at, run
 from running_programs import addresses, committed_records
 from tracked_topic import Topic
 
@@ -29,6 +30,23 @@ def test_a_topic_stores_batches_in_its_codec_and_librdkafka_reads_them(cluster, 
         assert codecs(broker, codec) == [number] * 2
     assert [it.value for it in committed_records(addresses(cluster.nodes), *CODECS)] == ["a", long, "b" * 5000] * len(CODECS)
     assert broker.produce("uncompressed", batch(bytes(2 << 20), attributes=1))["ErrorCode"] == TOO_LARGE
+
+
+def test_a_feed_writes_in_the_codec_of_its_topic(cluster, broker):
+    endpoints = at(cluster.nodes[0])
+    broker.create_topic("changes", configs={"compression.type": "gzip"})
+    run(cluster, "feed", "create", "--keyspace", "etcd", "--prefix", "a", "--topic", "changes", *endpoints)
+    run(cluster, "put", "a", "1", *endpoints)
+    cluster.until("the change arrives", lambda: broker.offset("changes", LATEST)["Offset"] > 0)
+    assert set(codecs(broker, "changes")) == {CODECS.index("gzip")}
+
+
+def test_the_replicas_of_the_largest_topic_can_be_throttled(broker):
+    broker.create_topic("orders")
+    replicas = ",".join(f"{partition}:{node}" for partition in range(1024) for node in (1, 2, 3))
+    for name in ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas"):
+        assert change(broker, "orders", name, replicas) == 0
+        assert described(broker, "orders")[name]["Value"] == replicas
 
 
 def test_a_production_topic_works_on_one_node_and_names_each_bad_record(broker):

@@ -14,9 +14,11 @@ use tokio::time::timeout_at;
 
 use crate::access::{Operation, Resource};
 use crate::backpressure::Appending;
+use crate::configs::rules::TopicRules;
 use crate::context::{Context, deadline};
 use crate::errors::{self, Refused, code_of};
 use crate::offsets::partition;
+use crate::produce::{awaited_replicas, replicated};
 use crate::sizes::BatchLimit;
 
 pub(crate) async fn copy(cx: &Context, request: CopyRecordsRequest) -> CopyRecordsResponse {
@@ -67,6 +69,8 @@ async fn send(
         let why = "the topic does not follow this source";
         return Err(Refused::new(ErrorCode::POLICY_VIOLATION, why));
     }
+    let awaited =
+        awaited_replicas(catalog, topic, shard, TopicRules::of(&topic.settings).replicas_min)?;
     let invalid = |error: BatchError| Refused::new(error.code(), error.to_string());
     let limit = BatchLimit::of(cx, catalog);
     limit.check(records.len())?;
@@ -82,6 +86,10 @@ async fn send(
         .map_err(|why| Refused::new(ErrorCode::NOT_ENOUGH_REPLICAS, why.to_string()))?;
     *bytes += size;
     let command = Command::Copy(Stretch { start_offset, base_offset, batches: batches.into() });
-    let copy = || cx.node().command_partition(shard, command);
+    let copy = || {
+        let (node, shard) = (cx.node().clone(), shard.clone());
+        let copying = node.command_partition(&shard, command);
+        async move { replicated(&node, &shard, awaited, copying.await?).await }
+    };
     Ok(cx.session.service.backpressure.admit(shard.group, size, copy).await)
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use quorate_frontend::memory::Reservation;
 use quorate_kafka_groups::transactions::Producer;
-use quorate_kafka_keyspace::{Failure, KafkaShard, TopicCatalog};
+use quorate_kafka_keyspace::{CatalogTopic, Failure, KafkaClient, KafkaShard, TopicCatalog};
 use quorate_kafka_log::{Command, Reply};
 use quorate_kafka_wire::batch::{
     self, BatchError, BatchHeader, Compression, Rejected, Rules, Validated,
@@ -181,13 +181,10 @@ async fn send(
         limit.check(batch.len())?;
         rules.batch = limit.bound(rules.batch);
     }
-    let wanted =
-        if shard.assigned.is_empty() { topic.replicas as usize } else { shard.assigned.len() };
-    let replicas = shard.replicas.len().min(wanted);
-    let awaited = beyond_majority(rules.replicas_min, replicas).filter(|_| acks == ACKS_ALL);
-    if let Some(count) = awaited {
-        check_replicas(catalog, shard, count)?;
-    }
+    let awaited = match acks {
+        ACKS_ALL => awaited_replicas(catalog, topic, shard, rules.replicas_min)?,
+        _ => None,
+    };
     let (Validated { header, bytes }, growth) = validate(cx, batch, rules.batch).await?;
     topic.traffic.produced_bytes.fetch_add(bytes.len() as u64, Relaxed);
     let command = match tickets {
@@ -209,23 +206,44 @@ async fn send(
         async move {
             let reply = appending.await?;
             drop(growth);
-            if let Some(count) = awaited.filter(|_| matches!(reply, Reply::Appended { .. })) {
-                let replicated = node.command_partition(&shard, Command::AwaitReplicas(count));
-                // The batch is committed, so no error may say that it was not written.
-                replicated.await.map_err(|_| Failure::Unknown)?;
-            }
-            Ok::<_, Failure>(reply)
+            replicated(&node, &shard, awaited, reply).await
         }
     };
     Ok(backpressure.admit(shard.group, header.size_bytes, append_and_wait).await)
 }
 
-/// Fails if fewer replicas are up than a write would wait for.
-fn check_replicas(catalog: &TopicCatalog, shard: &KafkaShard, count: usize) -> Result<(), Refused> {
+/// Gives the reply to a write once the `awaited` number of replicas hold the write.
+pub(crate) async fn replicated(
+    node: &KafkaClient,
+    shard: &KafkaShard,
+    awaited: Option<usize>,
+    reply: Reply,
+) -> Result<Reply, Failure> {
+    if let Some(count) = awaited.filter(|_| !matches!(reply, Reply::Refused(_))) {
+        // The batch is committed, so no error may say that it was not written.
+        node.command_partition(shard, Command::AwaitReplicas(count))
+            .await
+            .map_err(|_| Failure::Unknown)?;
+    }
+    Ok(reply)
+}
+
+/// How many replicas a write waits for; none if a majority is enough. It fails if fewer replicas are up.
+pub(crate) fn awaited_replicas(
+    catalog: &TopicCatalog,
+    topic: &CatalogTopic,
+    shard: &KafkaShard,
+    replicas_min: usize,
+) -> Result<Option<usize>, Refused> {
+    let wanted =
+        if shard.assigned.is_empty() { topic.replicas as usize } else { shard.assigned.len() };
+    let Some(count) = beyond_majority(replicas_min, shard.replicas.len().min(wanted)) else {
+        return Ok(None);
+    };
     let settled = shard.replicas.iter().filter(|node| shard.joining != Some(**node));
     let up = settled.clone().filter(|node| !catalog.directory().is_unavailable(**node)).count();
     if up >= count.min(settled.count()) {
-        return Ok(());
+        return Ok(Some(count));
     }
     let why = format!("min.insync.replicas asks for {count} replicas, and only {up} are up");
     Err(Refused::new(ErrorCode::NOT_ENOUGH_REPLICAS, why))

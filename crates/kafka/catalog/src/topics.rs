@@ -20,12 +20,16 @@ use crate::internal::{OFFSETS_TOPIC_ID, is_reserved_name};
 pub const COORDINATORS: u32 = 16;
 /// The most partitions of one topic.
 pub const TOPIC_PARTITIONS_MAX: u32 = SHARDS_MAX;
-/// The most bytes in the names and values of one topic's settings.
+/// The most bytes in the names and values of one topic's settings, without the lists of throttled replicas.
 pub const SETTINGS_BYTES_MAX: usize = 4096;
 /// How many producer ids a node takes at a time: one for each microsecond of a millisecond.
 pub const PRODUCER_ID_BLOCK: u64 = 1000;
 
 const NAME_BYTES_MAX: usize = 249;
+/// The settings that list replicas of all partitions. Each may be as long as a string in Kafka's protocol.
+const REPLICA_LISTS: [&str; 2] =
+    ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
+const REPLICA_LIST_BYTES_MAX: usize = i16::MAX as usize;
 /// A clock beyond this counts as this, so that it cannot use the producer ids up.
 const CLOCK_MS_MAX: u64 = 1 << 50;
 /// How many more elections a deleted partition may have had than the deleting node knows of.
@@ -341,7 +345,10 @@ pub fn is_topic_name(name: &str) -> bool {
 }
 
 fn check_settings(settings: &BTreeMap<String, String>) -> Result<(), TopicRefusal> {
-    let bytes: usize = settings.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let counted = settings.iter().filter(|(name, value)| {
+        !REPLICA_LISTS.contains(&name.as_str()) || value.len() > REPLICA_LIST_BYTES_MAX
+    });
+    let bytes: usize = counted.map(|(name, value)| name.len() + value.len()).sum();
     if bytes <= SETTINGS_BYTES_MAX { Ok(()) } else { Err(TopicRefusal::SettingsTooLarge) }
 }
 

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_core::{GroupId, Mutants};
 use quorate_duties::event_loops::EventLoop;
-use quorate_kafka_catalog::{FeedDirectory, FeedEntry, TopicDirectory};
+use quorate_kafka_catalog::{ClusterSettings, FeedDirectory, FeedEntry, TopicDirectory};
 use quorate_kafka_keyspace::KafkaClient;
 use quorate_kafka_log::{Delivery, Reply, Request, Routed, Source};
-use quorate_kafka_wire::batch::{Builder, Compression, partition_of_key};
+use quorate_kafka_wire::batch::{Builder, Compression, Rules, partition_of_key, validate};
 
 use crate::Interruption;
 
@@ -49,6 +49,8 @@ pub(crate) struct LiveFeed<'a> {
     node: &'a KafkaClient,
     pub(crate) feed: FeedEntry,
     partitions: Vec<(EventLoop, GroupId)>,
+    /// The topic's codec. The other rules for producers would stop the feed.
+    rules: Rules,
 }
 
 /// See the module.
@@ -69,7 +71,14 @@ impl<'a> LiveFeed<'a> {
         let topic = directory.topic(name).ok_or(Interruption::Ended)?;
         let partitions =
             topic.shards.iter().map(|it| (cluster.loop_of_partition(it), it.group())).collect();
-        Ok(LiveFeed { node, feed: feed.clone(), partitions })
+        let configs = ClusterSettings::of(directory).of_topic(topic);
+        let level = configs.get("compression.gzip.level").and_then(|it| it.parse().ok());
+        let rules = Rules {
+            compression: configs.get("compression.type").and_then(|it| Compression::of_config(it)),
+            gzip_level: level.unwrap_or(Rules::NONE.gzip_level),
+            ..Rules::NONE
+        };
+        Ok(LiveFeed { node, feed: feed.clone(), partitions, rules })
     }
 
     /// A cursor of the first partition. It may be an earlier one.
@@ -95,7 +104,20 @@ impl FeedTopic for LiveFeed<'_> {
         self.node.mutants()
     }
 
-    async fn deliver(&self, partition: usize, delivery: Delivery) -> Result<Bytes, Interruption> {
+    async fn deliver(
+        &self,
+        partition: usize,
+        mut delivery: Delivery,
+    ) -> Result<Bytes, Interruption> {
+        if !delivery.batch.is_empty()
+            && self.rules.compression.is_some_and(|it| it != Compression::None)
+        {
+            let (batch, rules) = (delivery.batch.clone(), self.rules);
+            // A batch that is too large to be decompressed stays as it is.
+            if let Ok(converted) = self.node.run_blocking(move || validate(batch, rules)).await? {
+                delivery.batch = converted.bytes;
+            }
+        }
         self.ask(partition, Routed::Deliver(delivery)).await
     }
 }

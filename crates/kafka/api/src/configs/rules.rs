@@ -4,7 +4,7 @@ use quorate_frontend::clock;
 use quorate_kafka_keyspace::TopicCatalog;
 use quorate_kafka_wire::batch::{Compression, Rules};
 
-use super::table::{CODECS, SPECS, Settings, invalid};
+use super::table::{SPECS, Settings, invalid};
 use crate::errors::Refused;
 use crate::sizes::USUAL_BATCH_BYTES_MAX;
 
@@ -30,11 +30,7 @@ impl TopicRules {
                 "compression.gzip.level" => {
                     batch.gzip_level = value.parse().unwrap_or(batch.gzip_level)
                 }
-                "compression.type" => {
-                    batch.compression = Compression::ALL
-                        .into_iter()
-                        .find(|it| CODECS[*it as usize] == value.as_str());
-                }
+                "compression.type" => batch.compression = Compression::of_config(value),
                 "max.decompressed.message.bytes" => batch.inflated_record_bytes_max = number(),
                 "max.message.bytes" => batch.batch_bytes_max = number(),
                 "message.timestamp.after.max.ms" => after_ms = value.parse().ok(),

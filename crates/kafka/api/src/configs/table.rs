@@ -13,8 +13,8 @@ pub(crate) type Settings = BTreeMap<String, String>;
 const INT_MAX: i64 = i32::MAX as i64;
 const UNLIMITED: &str = "9223372036854775807";
 const WEEK_MS: &str = "604800000";
-/// The values of `compression.type`. The index of a codec is its number in a batch.
-pub(super) const CODECS: &[&str] = &["uncompressed", "gzip", "snappy", "lz4", "zstd", "producer"];
+/// The values of `compression.type`.
+const CODECS: &[&str] = &["uncompressed", "gzip", "snappy", "lz4", "zstd", "producer"];
 
 /// One config of topics.
 pub(crate) struct Spec {

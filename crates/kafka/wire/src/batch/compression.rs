@@ -67,6 +67,12 @@ impl Compression {
         .map(Cow::Owned)
     }
 
+    /// The codec that a value of `compression.type` demands; none for `producer`.
+    pub fn of_config(value: &str) -> Option<Self> {
+        let names = ["uncompressed", "gzip", "snappy", "lz4", "zstd"];
+        Self::ALL.into_iter().find(|it| names[*it as usize] == value)
+    }
+
     /// Appends the compressed `input` to `output`.
     pub(super) fn compress(
         self,
