@@ -17,6 +17,10 @@ pub struct SettingsRecord {
     /// The members that have settings or are no brokers.
     #[prost(message, repeated, tag = "4")]
     pub members: Vec<MemberSettings>,
+    /// Whether this record is older than all topics. Otherwise an upgrade or a restore has brought topics, whose owners do not
+    /// expect the first settings of the members.
+    #[prost(bool, tag = "5")]
+    pub precedes_topics: bool,
 }
 
 /// The settings that a member was last started with.
@@ -33,6 +37,6 @@ pub struct MemberSettings {
 impl SettingsRecord {
     /// The record of a restored cluster, which has the same values and other members.
     pub(crate) fn restored(&self) -> Self {
-        SettingsRecord { members: Vec::new(), ..self.clone() }
+        SettingsRecord { members: Vec::new(), precedes_topics: false, ..self.clone() }
     }
 }

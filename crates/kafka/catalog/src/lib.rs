@@ -33,7 +33,9 @@ pub use deletions::remembering_deletions;
 pub use feeds::{FEED_SETTING, FORMER_REDIS_FEED_SETTING, FeedDirectory, FeedRefusal};
 pub use internal::{OFFSETS_TOPIC, OFFSETS_TOPIC_ID, is_reserved_name};
 pub use placement::{PlacementDirectory, Reassignment};
-pub use settings::{ClusterSettings, SettingValues, SettingsDirectory, topic_key};
+pub use settings::{
+    ClusterSettings, SettingValues, SettingsDirectory, longest_retention, topic_key,
+};
 pub use topics::{
     COORDINATORS, NewTopic, PRODUCER_ID_BLOCK, SETTINGS_BYTES_MAX, TOPIC_PARTITIONS_MAX,
     TopicDirectory, TopicKeyspace, TopicRefusal, is_topic_name,

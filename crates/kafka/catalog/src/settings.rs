@@ -14,22 +14,22 @@ use quorate_core::NodeId;
 use quorate_multiraft::directory::{Directory, Keyspace};
 use quorate_raft::Membership;
 
-use crate::FORMER_REDIS_FEED_SETTING;
+use crate::{FORMER_REDIS_FEED_SETTING, TopicDirectory};
 
 /// Settings by their keys.
 pub type SettingValues = BTreeMap<String, String>;
 
 const OF_TOPICS: &str = "topic/";
 const POLICY: &str = "topic/cleanup.policy";
-/// The settings that decide when data is deleted, with their defaults.
-const RETENTIONS: [(&str, &str); 7] = [
-    (POLICY, "delete"),
-    ("topic/delete.retention.ms", "86400000"),
-    ("topic/min.compaction.lag.ms", "0"),
-    ("topic/retention.bytes", "-1"),
-    ("topic/retention.ms", "604800000"),
-    ("offsets.retention.minutes", "10080"),
-    ("transactional.id.expiration.ms", "604800000"),
+/// The settings that decide when data is deleted, each with its default and the value that keeps most.
+const RETENTIONS: [(&str, &str, &str); 7] = [
+    (POLICY, "delete", ""),
+    ("topic/delete.retention.ms", "86400000", "9223372036854775807"),
+    ("topic/min.compaction.lag.ms", "0", "9223372036854775807"),
+    ("topic/retention.bytes", "-1", "-1"),
+    ("topic/retention.ms", "604800000", "-1"),
+    ("offsets.retention.minutes", "10080", "2147483647"),
+    ("transactional.id.expiration.ms", "604800000", "2147483647"),
 ];
 
 /// The value in force of each setting that is set.
@@ -40,6 +40,9 @@ pub struct ClusterSettings(SettingValues);
 pub trait SettingsDirectory {
     /// The settings by their sources.
     fn settings_record(&self) -> &SettingsRecord;
+
+    /// Notes that the cluster reads settings before it has a topic. The caller makes this directory the next version.
+    fn begin_settings(&mut self);
 
     /// The next directory, with these settings. None if nothing changes.
     fn with_settings_record(&self, record: SettingsRecord) -> Option<Directory>;
@@ -113,6 +116,10 @@ impl SettingsDirectory for Directory {
         self.catalog().registry.as_ref().and_then(|it| it.settings.as_ref()).unwrap_or(&*EMPTY)
     }
 
+    fn begin_settings(&mut self) {
+        self.catalog_mut().registry_mut().settings.get_or_insert_default().precedes_topics = true;
+    }
+
     fn with_settings_record(&self, record: SettingsRecord) -> Option<Directory> {
         let mut next = (record != *self.settings_record()).then(|| self.successor())?;
         next.catalog_mut().registry_mut().settings = Some(record);
@@ -139,10 +146,14 @@ impl SettingsDirectory for Directory {
         members.retain(|it| root.get(NodeId(it.node)).is_some());
         // A member that has published nothing yet counts as a broker without settings.
         let brokers = root.members.len() - members.iter().filter(|it| it.values.is_empty()).count();
-        let mut concerned = if own.is_some() { before } else { SettingValues::new() };
+        let mut concerned = if own.is_some() { before.clone() } else { SettingValues::new() };
         members.iter().for_each(|it| concerned.extend(it.values.clone()));
+        record.precedes_topics |= !concerned.is_empty() && self.topics_created() == 0;
         for key in concerned.into_keys() {
-            match agree(&record, &key, brokers) {
+            // Only an operator's new value shortens a retention. An upgrade, a restore or a departing member does not.
+            let is_new = own.map_or(!is_listed, |own| own.get(&key) != before.get(&key));
+            let may_shorten = is_new && (record.precedes_topics || !before.is_empty());
+            match agree(&record, &key, brokers, may_shorten) {
                 Some(value) => record.agreed.insert(key, value),
                 None => record.agreed.remove(&key),
             };
@@ -156,14 +167,21 @@ pub fn topic_key(config: &str) -> String {
     format!("{OF_TOPICS}{config}")
 }
 
+/// The value of a setting that keeps most data; none unless the setting decides when data is deleted.
+pub fn longest_retention(key: &str) -> Option<&'static str> {
+    RETENTIONS.iter().find(|it| it.0 == key).map(|it| it.2)
+}
+
 /// The next agreed value of a setting that some member has, or has just dropped.
-fn agree(record: &SettingsRecord, key: &str, brokers: usize) -> Option<String> {
+fn agree(record: &SettingsRecord, key: &str, brokers: usize, may_shorten: bool) -> Option<String> {
     let stated = record.members.iter().filter_map(|it| it.values.get(key));
     let chosen = stated.clone().cloned().reduce(|one, other| lenient(key, &one, &other));
-    let Some(present) = retention(&record.agreed, key).filter(|_| stated.count() < brokers) else {
+    let Some(present) =
+        retention(&record.agreed, key).filter(|_| !may_shorten || stated.count() < brokers)
+    else {
         return chosen;
     };
-    // Some broker lacks this retention, so it may only grow.
+    // The retention may only grow.
     match chosen {
         Some(chosen) => Some(lenient(key, present, &chosen)),
         None => default_retention(key)

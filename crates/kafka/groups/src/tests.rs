@@ -5,12 +5,14 @@ mod journals;
 use bytes::Bytes;
 use quorate_core::Mutants;
 use quorate_engine::{AnyEngine, MemoryDisk, MemoryEngine};
+use quorate_kafka_catalog::{SettingValues, SettingsDirectory, SettingsRecord};
 use quorate_multiraft::Model;
-use quorate_multiraft::directory::ShardEntry;
+use quorate_multiraft::directory::{Directory, ShardEntry};
 use quorate_multiraft::model::{Export, Import, Stop, Storage};
 
 use crate::entry::{self, Entry, Timeout};
 use crate::limits::{MEMBERS_MAX, METADATA_BYTES_MAX};
+use crate::settings::Settings;
 use crate::timers::Timers;
 use crate::*;
 
@@ -270,6 +272,25 @@ fn a_leader_sweeps_all_groups_over_several_ticks() {
     };
     assert_eq!([week / 2; 5].map(&mut expired), [0; 5]);
     assert_eq!([week; 5].map(&mut expired), [32, 32, 32, 4, 0]);
+}
+
+#[test]
+fn offsets_expire_by_the_setting_of_the_cluster() {
+    let mut shard = Shard::new();
+    shard.commit(at("", -1), "t");
+    for minutes in [60_u64, 100_000] {
+        let set_for_all = [("offsets.retention.minutes".into(), minutes.to_string())].into();
+        let record = SettingsRecord { set_for_all, ..SettingsRecord::default() };
+        let directory = Directory::default().with_settings_record(record).unwrap();
+        let (store, mut options) = (&shard.state.store, Options::default());
+        Settings::new(Options::default(), SettingValues::new()).follow(&directory, &mut options);
+        let retention_ms = minutes * 60_000;
+        let expires = |now_ms: u64| {
+            let due = Timers::start(store, &options).due(store, now_ms, &options);
+            due.iter().any(|(_, it)| *it == Timeout::Offsets(retention_ms))
+        };
+        assert!(!expires(retention_ms - 1) && expires(retention_ms));
+    }
 }
 
 #[test]

@@ -121,17 +121,20 @@ impl Setting {
 
 /// Checks that no lower bound is above its upper bound. `value` gives the value under a key, if it is set.
 pub(super) fn check_bounds(value: &dyn Fn(&str) -> Option<String>) -> Result<(), String> {
+    crossed_bounds(value).map_or(Ok(()), |(least, most)| Err(format!("{least} is above {most}")))
+}
+
+/// The names of a lower bound and of its upper bound, if that is below it.
+pub(super) fn crossed_bounds(
+    value: &dyn Fn(&str) -> Option<String>,
+) -> Option<(&'static str, &'static str)> {
     let number = |name: &str| {
         let setting = Setting::find(name)?;
         value(&setting.key()).as_deref().unwrap_or(setting.default_value()).parse::<i64>().ok()
     };
-    for (least, most) in [
+    let bounds = [
         ("group.min.session.timeout.ms", "group.max.session.timeout.ms"),
         ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"),
-    ] {
-        if number(least) > number(most) {
-            return Err(format!("{least} is above {most}"));
-        }
-    }
-    Ok(())
+    ];
+    bounds.into_iter().find(|&(least, most)| number(least) > number(most))
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use quorate_kafka_catalog::{SettingValues, SettingsDirectory};
+use quorate_kafka_catalog::{SettingValues, SettingsDirectory, longest_retention};
 use quorate_kafka_keyspace::{KafkaClient, TopicCatalog};
 
-use super::cluster::{COARSE_TIMES, Setting, check_bounds};
+use super::cluster::{COARSE_TIMES, Setting, check_bounds, crossed_bounds};
 use super::table::Values;
 use crate::properties::{Properties, Property, PropertyError};
 
@@ -15,16 +15,25 @@ const WITHOUT_EFFECT: &str =
     "flush delete.delay index preallocate jitter lz4 zstd unclean local remote throttled dirs";
 
 /// Takes the cluster's settings from a node's variables and file.
+///
+/// Without a file, an invalid value is only a warning: the variable may be meant for another program on the same host.
 pub(crate) fn take(
     properties: &mut Properties,
+    has_file: bool,
     warnings: &mut Vec<String>,
 ) -> Result<SettingValues, PropertyError> {
     let mut values = SettingValues::new();
     for setting in Setting::all() {
-        let Some(property) = take_in_any_unit(properties, setting.name())? else { continue };
-        let checked = setting.check(&property.value);
-        match checked.map_err(|refused| property.refuse(&refused.message.unwrap_or_default())) {
-            Ok(value) => {
+        let Some(property) = take_in_any_unit(properties, setting.name()).transpose() else {
+            continue;
+        };
+        let checked = property.and_then(|it| {
+            setting
+                .check(&it.value)
+                .map_err(|refused| it.refuse(&refused.message.unwrap_or_default()))
+        });
+        match (checked, longest_retention(&setting.key())) {
+            (Ok(value), _) => {
                 if value != setting.default_value()
                     && WITHOUT_EFFECT.split(' ').any(|part| setting.name().contains(part))
                 {
@@ -32,13 +41,21 @@ pub(crate) fn take(
                 }
                 values.insert(setting.key(), value);
             }
-            Err(error) if is_missing_feature(setting) => {
-                warnings.push(format!("{error}, so the setting is ignored"))
+            (Err(error), _) if has_file && !is_missing_feature(setting) => return Err(error),
+            // The default could delete data that the operator has meant to keep.
+            (Err(error), Some(longest)) => {
+                warnings.push(format!(
+                    "{error}; until that is corrected, \"{longest}\" counts, which keeps most data"
+                ));
+                values.insert(setting.key(), longest.into());
             }
-            Err(error) => return Err(error),
+            (Err(error), None) => warnings.push(format!("{error}, so the setting is ignored")),
         }
     }
-    check_bounds(&|key| values.get(key).cloned()).map_err(PropertyError)?;
+    if has_file {
+        check_bounds(&|key| values.get(key).cloned()).map_err(PropertyError)?;
+    }
+    while drop_crossed_bound(&mut values, warnings).is_some() {}
     Ok(values)
 }
 
@@ -71,11 +88,26 @@ fn difference(setting: Setting, own: &SettingValues, catalog: &TopicCatalog) -> 
         Some(_) if in_force.as_ref() != agreed => {
             "a client has changed it, which wins over this node's value"
         }
+        Some(own) if catalog.settings.is_shortened_by(&key, own) => {
+            "this node's value would delete data; if that is intended, set it with `quorate topic settings --config`"
+        }
         Some(_) => "another member lacks this node's value; start all members with the same value",
         None if in_force.as_ref() != agreed => return None,
         None => "this node lacks the setting, and takes it from another member or an earlier start",
     };
     Some(format!("the cluster has {name}={value}: {why}"))
+}
+
+/// Removes one of two bounds that contradict each other. The lower bound goes last, because it may be a retention.
+fn drop_crossed_bound(values: &mut SettingValues, warnings: &mut Vec<String>) -> Option<()> {
+    let (least, most) = crossed_bounds(&|key| values.get(key).cloned())?;
+    let dropped = [most, least]
+        .into_iter()
+        .filter_map(Setting::find)
+        .find(|it| values.contains_key(&it.key()))?;
+    values.remove(&dropped.key());
+    warnings.push(format!("{least} is above {most}, so {} is ignored", dropped.name()));
+    Some(())
 }
 
 /// Takes a setting under all its names. A time is converted to milliseconds.
@@ -111,7 +143,8 @@ mod tests {
         for (unit, value) in units {
             properties.add_variable(&format!("KAFKA_LOG_RETENTION_{unit}"), value);
         }
-        let values = take(&mut properties, &mut Vec::new()).map_err(|error| error.to_string())?;
+        let values =
+            take(&mut properties, true, &mut Vec::new()).map_err(|error| error.to_string())?;
         assert!(properties.warnings().is_empty());
         Ok(values["topic/retention.ms"].clone())
     }
@@ -121,6 +154,17 @@ mod tests {
         assert_eq!(retention(&[("HOURS", "-1")]).unwrap(), "-1");
         assert_eq!(retention(&[("HOURS", "1"), ("MINUTES", "2")]).unwrap(), "120000");
         assert_eq!(retention(&[("MINUTES", "2"), ("MS", "3")]).unwrap(), "3");
+    }
+
+    #[test]
+    fn without_a_file_no_variable_stops_a_node_or_deletes_by_the_default() {
+        let (mut properties, mut warnings) = (Properties::default(), Vec::new());
+        properties.add_variable("KAFKA_COMPRESSION_TYPE", "none");
+        properties.add_variable("KAFKA_GROUP_MAX_SESSION_TIMEOUT_MS", "1");
+        properties.add_variable("KAFKA_LOG_RETENTION_HOURS", "1y");
+        let values = take(&mut properties, false, &mut warnings).unwrap();
+        assert_eq!(values, SettingValues::from([("topic/retention.ms".into(), "-1".into())]));
+        assert_eq!(warnings.len(), 3);
     }
 
     #[test]

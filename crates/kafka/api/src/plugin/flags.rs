@@ -157,11 +157,24 @@ fn api(
         .take("socket.request.max.bytes")
         .filter(|it| it.value != REQUEST_BYTES_MAX.to_string());
     warnings.extend(other_size.map(|it| it.refuse("the limit is always 100 MiB").to_string()));
+    let has_file = settings.kafka_config.is_some();
+    // The variables may be meant for another program. An open port never stands in for a secured one, though.
+    let may_ignore =
+        !has_file && settings.kafka_protocols.is_none() && !properties.secures_listeners();
+    let listeners = match listeners::read(settings, properties, clients, warnings) {
+        Err(error) if may_ignore => {
+            let of_flags =
+                listeners::read(settings, &mut Properties::default(), clients, warnings)?;
+            warnings.push(format!("{error}; the KAFKA_… variables for listeners are ignored"));
+            of_flags
+        }
+        outcome => outcome?,
+    };
     Ok(Some(KafkaConfig {
-        listeners: listeners::read(settings, properties, clients, warnings)?,
+        listeners,
         partitions: count("kafka-partitions", settings.kafka_partitions, PARTITIONS_MAX)?,
         creates_topics: settings.kafka_auto_create_topics,
-        settings: startup::take(properties, warnings)?,
+        settings: startup::take(properties, has_file, warnings)?,
     }))
 }
 
@@ -170,6 +183,21 @@ mod tests {
     use quorate_frontend::flags::defaults;
 
     use super::*;
+
+    #[test]
+    fn unusable_variables_for_listeners_stop_a_node_only_if_they_ask_for_security() {
+        let flags = KafkaFlags {
+            kafka: true,
+            kafka_listen: Some("PLAINTEXT://127.0.0.1:7".into()),
+            ..defaults()
+        };
+        let starts = |advertised: &str| {
+            let mut properties = Properties::default();
+            properties.add_variable("KAFKA_ADVERTISED_LISTENERS", advertised);
+            api(&flags, &mut properties, ClientPorts::default(), &mut Vec::new()).is_ok()
+        };
+        assert!(starts("OTHER://127.0.0.1:8") && !starts("SSL://127.0.0.1:8"));
+    }
 
     #[test]
     fn an_address_without_the_api_gets_a_warning() {

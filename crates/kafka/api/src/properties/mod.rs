@@ -89,6 +89,16 @@ impl Properties {
         self.0.remove(&key(name))
     }
 
+    /// Whether a setting has TLS or SASL in its name, or names one of them for a listener.
+    pub(crate) fn secures_listeners(&self) -> bool {
+        let secures = |text: &str| {
+            ["ssl", "sasl", "tls"].iter().any(|it| text.to_ascii_lowercase().contains(it))
+        };
+        self.0
+            .iter()
+            .any(|(key, it)| secures(key) || (key.contains("listener") && secures(&it.value)))
+    }
+
     /// The warnings about the settings that were not taken.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut by_reason = BTreeMap::<&str, Vec<String>>::new();

@@ -12,6 +12,15 @@ fn only(key: &str, value: &str) -> SettingValues {
     [(key.into(), value.into())].into()
 }
 
+fn time(directory: &Directory) -> String {
+    ClusterSettings::of(directory).get(TIME).unwrap()
+}
+
+fn start_alone(directory: &Directory, time: &str) -> Directory {
+    let next = directory.publish_settings(NodeId(1), Some(&only(TIME, time)), &members(1));
+    next.unwrap_or_else(|| directory.clone())
+}
+
 /// Starts nodes of a cluster of two with a value, and checks the value in force after each start. `unset` stands for none.
 fn play(key: &str, starts: &[(u64, &str, &str)]) -> Directory {
     let mut directory = Directory::default();
@@ -54,14 +63,29 @@ fn a_dropped_setting_returns_to_its_default_unless_that_deletes_more() {
 }
 
 #[test]
-fn a_member_that_is_no_broker_or_was_removed_has_no_say() {
-    let directory = play(TIME, &[(1, "5", WEEK)]);
-    let apart = directory.publish_settings(NodeId(2), None, &members(2));
-    let removed = directory.publish_settings(NodeId(1), Some(&only(TIME, "5")), &members(1));
-    assert_eq!(
-        [apart, removed].map(|it| ClusterSettings::of(&it.unwrap()).get::<i64>(TIME)),
-        [Some(5); 2]
-    );
+fn a_member_that_is_no_broker_has_no_say() {
+    let apart = play(TIME, &[(1, "5", WEEK)]).publish_settings(NodeId(2), None, &members(2));
+    assert_eq!(time(&apart.unwrap()), "5");
+}
+
+#[test]
+fn a_departing_broker_shortens_no_retention() {
+    let directory = play(TIME, &[(1, "5", WEEK), (2, "-1", "-1")]);
+    let closed = directory.publish_settings(NodeId(2), None, &members(2)).unwrap();
+    assert_eq!([time(&closed), time(&start_alone(&directory, "5"))], ["-1"; 2]);
+}
+
+#[test]
+fn an_upgrade_or_a_restore_shortens_no_retention_until_the_value_changes() {
+    let mut upgraded = Directory::default();
+    upgraded.catalog_mut().registry_mut().topics_created = 1;
+    let mut new = upgraded.clone();
+    new.begin_settings();
+    assert_eq!(time(&start_alone(&new, "5")), "5");
+    for directory in [upgraded, new.restored(&[], &members(1)).0] {
+        let restarted = start_alone(&start_alone(&directory, "5"), "5");
+        assert_eq!([time(&restarted), time(&start_alone(&restarted, "6"))], [WEEK, "6"]);
+    }
 }
 
 #[test]

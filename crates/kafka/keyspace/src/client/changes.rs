@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_duties::event_loops::ClusterView;
 use quorate_kafka_catalog::{
-    BrokerDirectory, BrokerListener, NewTopic, OFFSETS_TOPIC_ID, TopicCapacity, TopicDirectory,
-    TopicRefusal, remembering_deletions,
+    BrokerDirectory, BrokerListener, NewTopic, OFFSETS_TOPIC_ID, SettingsDirectory, TopicCapacity,
+    TopicDirectory, TopicRefusal, remembering_deletions,
 };
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
@@ -183,7 +183,12 @@ impl KafkaClient {
                 true => Directory::clone(directory).with_own_replicas(members),
                 false => Directory::clone(directory),
             });
-            let next = next.map(|it| it.create_coordinators(event_loops, members));
+            let mut next = next.map(|it| it.create_coordinators(event_loops, members));
+            if *level >= KAFKA_EXTENSIONS.0
+                && let Some(Ok(next)) = &mut next
+            {
+                next.begin_settings();
+            }
             Ok((next.transpose().map_err(Error::Unsupported)?, ()))
         })
         .await
