@@ -76,6 +76,8 @@ impl Group {
         for claim in &mut consumer.claims {
             claim.is_revoked = consumer.target.binary_search(&claim.partition).is_err();
         }
+        // A member that has missed a partition's assignment would see no change, and so never acknowledge its revocation.
+        consumer.claims.retain(|it| !(it.is_revoked && is_released(it)));
         if consumer.is_revoking() {
             return;
         }

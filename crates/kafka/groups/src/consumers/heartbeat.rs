@@ -19,7 +19,13 @@ impl Group {
         };
         let mut next = beat.update_consumer(consumer.clone());
         self.reconcile(&who.member, &mut next, beat.owned_partitions(), mutants);
+        // A partition is handed out only with a new version. A delayed entry that lacks the partition could release it otherwise.
+        let owned = beat.owned_partitions().filter(|_| beat.is_full());
+        let has_missed_partition = owned.is_some_and(|all| {
+            next.claims.iter().any(|it| all.binary_search(&it.partition).is_err())
+        });
         let needs_entry = *epoch <= JOINING
+            || has_missed_partition
             || next != *consumer
             || beat.session_timeout_ms != member.session_timeout_ms
             || beat.rebalance_timeout_ms.is_some_and(|it| it != member.rebalance_timeout_ms);

@@ -140,6 +140,17 @@ fn a_partition_moves_only_after_its_owner_has_given_it_up() {
 }
 
 #[test]
+fn a_member_need_not_give_up_a_partition_whose_assignment_it_has_missed() {
+    let mut shard = Shard::new();
+    shard.beat(joining("a")).unwrap();
+    let full = Beat { membership: at("a", 2), ..joining("a") };
+    assert!(shard.send(full).unwrap().needs_entry);
+    shard.beat(joining("b")).unwrap();
+    assert_eq!(shard.beat(owning("a", 2, &[0])), Ok((3, Some(vec![0]))));
+    assert_eq!(shard.beat(silent("b", 3)), Ok((3, Some(vec![1]))));
+}
+
+#[test]
 fn a_late_entry_releases_nothing() {
     let late = Beat { version: Some(0), ..joining("a") };
     assert_eq!(Shard::revoking().send(late), Err(Refusal::COORDINATOR_LOAD_IN_PROGRESS));
