@@ -19,6 +19,9 @@ use crate::context::Context;
 
 /// How often a fetch that waits asks a journal again.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// For how long a request for tombstones is repeated, and the pause before each repetition.
+const RETRACT_WITHIN: Duration = Duration::from_secs(600);
+const RETRACT_PAUSE: Duration = Duration::from_secs(2);
 /// The only leader epoch. A journal is never truncated, so consumers have nothing to learn from epochs.
 const EPOCH: i32 = 0;
 const NOT_FOUND: Found = Found { offset: -1, timestamp: -1, leader_epoch: -1 };
@@ -156,6 +159,7 @@ pub(crate) fn retract(cx: &Context, deleted: Vec<Arc<CatalogTopic>>) {
 }
 
 async fn retract_in(node: &KafkaClient, shard: u32, deleted: &[Arc<CatalogTopic>]) {
+    let deadline = node.uptime() + RETRACT_WITHIN;
     for topic in deleted {
         let mut next = Some(String::new());
         while let Some(from_group) = next {
@@ -163,11 +167,16 @@ async fn retract_in(node: &KafkaClient, shard: u32, deleted: &[Arc<CatalogTopic>
             let retract = groups::Command::Retract(Retract {
                 topic: topic.name.clone(),
                 topic_id,
-                from_group,
+                from_group: from_group.clone(),
             });
             next = match node.ask_coordinator(groups::Request::for_shard(shard, retract)).await {
                 Ok(groups::Reply::Listing(mut rest)) => rest.groups.pop().map(|it| it.group),
                 Ok(_) => None,
+                // A repetition can only double a tombstone.
+                Err(_) if node.uptime() < deadline => {
+                    tokio::time::sleep(RETRACT_PAUSE).await;
+                    Some(from_group)
+                }
                 Err(_) => return,
             };
         }

@@ -9,6 +9,7 @@ use super::{
     Assignor, Beat, JOINING, LEAVING, Names, PAUSED, PartitionId, PartitionIds, Standing, Topic,
 };
 use crate::entry::Timeout;
+use crate::journal::ReadJournal;
 use crate::store::Store;
 use crate::timers::Timers;
 use crate::{
@@ -212,6 +213,18 @@ fn a_cooperative_member_keeps_reading_and_committing_through_both_conversions() 
     assert_eq!(shard.sync(3), [0]);
     assert_eq!(shard.ask(Command::Heartbeat(at("a", 3))), DONE);
     assert_eq!(shard.beat(silent("b", 3)), Ok((3, Some(vec![1]))));
+}
+
+#[test]
+fn the_journal_has_the_assignments_in_the_classic_format() {
+    let mut shard = Shard::new();
+    let plan = shard.0.plan_journal(Some(1)).unwrap();
+    shard.beat(joining("a")).unwrap();
+    shard.0.write_journal(plan);
+    let read = Command::ReadJournal(ReadJournal { from: 0, bytes_max: 1 });
+    let Reply::Page(mut page) = shard.ask(read) else { panic!("refused") };
+    let group = page.changes.remove(0).generation.unwrap().description;
+    assert_eq!(group.members[0].assignment, encode_assignment(0, vec![("t", vec![0, 1])]));
 }
 
 #[test]
