@@ -182,6 +182,20 @@ def broker_configs(client: Connection, version: int, *_: Any) -> Any:
     return client.ask("DescribeConfigs", version, Resources=[{"ResourceType": 4, "ResourceName": ""}])["Results"][0]["ErrorCode"]
 
 
+def group_configs(client: Connection, version: int, name: str, _: bytes) -> Any:
+    resources = [{"ResourceType": 32, "ResourceName": name}]
+    altered = client.ask("IncrementalAlterConfigs", version, Resources=resources, ValidateOnly=True)
+    return altered, client.ask("DescribeConfigs", 4, Resources=resources)["Results"][0]["ErrorCode"]
+
+
+def consumers(client: Connection, version: int, name: str, _: bytes) -> Any:
+    """Each user joins a group of its own, and describes it. The member reads nothing, because its topic does not exist."""
+    member: Message = {"GroupId": f"{name}-{client.user}", "MemberId": "a", "RebalanceTimeoutMs": 1000, "TopicPartitions": []}
+    joined = client.ask("ConsumerGroupHeartbeat", version, SubscribedTopicNames=[f"{name}-no"], **member)
+    (group,) = client.ask("ConsumerGroupDescribe", version, GroupIds=[member["GroupId"]])["Groups"]
+    return joined["ErrorCode"], group["ErrorCode"], len(group["Members"])
+
+
 def transactions(client: Connection, version: int, name: str, _: bytes) -> Any:
     return client.ask("InitProducerId", version, TransactionalId=name, TransactionTimeoutMs=1000)
 
@@ -261,6 +275,8 @@ CASES = [
     as_each_user("OffsetFetch", "listed_offsets", listed_offsets),
     as_each_user("DescribeCluster", "cluster_operations", cluster_operations),
     as_each_user("DescribeConfigs", "broker_configs", broker_configs),
+    as_each_user("IncrementalAlterConfigs", "group_configs", group_configs),
+    as_each_user("ConsumerGroupHeartbeat", "consumers", consumers),
     as_each_user("InitProducerId", "transactions", transactions),
     *map(in_transaction, transaction_requests("")),
     as_each_user("ListTransactions", "listed_transactions", listed_transactions),

@@ -14,7 +14,8 @@ from oracle_consumers import Member, described, prepare
 from running_programs import Program, addresses
 
 ILLEGAL_GENERATION, TOPIC_REFUSED, GROUP_REFUSED = 22, 29, 30
-BROKER, PARTITIONS = 4, 4
+UNSUPPORTED_VERSION, INVALID_CONFIG = 35, 40
+BROKER, GROUP_RESOURCE, PARTITIONS = 4, 32, 4
 
 
 def connect(cluster, node, user=None):
@@ -183,3 +184,41 @@ def test_a_member_sees_only_what_its_acls_allow_at_each_heartbeat(cluster):
     member.await_partitions(2)
     root.ask("CreateAcls", 3, Creations=[acl(GROUP, "orders", READ, "bob", DENY)])
     assert member.beat()["ErrorCode"] == GROUP_REFUSED
+
+
+@pytest.mark.full
+def test_the_configs_of_a_group_overrule_the_settings_of_the_cluster(cluster):
+    orders, name = Orders(cluster, 1), "consumer.heartbeat.interval.ms"
+    broker, resource = orders.broker, {"ResourceType": GROUP_RESOURCE, "ResourceName": "orders"}
+
+    def tool(words):
+        words += f" --group orders --bootstrap-server {orders.brokers}"
+        command = java("org.apache.kafka.tools.ConfigCommand", *words.split())
+        return subprocess.check_output(command, text=True, timeout=WITHIN_S)
+
+    def intervals():
+        return [Member(broker, group, "a").join()["HeartbeatIntervalMs"] for group in ("orders", "other")]
+
+    await_coordinator(broker, "other")
+    tool(f"--alter --add-config {name}=7000")
+    for wrong in {"Name": name, "Value": "0"}, {"Name": "min.session.timeout.ms", "Value": "1"}:
+        assert error_codes(broker.ask("AlterConfigs", 2, Resources=[resource | {"Configs": [wrong]}])) == {INVALID_CONFIG}
+    assert intervals() == [7000, 200]
+    assert f"{name}=7000" in tool("--describe")
+    assert not error_codes(broker.ask("AlterConfigs", 2, Resources=[resource]))
+    assert intervals() == [200, 200]
+
+
+@pytest.mark.full
+def test_the_consumer_protocol_is_refused_until_the_last_member_is_upgraded(cluster, release_below):
+    newer, cluster.binary = cluster.binary, release_below(18)
+    nodes = cluster.start_kafka(3)
+    cluster.binary = newer
+    for node in nodes:
+        node.kill()
+        node.program = newer
+        node.start()
+        cluster.await_ready(node)
+        member = Member(connect(cluster, node), "orders", "a")
+        code = 0 if node is nodes[-1] else UNSUPPORTED_VERSION
+        cluster.until(f"a join gets the code {code}", lambda it=member, code=code: it.join()["ErrorCode"] == code)

@@ -17,6 +17,9 @@ pub struct SettingsRecord {
     /// The members that have settings or are no brokers.
     #[prost(message, repeated, tag = "4")]
     pub members: Vec<MemberSettings>,
+    /// The values that count only for one consumer group, and win there. A key is a name, a slash and the group's id.
+    #[prost(btree_map = "string, string", tag = "9")]
+    pub of_groups: BTreeMap<String, String>,
     /// Whether this record is older than all topics. Otherwise an upgrade or a restore has brought topics, whose owners do not
     /// expect the first settings of the members.
     #[prost(bool, tag = "5")]

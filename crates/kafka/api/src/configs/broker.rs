@@ -151,7 +151,7 @@ fn apply(
     Ok(())
 }
 
-fn of_setting(cx: &Context, catalog: &TopicCatalog, setting: Setting) -> Described {
+pub(super) fn of_setting(cx: &Context, catalog: &TopicCatalog, setting: Setting) -> Described {
     let (default, source) = match setting.name() {
         CREATES_TOPICS => (cx.config().creates_topics.to_string(), FROM_FLAG),
         PARTITIONS => (cx.config().partitions.to_string(), FROM_FLAG),

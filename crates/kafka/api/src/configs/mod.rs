@@ -1,7 +1,8 @@
-//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs. Topics have configs, and brokers have the cluster's settings.
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs, for topics, groups and brokers.
 
 mod broker;
 pub(crate) mod cluster;
+pub(crate) mod group;
 pub(crate) mod rules;
 pub(crate) mod startup;
 pub(crate) mod table;
@@ -34,6 +35,7 @@ const TIMEOUT_MS: i32 = 30_000;
 /// Kafka's numbers for the types of resources,
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const GROUP: i8 = 32;
 /// for the sources of a value,
 const FROM_TOPIC: i8 = 1;
 const FROM_FLAG: i8 = 4;
@@ -71,10 +73,11 @@ pub(crate) async fn describe(
             }
             TOPIC => named(&catalog, &resource_name)
                 .map(|topic| broker::with_defaults(of_topic(&topic.own_settings), &topic, &newest)),
+            GROUP => catalog.clone().and_then(|it| group::describe(cx, &it, &resource_name)),
             BROKER => broker::describe(cx, &newest, &resource_name),
             _ => Err(Refused::new(
                 ErrorCode::INVALID_REQUEST,
-                "only topics and brokers have configs",
+                "only topics, groups and brokers have configs",
             )),
         };
         let (error_code, error_message) = cx.report(outcome.as_ref().err().cloned());
@@ -98,7 +101,11 @@ pub(crate) async fn describe(
 
 /// What a client needs a permission for, to see or change the configs of a resource.
 fn owner(resource_type: i8, name: &str) -> Resource<'_> {
-    if resource_type == TOPIC { Resource::Topic(name) } else { Resource::Cluster }
+    match resource_type {
+        TOPIC => Resource::Topic(name),
+        GROUP => Resource::Group(name),
+        _ => Resource::Cluster,
+    }
 }
 
 /// The configs in the response to CreateTopics.
@@ -217,7 +224,11 @@ async fn alter(
 ) -> AlterConfigsResourceResponse {
     let Target { method, resource: (resource_type, name), changes, is_repeated, validate_only } =
         target;
-    let object = if resource_type == BROKER { format!("broker/{name}") } else { name.clone() };
+    let object = match resource_type {
+        BROKER => format!("broker/{name}"),
+        GROUP => format!("group/{name}"),
+        _ => name.clone(),
+    };
     let audit = (!validate_only).then_some((method, object.as_str()));
     let outcome = attempt(cx, audit, deadline(TIMEOUT_MS), async {
         check_once(is_repeated)?;
@@ -225,8 +236,10 @@ async fn alter(
         if resource_type == BROKER {
             let catalog = catalog.clone()?;
             return broker::alter(cx, &catalog, name, changes, validate_only).await;
+        } else if resource_type == GROUP {
+            return group::alter(cx, name, changes, validate_only).await;
         } else if resource_type != TOPIC {
-            let why = "only the configs of topics and brokers can be changed";
+            let why = "only the configs of topics, groups and brokers can be changed";
             return Err(Refused::new(ErrorCode::INVALID_REQUEST, why));
         }
         let topic = named(catalog, name)?;

@@ -19,6 +19,7 @@ use super::members::{new_member_id, shortened};
 use super::{ask, check_room, subscriptions};
 use crate::access::{Operation, Resource};
 use crate::apis::items;
+use crate::configs::group::{INTERVAL, SESSION_TIMEOUT, time_ms};
 use crate::context::Context;
 use crate::errors::Refused;
 
@@ -43,7 +44,7 @@ pub(crate) async fn heartbeat(
     if cx.version == 0 && request.member_epoch == JOINING && request.member_id.is_empty() {
         request.member_id = new_member_id(&cx.client_id);
     }
-    let member_id = Some(request.member_id.clone());
+    let (group, member_id) = (request.group_id.clone(), Some(request.member_id.clone()));
     let standing = match execute(cx, request).await {
         Ok(standing) => standing,
         Err(refused) => {
@@ -60,7 +61,7 @@ pub(crate) async fn heartbeat(
     ConsumerGroupHeartbeatResponse {
         member_id,
         member_epoch: standing.epoch,
-        heartbeat_interval_ms: interval_ms(cx, standing.is_waiting) as i32,
+        heartbeat_interval_ms: interval_ms(cx, &group, standing.is_waiting) as i32,
         assignment,
         ..Default::default()
     }
@@ -100,17 +101,16 @@ async fn execute(
     Ok(standing)
 }
 
-fn session_timeout_ms(cx: &Context) -> u32 {
+fn session_timeout_ms(cx: &Context, group: &str) -> u32 {
     let catalog = cx.node().cached_catalog();
-    catalog.settings.get("group.consumer.session.timeout.ms").unwrap_or(SESSION_TIMEOUT_MS)
+    time_ms(&catalog, group, SESSION_TIMEOUT).unwrap_or(SESSION_TIMEOUT_MS)
 }
 
 /// A session lasts at least three intervals, whatever the settings say.
-fn interval_ms(cx: &Context, is_waiting: bool) -> u32 {
+fn interval_ms(cx: &Context, group: &str, is_waiting: bool) -> u32 {
     let catalog = cx.node().cached_catalog();
-    let wanted: u32 =
-        catalog.settings.get("group.consumer.heartbeat.interval.ms").unwrap_or(INTERVAL_MS);
-    let usual = wanted.min(session_timeout_ms(cx).div_ceil(3));
+    let wanted = time_ms(&catalog, group, INTERVAL).unwrap_or(INTERVAL_MS);
+    let usual = wanted.min(session_timeout_ms(cx, group).div_ceil(3));
     if is_waiting { usual.min(WAITING_INTERVAL_MS) } else { usual }
 }
 
@@ -174,7 +174,7 @@ fn beat_of(cx: &Context, request: ConsumerGroupHeartbeatRequest) -> Result<Beat,
         client_id: shortened(&cx.client_id).into(),
         client_host: format!("/{}", cx.address.ip()),
         user: user.unwrap_or_default(),
-        session_timeout_ms: session_timeout_ms(cx),
+        session_timeout_ms: session_timeout_ms(cx, &request.group_id),
         rebalance_timeout_ms: request.rebalance_timeout_ms.try_into().ok(),
         names,
         pattern: request.subscribed_topic_regex,

@@ -51,7 +51,7 @@ impl KafkaClient {
             let next = directory.with_settings_record(record);
             if next.is_some() && cluster.level < KAFKA_EXTENSIONS.0 {
                 return Err(Error::Unsupported(
-                    "settings of brokers, until all members are upgraded",
+                    "settings of brokers and groups, until all members are upgraded",
                 )
                 .into());
             }
