@@ -40,8 +40,7 @@ def test_a_redis_password_guards_feeds_their_topics_alarms_and_users(cluster):
     alarm = "/v3/maintenance/alarm"
     assert http(node, alarm, b'{"action": "ACTIVATE", "alarm": "CORRUPT"}')[0] == 403
     assert http(node, alarm, b'{"action": "DEACTIVATE"}', {"quorate-redis-login-bin": b64("default secret")})[0] == 200
-    assert http(node, "/v3/maintenance/transfer-leadership", b"{}")[0] == 403
-    for line in "defrag", "feed delete fed", "user add root:r", "auth enable":
+    for line in "feed delete fed", "user add root:r", "auth enable":
         assert "a Redis password guards the data" in do(cluster, line, code=1)
         assert "AUTHORIZATION_FAILED" in do(cluster, "topic consume fed", code=1)
         do(cluster, line, PASSWORD)

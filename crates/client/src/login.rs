@@ -17,8 +17,6 @@ use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 /// The calls that a Redis password guards. No other call carries it.
 const GUARDED: &[&str] = &[
     "Alarm",
-    "Defragment",
-    "MoveLeader",
     "AuthEnable",
     "UserAdd",
     "UserChangePassword",

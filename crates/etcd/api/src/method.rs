@@ -258,8 +258,6 @@ impl Method {
             | Method::MemberRemove
             | Method::MemberUpdate
             | Method::MemberPromote
-            | Method::MoveLeader
-            | Method::Defragment
             | Method::Alarm
             | Method::AuthEnable
             | Method::UserAdd

@@ -50,7 +50,7 @@ pub(crate) struct Session {
     pub(crate) is_java: AtomicBool,
     /// The stamp of the last lookup of a group's topics. See `groups/subscriptions.rs`.
     pub(crate) surveyed: AtomicU64,
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     login_state: Mutex<LoginState>,
     /// The Redis user that the client has shown while authentication was off.
     pub(crate) redis_login: OnceLock<RedisLogin>,
