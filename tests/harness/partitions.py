@@ -128,9 +128,8 @@ class Network:
             return
         self.calls.add(call)
         with suppress(OSError, asyncio.CancelledError):
-            # A node's first frame has the address that it advertises.
             hello = await from_caller.read(1 << 16)
-            call.origin = next((it for it in self.nodes if b"127.0.0.1:%d" % (it.port + RELAY_PORT_OFFSET) in hello), None)
+            call.origin = next((it for it in self.nodes if is_named_in(hello, it)), None)
             from_node, to_node = await asyncio.open_connection("127.0.0.1", port + 1)
             await asyncio.gather(pass_on(from_caller, to_node, hello), pass_on(from_node, to_caller))
         self.calls.remove(call)
@@ -143,6 +142,11 @@ class Network:
         """A split holds back all single calls. Both legs of a detour name its origin, so a detour does not cross a split."""
         side = self.side
         return bool(side) and (call.origin is None or (call.origin in side) != (call.target in side))
+
+
+def is_named_in(first_frame: bytes, node: Node) -> bool:
+    """A hello has the address for calling back: the relay after a node's first start, and its own peer port after a restart."""
+    return any(b"127.0.0.1:%d" % (node.port + offset) in first_frame for offset in (RELAY_PORT_OFFSET, 1))
 
 
 def socket_name(local_port: int, remote_port: int) -> str | None:
