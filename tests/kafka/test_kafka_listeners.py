@@ -96,3 +96,18 @@ def test_each_listener_has_its_protocol_and_none_is_open_with_authentication(clu
     listing = ["topic", "list", "-b", f"127.0.0.1:{node.port + OFFSETS['SSL']}", "--cacert", folder / "ca.crt"]
     run(cluster, *listing, code=1)
     assert "orders" in run(cluster, *listing, "--cert", folder / "app-root.crt", "--key", folder / "app-root.key").stdout
+
+
+def test_a_change_of_the_redis_password_ends_its_connections_to_a_sasl_listener(cluster):
+    (port,) = node_ports(1)
+    listener = f"SASL_PLAINTEXT://127.0.0.1:{port + KAFKA_PORT_OFFSET}"
+    flags = ("--redis", "--redis-shards", "1", "--kafka", "--kafka-listen", listener)
+    (node,) = cluster.launch([port], flags)
+    cluster.await_ready(node)
+    admin = cluster.connect()
+    admin.ask("CONFIG", "SET", "requirepass", SECRET)
+    broker = cluster.cleanup.enter_context(closing(Connection(node.kafka_port, "default")))
+    assert broker.ask("Metadata", 9, Topics=[])["Brokers"]
+    admin.ask("CONFIG", "SET", "requirepass", "another")
+    with pytest.raises(ConnectionError):
+        broker.ask("Metadata", 9, Topics=[])

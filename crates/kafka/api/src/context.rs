@@ -136,6 +136,14 @@ impl Session {
             {
                 acls.add_principal(table.acls(), &names.subject);
             }
+            // On a SASL listener, a Redis password is the connection's login, so a change of that password ends all access.
+            if self.listener.demands_sasl
+                && matches!(rights, Rights::GuardedByRedis)
+                && let Some(shown) = self.redis_login.get()
+                && !self.service.table.redis().admits(&table, shown, None)
+            {
+                rights = Rights::None;
+            }
             (table.version(), Arc::new(rights))
         });
         rights.clone()
@@ -150,7 +158,7 @@ impl Session {
     fn owes_sasl_login(&self) -> bool {
         self.listener.demands_sasl
             && self.admission.login().is_none()
-            && self.redis_login.get().is_none()
+            && (self.redis_login.get().is_none() || matches!(*self.rights(), Rights::None))
     }
 
     /// Fails unless the connection may use the API now.
