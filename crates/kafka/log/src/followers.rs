@@ -37,26 +37,35 @@ pub(crate) struct FollowerReads {
     spread: Option<Index>,
 }
 
+impl FollowerReads {
+    fn note_fetch(&mut self, applied: Index, announced: Index, now: u64) {
+        // A new leader may lack an entry that the last one has announced.
+        let earlier = self.awaited.filter(|(index, _)| applied < *index && *index <= announced);
+        self.awaited = (applied < announced).then_some(earlier.unwrap_or((announced, now)));
+        self.fetched_at = Some(now);
+    }
+
+    /// Whether the follower has consumers, and does not lag.
+    fn may_serve(&self, now: u64, tick_interval: Duration) -> bool {
+        let is_within =
+            |tick: u64, time: Duration| (now - tick) as f64 <= time.div_duration_f64(tick_interval);
+        self.fetched_at.is_some_and(|tick| is_within(tick, CONSUMED_FOR))
+            && self.awaited.is_none_or(|(_, tick)| is_within(tick, LAG_MAX))
+    }
+}
+
 /// Notes a fetch that a follower may answer, and measures the follower's lag.
 pub(crate) fn note_fetch(shards: &mut Shards<Partition>, group: GroupId) {
     let now = shards.ticks();
     let Some(replica) = shards.get_mut(group).filter(|it| !it.raft.is_leader()) else { return };
     let (applied, announced) = (replica.applied(), replica.announced());
-    let reads = &mut replica.state.follower_reads;
-    let earlier = reads.awaited.filter(|(index, _)| applied < *index);
-    reads.awaited = (applied < announced).then_some(earlier.unwrap_or((announced, now)));
-    reads.fetched_at = Some(now);
+    replica.state.follower_reads.note_fetch(applied, announced, now);
 }
 
 /// The replica here, if it is a follower that has consumers and may serve them.
 pub(crate) fn serving(shards: &Shards<Partition>, group: GroupId) -> Option<&Replica<Partition>> {
     let (replica, config) = (shards.get(group)?, shards.config());
-    let is_within = |tick: u64, time: Duration| {
-        (shards.ticks() - tick) as f64 <= time.div_duration_f64(config.tick_interval)
-    };
-    let reads = &replica.state.follower_reads;
-    let serves = reads.fetched_at.is_some_and(|tick| is_within(tick, CONSUMED_FOR))
-        && reads.awaited.is_none_or(|(_, tick)| is_within(tick, LAG_MAX))
+    let serves = replica.state.follower_reads.may_serve(shards.ticks(), config.tick_interval)
         && replica.raft.followed().is_some()
         && replica.raft.membership().members.contains_key(&config.raft.me)
         && shards.can_serve(group, Access::AnyReplica);
@@ -104,4 +113,31 @@ pub(crate) fn fetch_uncommitted(replica: &Replica<Partition>, offset: i64) -> Re
     }
     let records = Records::new(&log, offset, u64::MAX, volume.mutants);
     Reply::Fetched { start_offset: log.start_offset, end_offset: log.end_offset, records }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The seconds in which a fetch is refused. `progress` gives the applied and the announced index for each second.
+    fn refused(progress: fn(u64) -> (u64, u64)) -> Vec<u64> {
+        let mut reads = FollowerReads::default();
+        Vec::from_iter((0..12).filter(|second| {
+            let (applied, announced) = progress(*second);
+            reads.note_fetch(Index(applied), Index(announced), *second);
+            !reads.may_serve(*second, Duration::from_secs(1))
+        }))
+    }
+
+    #[test]
+    fn a_follower_serves_unless_an_announced_entry_is_unapplied_for_five_seconds() {
+        assert!(refused(|_| (7, 7)).is_empty(), "it is idle");
+        assert!(refused(|at| (at, at + 3)).is_empty(), "it is always three seconds behind");
+        assert_eq!(refused(|at| (if at < 9 { 0 } else { at }, at + 1)), [6, 7, 8], "it is stuck");
+        assert_eq!(refused(|at| (at, 8.max(at))), [6, 7], "it is slow");
+        assert!(
+            refused(|at| (at, if at == 0 { 99 } else { at + 1 })).is_empty(),
+            "a new leader has a shorter log"
+        );
+    }
 }
