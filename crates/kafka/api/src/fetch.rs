@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join_all, ready, select_all};
 use quorate_frontend::memory::SMALL_BYTES;
+use quorate_kafka_catalog::FeedDirectory;
 use quorate_kafka_keyspace::{KafkaShard, TopicCatalog};
 use quorate_kafka_log::{Aborted, Command, Records, Reply, Request};
 use quorate_kafka_wire::messages::{
@@ -62,6 +63,13 @@ struct Found {
     records: Records,
     /// The broker that the consumer is sent to in place of the records.
     follower: Option<i32>,
+}
+
+impl Found {
+    /// Whether the records may come from a feed that a catalog does not know yet.
+    fn has_feed_after(&self, catalog: &TopicCatalog) -> bool {
+        self.records.latest_feed() > catalog.directory().feeds_version()
+    }
 }
 
 impl ConnectionFetches {
@@ -120,13 +128,12 @@ async fn fetch_partitions(cx: &Context, request: FetchRequest) -> Result<FetchRe
         }
         // Access may have ended during a wait, and the records may be from after that.
         cx.session.confirm().await?;
-        // A topic may have got a Redis feed since the check, and this node may not know that yet.
-        let may_be_fed = found.iter().flatten().any(|it| it.records.bytes() > 0)
+        let has_new_feed = found.iter().flatten().any(|it| it.has_feed_after(&catalog))
             && cx.session.is_guarded_by_redis();
-        if may_be_fed {
-            cx.confirmed_catalog().await;
+        if has_new_feed {
+            confirm_feeds(cx, &catalog, &wanted, &mut found).await;
         }
-        if cx.session.service.users.version() != checked_at || may_be_fed {
+        if cx.session.service.users.version() != checked_at {
             withhold(cx, &catalog, &wanted, &mut found);
         }
         let available = found.iter().flatten().map(|it| it.records.bytes() as usize);
@@ -193,6 +200,27 @@ fn misdirected<'a>(
     let refused =
         wanted.iter().zip(found).filter(|(_, it)| matches!(it, Err(code) if needs_hint(*code)));
     refused.filter_map(|(wanted, _)| wanted.shard.ok()).collect()
+}
+
+/// Asks root about the feeds that a catalog lacks, because their records may need the Redis password. If root does not answer,
+/// or the topic is gone, the consumer must ask again.
+async fn confirm_feeds(
+    cx: &Context,
+    catalog: &TopicCatalog,
+    wanted: &[Wanted<'_>],
+    found: &mut [Result<Found, ErrorCode>],
+) {
+    let confirmed = cx.confirmed_catalog().await;
+    for (wanted, found) in wanted.iter().zip(found) {
+        if found.as_ref().is_ok_and(|it| it.has_feed_after(catalog)) {
+            let now = confirmed.as_deref().map(|it| shard(cx, it, wanted.topic, wanted.partition));
+            match now {
+                Some(Ok(now)) if wanted.shard.is_ok_and(|it| it.group == now.group) => {}
+                Some(Err(code)) => *found = Err(code),
+                _ => *found = Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            }
+        }
+    }
 }
 
 /// Replaces what was found in the partitions that the connection may not read any more.
@@ -381,6 +409,9 @@ async fn read_reserved(
     if taken > 0 || !found.0.is_empty() {
         return Ok(Some(found));
     }
+    // Two fetches that each need the whole pool would wait for each other's earlier reservation.
+    drop(found);
+    cx.reply_memory().shrink_to(0);
     // The first batch is beyond the limit, and may have 100 MiB. So it gets its memory before it is read.
     let (length, records) = off_loop(cx, move || (records.first_batch_bytes(), records)).await?;
     let length = length.map_err(|error| unreadable(cx, &error))?;

@@ -98,6 +98,11 @@ impl Deliver {
 }
 
 impl Log {
+    /// The id of the latest feed that has written to the partition, or 0.
+    pub(crate) fn latest_feed(&self) -> u64 {
+        self.cursors.as_ref().map_or(0, |it| it.feed)
+    }
+
     pub(crate) fn cursor(&self, source: Source) -> Reply {
         Reply::Cursor(self.cursors.as_ref().map_or(Some(Bytes::new()), |it| it.of(source)))
     }

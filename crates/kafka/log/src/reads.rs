@@ -28,6 +28,7 @@ pub struct Records {
     aborts: Aborts,
     /// Batches that are in no segment.
     loose: Vec<Vec<u8>>,
+    latest_feed: u64,
 }
 
 /// A search by time that is yet to run.
@@ -95,13 +96,27 @@ impl Records {
             upto: i64::MAX,
             aborts,
             loose: Vec::new(),
+            latest_feed: log.latest_feed(),
         }
     }
 
     /// Batches from outside a partition, without transactions. `bytes` is the estimate for [`Records::bytes`].
     pub fn of_batches(loose: Vec<Vec<u8>>, bytes: u64, end_offset: i64) -> Self {
         let (view, aborts) = (View { segments: Arc::default(), offset: 0 }, Aborts::of(&[], 0..0));
-        Records { view, bytes, stable_offset: end_offset, upto: i64::MAX, aborts, loose }
+        Records {
+            view,
+            bytes,
+            stable_offset: end_offset,
+            upto: i64::MAX,
+            aborts,
+            loose,
+            latest_feed: 0,
+        }
+    }
+
+    /// The id of the latest feed that had written to the partition, or 0.
+    pub fn latest_feed(&self) -> u64 {
+        self.latest_feed
     }
 
     /// The last stable offset: all transactions below it had ended.

@@ -16,6 +16,7 @@ use quorate_multiraft::model::{Export, Import, Stop, Storage};
 use quorate_storage::vfs::{MemoryVfs, Vfs, VfsFile};
 
 use crate::entry::{Append, Clean};
+use crate::feeds::{Delivery, Source};
 use crate::log::Stamp;
 use crate::settings::Settings;
 use crate::store::Measure;
@@ -387,4 +388,16 @@ fn a_segment_with_a_record_from_the_future_ages_from_its_last_append() {
         // Here the timestamp is right, and the clock was behind at the append.
         assert!(!is_due(50_000, 49_900) && !is_due(50_000, 50_999) && is_due(50_000, 51_001));
     }
+}
+
+#[test]
+fn records_name_the_latest_feed_of_their_partition() {
+    let mut replica = Replica::open(&MemoryVfs::new());
+    assert_eq!(replica.state.records(0, 1).latest_feed(), 0);
+    let delivery = Delivery { source: Source { feed: 3, number: 0 }, ..Delivery::default() };
+    replica
+        .state
+        .volume
+        .change(|log, _| log.cursors.get_or_insert_default().take(&delivery, Mutants::NONE));
+    assert_eq!(replica.state.records(0, 1).latest_feed(), 3);
 }
