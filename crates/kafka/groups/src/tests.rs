@@ -418,7 +418,8 @@ fn an_entry_that_cannot_read_the_engine_changes_nothing() {
         Commit { membership: at("", -1), offsets: vec![offset(0), offset(1)], ..Commit::default() };
     for (command, reads) in [(Command::Commit(commit), 1), (Command::Delete(()), 0)] {
         disk.fail_after(reads);
-        let entry = Entry { group: "g".into(), now_ms: 9, command: Some(command), timeout: None };
+        let entry =
+            Entry { group: "g".into(), now_ms: 9, command: Some(command), ..Entry::default() };
         assert!(matches!(shard.state.apply_payload(&entry::encode(&entry)), Err(Stop::Storage(_))));
         disk.set_failing(false);
         assert_eq!((shard.state.digest()(), shard.state.store.now_ms), (before.clone(), 0));
@@ -470,7 +471,7 @@ fn the_formats_stay_as_they_are_and_newer_entries_stop_the_node() {
     shard.commit(at("a", 1), "t");
     assert_eq!(shard.state.digest()(), Ok(9675953222636445972));
     let entry =
-        Entry { group: "g".into(), now_ms: 7, timeout: Some(Timeout::Join(3)), command: None };
+        Entry { group: "g".into(), now_ms: 7, timeout: Some(Timeout::Join(3)), ..Entry::default() };
     assert_eq!(entry::encode(&entry), &b"\x01\x72\x01g\x78\x07\x88\x02\x03"[..]);
     for newer in [&b"\x02\x88\x02\x03"[..], b"\x01\xa2\x06\x00"] {
         assert!(matches!(shard.state.apply_payload(&Bytes::from(newer)), Err(Stop::Unknown(_))));
