@@ -43,6 +43,8 @@ KNOWN = {
     r"^every_config/.*/min.insync.replicas/(Synonyms|ConfigSource)": "Kafka's controller sets the default for the cluster.",
     r"^every_config/\w+/(flush.ms|retention.ms|segment.(jitter.)?ms|remote.storage.enable)/Synonyms": "Kafka omits this default.",
     r"^every_value/(min.cleanable.dirty.ratio=.*|.*=(delete,delete|0:1,0:1))/0:": "Both spellings mean the same value.",
+    r"^every_value/.*=( \+05 /0: .*'5'| FALSE/0: .*'false'|\S+, \S+/0: .*'\S+,\S+')$": "Kafka tidies it only to describe it.",
+    r"^config_spellings/([\d.]+)/min.cleanable.dirty.ratio: .*Quorate '\1'": "A ratio stays as declared, not as Java prints it.",
     r"^every_value/internal.segment.bytes=.*Quorate 40": "This config is for Kafka's own tests.",
     r"^(produce|idempotence|txn_produce).*/LogStartOffset: Kafka 0, Quorate -1": "A refused batch gets no offsets at all.",
     r"^(idempotence|txn_produce)/.*/LogAppendTimeMs: Kafka \d+, Quorate -1": "Kafka calls a duplicate's own time the broker's.",

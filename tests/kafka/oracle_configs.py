@@ -62,6 +62,17 @@ def every_value(broker: Connection, _version: int, name: str) -> Replies:
             yield f"{key}={value}", result["ErrorCode"] or [each["Value"] for each in result["Configs"] if each["Name"] == key]
 
 
+@case("DescribeConfigs")
+def config_spellings(broker: Connection, version: int, name: str) -> Replies:
+    """Tools such as Terraform compare the described value with the declared one."""
+    configs = {"flush.ms": " +05 ", "preallocate": " FALSE", "cleanup.policy": "delete, compact"}
+    for index, ratio in enumerate(("0.50", "1", "0", "0.001", "0.0001")):
+        configs["min.cleanable.dirty.ratio"] = ratio
+        broker.create_topic(f"{name}-{index}", configs=configs)
+        found = described(broker, f"{name}-{index}", version)
+        yield ratio, {key: found[key]["Value"] for key in configs}
+
+
 @case("IncrementalAlterConfigs")
 def config_lists(broker: Connection, _version: int, name: str) -> Replies:
     throttled = "leader.replication.throttled.replicas"
