@@ -69,6 +69,8 @@ class Network:
         self.nodes, self.side, self.calls = cluster.nodes, set[Node](), set[Call]()
         # Pairs of a caller and its target.
         self.cuts = set[tuple[Node, Node]]()
+        # The bytes per second that each connection carries to a node, if they are limited.
+        self.rates = dict[Node, int]()
         base = free_base_port(count)
         ports = [base + PORTS_PER_NODE * index for index in range(count)]
         is_listening, is_over = threading.Event(), threading.Event()
@@ -116,6 +118,8 @@ class Network:
                 while data := data or await source.read(1 << 16):
                     if self.is_held(call):
                         await self.healed.wait()
+                    if target is not to_caller and (rate := self.rates.get(call.target)):
+                        await asyncio.sleep(len(data) / rate)
                     target.write(data)
                     await target.drain()
                     data = b""

@@ -1,12 +1,16 @@
 """Replicas and leaders that clients choose, and the metrics of topics and groups."""
 
+import random
 import subprocess
 from contextlib import closing
 
 import pytest
-from clusters import http
+from clusters import NO_ELECTIONS, http
 from kafka_connection import Connection
+from kafka_protocol import batch
+from nodes import KAFKA_PORT_OFFSET
 from oracle_placement import assigned_topic, reassignment
+from partitions import Network
 from tracked_topic import GROUP, TOPIC_ALREADY_EXISTS, Topic, await_health, first_shard
 
 ELECTION_NOT_NEEDED, NO_REASSIGNMENT_IN_PROGRESS = 84, 85
@@ -130,3 +134,20 @@ def test_an_election_brings_the_preferred_leader_back_while_the_balancer_is_off(
 
     cluster.until("the preferred node leads", lambda: topic.ask(topic.any_port, elect, ELECTION_NOT_NEEDED)["ErrorCode"])
     topic.check()
+
+
+@pytest.mark.full
+def test_a_follower_behind_a_slow_link_is_out_of_sync_until_it_has_caught_up(cluster):
+    network = Network(cluster, 3, ("--kafka", "--kafka-port-offset", str(KAFKA_PORT_OFFSET), *NO_ELECTIONS))
+    topic = Topic(cluster, "orders", replicas=3)
+    nodes, brokers = nodes_by_id(topic), topic.metadata()["Partitions"][0]["ReplicaNodes"]
+    await_replicas(topic, brokers)
+    slow = min(brokers[1:], key=lambda it: nodes[it].metric("etcd_server_is_leader"))
+    topic.any_port = lambda: nodes[brokers[0]].kafka_port
+    network.rates[nodes[slow]] = 100_000
+    records = batch(random.randbytes(100_000))
+    for _ in range(200):
+        topic.at_leader(0, lambda it: it.produce("orders", records))
+    cluster.until("the follower is out of sync", lambda: slow not in topic.metadata()["Partitions"][0]["IsrNodes"])
+    network.rates.clear()
+    await_replicas(topic, brokers)

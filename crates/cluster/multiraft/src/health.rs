@@ -92,6 +92,9 @@ pub struct Health {
     /// All keyspaces that have shards.
     #[prost(message, repeated, tag = "1")]
     pub keyspaces: Vec<KeyspaceHealth>,
+    /// The replicas that do not work and that their shards can do without, as `missing`. They need no attention.
+    #[prost(message, repeated, tag = "2")]
+    pub surplus: Vec<ShardHealth>,
 }
 
 /// The health of one keyspace. A shard is in at most one of the two lists.
@@ -210,7 +213,19 @@ impl Health {
     pub fn troubled(&self) -> Health {
         let is_troubled =
             |it: &&KeyspaceHealth| !it.unavailable.is_empty() || !it.under_replicated.is_empty();
-        Health { keyspaces: self.keyspaces.iter().filter(is_troubled).cloned().collect() }
+        let keyspaces = self.keyspaces.iter().filter(is_troubled).cloned().collect();
+        Health { keyspaces, surplus: self.surplus.clone() }
+    }
+
+    /// The replicas that do not work, also those of shards that have enough others.
+    pub fn broken_replicas(&self) -> BTreeSet<(GroupId, NodeId)> {
+        let keyspaces = self.keyspaces.iter();
+        let shards = keyspaces.flat_map(|it| it.under_replicated.iter().chain(&it.unavailable));
+        let mut broken = BTreeSet::new();
+        for shard in shards.chain(&self.surplus) {
+            broken.extend(shard.missing.iter().map(|node| (GroupId(shard.group), NodeId(*node))));
+        }
+        broken
     }
 
     /// The unavailable shards of all keyspaces.
@@ -243,7 +258,7 @@ impl Assessor {
         let (was_unavailable, before) =
             (previous.unavailable(), std::mem::take(&mut self.leaderless_since));
         let mut health = Health::default();
-        self.lags.update(nodes, now);
+        self.lags.update(nodes, &previous.broken_replicas(), now);
         // A count decodes all members, and thousands of keyspaces ask for the same count.
         let mut counts = BTreeMap::new();
         for keyspace in directory.keyspaces() {
@@ -266,6 +281,7 @@ impl Assessor {
                         || was_unavailable.contains(&group)
                         || !evidence.has_majority(|node| *node != NodeReport::Down)
                 };
+                health.surplus.extend(evidence.broken_surplus(&replicas));
                 if is_unavailable {
                     let nodes = shard.nodes().map(|it| it.0);
                     let without_api = nodes.filter(|it| !is_reachable(*it)).collect();
@@ -340,6 +356,17 @@ impl Evidence<'_> {
             NodeReport::EarlierVersion => is_heard != Some(false),
             NodeReport::Late | NodeReport::Down => is_heard == Some(true),
         }
+    }
+
+    /// See [`Health::surplus`]. A joining replica is left out. A leaving one may have left, so it counts only if it lags.
+    fn broken_surplus(&self, counted: &ShardHealth) -> Option<ShardHealth> {
+        let mut missing = Vec::new();
+        if counted.working >= counted.wanted {
+            missing.clone_from(&counted.missing);
+            missing.retain(|it| self.shard.joining() != Some(NodeId(*it)));
+        }
+        missing.extend(self.shard.leaving().filter(|it| self.lagging.contains(it)).map(|it| it.0));
+        (!missing.is_empty()).then(|| ShardHealth { missing, ..counted.clone() })
     }
 
     /// A replica that is leaving counts while it works, so a move leaves no shard under-replicated.

@@ -129,10 +129,7 @@ fn find<'a>(
 
 /// The replicas that the last survey found not to work, such as those that lag or are getting a snapshot.
 pub(crate) fn broken_replicas(cx: &Context) -> BTreeSet<(GroupId, NodeId)> {
-    let survey = cx.config().vitals.survey.borrow();
-    let keyspaces = survey.troubled.keyspaces.iter();
-    let shards = keyspaces.flat_map(|it| it.under_replicated.iter().chain(&it.unavailable));
-    shards.flat_map(|it| it.missing.iter().map(|node| (GroupId(it.group), NodeId(*node)))).collect()
+    cx.config().vitals.survey.borrow().troubled.broken_replicas()
 }
 
 pub(crate) fn describe(

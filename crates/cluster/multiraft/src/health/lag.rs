@@ -3,7 +3,7 @@
 //! A busy follower always lacks the newest entries, so lag is measured in time: how long the follower takes to reach an index
 //! that was committed at an earlier survey. Nothing is reported or kept for a follower that has all committed entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
@@ -33,6 +33,7 @@ pub(super) struct FollowerLags(BTreeMap<(GroupId, NodeId), CatchUp>);
 /// The index that a follower has yet to reach, and since when.
 #[derive(Clone, Copy, Debug)]
 struct CatchUp {
+    leader: NodeId,
     index: u64,
     since: Duration,
     is_lagging: bool,
@@ -46,20 +47,32 @@ impl FollowerProgress {
 }
 
 impl FollowerLags {
-    pub(super) fn update(&mut self, nodes: &BTreeMap<NodeId, NodeReport>, now: Duration) {
-        let before = std::mem::take(&mut self.0);
-        for report in nodes.values() {
+    /// A follower that was `broken` at the last survey, for whatever reason, lags until it has caught up.
+    pub(super) fn update(
+        &mut self,
+        nodes: &BTreeMap<NodeId, NodeReport>,
+        broken: &BTreeSet<(GroupId, NodeId)>,
+        now: Duration,
+    ) {
+        let before = self.0.clone();
+        // A busy leader may miss a survey. Its last report holds until it or its successor gives another.
+        self.0.retain(|_, it| matches!(nodes.get(&it.leader), Some(NodeReport::Late)));
+        for (&leader, report) in nodes {
             let NodeReport::Replicas(replicas) = report else { continue };
             for replica in replicas {
+                for follower in &replica.followers {
+                    self.0.remove(&(GroupId(replica.group), NodeId(*follower)));
+                }
                 for follower in &replica.behind {
                     let key = (GroupId(replica.group), NodeId(follower.node));
-                    let new = CatchUp { index: follower.commit, since: now, is_lagging: false };
+                    let is_lagging = broken.contains(&key);
+                    let new = CatchUp { leader, index: follower.commit, since: now, is_lagging };
                     let old = before.get(&key).copied().unwrap_or(new);
                     let is_late = now >= old.since + LAG_MAX;
                     // A lagging follower must reach an index in time before it counts again.
                     let next = match follower.acknowledged >= old.index {
                         true => CatchUp { is_lagging: old.is_lagging && is_late, ..new },
-                        false => CatchUp { is_lagging: old.is_lagging || is_late, ..old },
+                        false => CatchUp { leader, is_lagging: old.is_lagging || is_late, ..old },
                     };
                     self.0.insert(key, next);
                 }

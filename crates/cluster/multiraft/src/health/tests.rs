@@ -149,6 +149,35 @@ fn a_member_that_still_takes_part_does_not_count_for_the_majority_without_it() {
     }
 }
 
+fn third_is_behind(acknowledged: u64, commit: u64) -> [NodeReport; 3] {
+    let behind = vec![FollowerProgress { node: 3, acknowledged, commit }];
+    let leader =
+        ReplicaReport { is_serving: true, followers: vec![1, 2, 3], behind, ..voter(Some(1)) };
+    [NodeReport::Replicas(vec![leader]), follows(1), follows(1)]
+}
+
+#[test]
+fn a_follower_that_returns_works_only_once_it_has_caught_up() {
+    let (mut cluster, lags) = (Cluster::new(3), "under-replicated 2/3 [3]");
+    assert_eq!(cluster.assess(0, [leads(&[1, 2]), follows(1), Down]), lags);
+    assert_eq!(cluster.assess(1, third_is_behind(5, 10)), lags);
+    assert_eq!(cluster.assess(2, [Late, follows(1), follows(1)]), lags);
+    cluster.assessor = Assessor::new(ELECTION_TIME);
+    assert_eq!(cluster.assess(3, third_is_behind(6, 20)), lags);
+    assert_eq!(cluster.assess(4, third_is_behind(20, 30)), "healthy");
+}
+
+#[test]
+fn a_lagging_replica_is_broken_although_its_shard_has_enough_others() {
+    let mut cluster = Cluster::new(3);
+    cluster.directory = cluster.directory.set_replicas("log", 1).expect("it exists");
+    for (seconds, is_broken) in [(0, false), (30, true)] {
+        assert_eq!(cluster.assess(seconds, third_is_behind(5, 10)), "healthy");
+        let broken = cluster.health.troubled().broken_replicas();
+        assert_eq!(broken.contains(&(GroupId(GROUP), NodeId(3))), is_broken);
+    }
+}
+
 #[test]
 fn a_follower_that_takes_half_a_minute_to_catch_up_does_not_work() {
     let (mut cluster, lags) = (Cluster::new(3), "under-replicated 2/3 [3]");
@@ -161,10 +190,7 @@ fn a_follower_that_takes_half_a_minute_to_catch_up_does_not_work() {
         (72, 49, 60, lags),
         (73, 50, 70, "healthy"),
     ] {
-        let behind = vec![FollowerProgress { node: 3, acknowledged, commit }];
-        let leader =
-            ReplicaReport { is_serving: true, followers: vec![1, 2, 3], behind, ..voter(Some(1)) };
-        let reports = [NodeReport::Replicas(vec![leader]), follows(1), follows(1)];
+        let reports = third_is_behind(acknowledged, commit);
         assert_eq!(cluster.assess(seconds, reports), expected, "{seconds}");
     }
 }
