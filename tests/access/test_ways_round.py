@@ -56,7 +56,7 @@ def test_write_alone_neither_closes_a_topic_nor_ends_a_feed_and_denials_are_logg
     do(cluster, create, ROOT)
     for line, parts in {
         "feed delete orders": ("admin", "DeleteFeed", "orders"),
-        "topic consume orders": ("kafka", "Read", "Topic:orders"),
+        "topic consume orders --follow": ("kafka", "Read", "Topic:orders"),
         "get payroll": ("etcd", "Range", "payroll"),
         "watch payroll": ("etcd", "Watch", "payroll"),
     }.items():

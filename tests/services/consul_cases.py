@@ -401,6 +401,8 @@ def a_lock_delay_ends(t: Transcript) -> None:
 def probes(t: Transcript) -> None:
     """Each system probes its own port."""
     for kind, target in (("HTTP", f"http://{t.agent.address}/v1/status/peers"), ("TCP", t.agent.address)):
+        # Otherwise a quick first probe can pass before Consul has put the check into its catalog.
+        t.register(kind, kind, Check={kind: target, "Interval": "12h", "Timeout": "1m"})
         t.register(kind, kind, Check={kind: target, "Interval": "1s", "Timeout": "1m"})
         t.put(f"agent/check/pass/service:{kind}")
     for kind in ("HTTP", "TCP"):
