@@ -95,6 +95,20 @@ def test_one_command_opens_all_apis_and_one_closes_them(cluster):
         do(cluster, "put /shop/a 1", SHOP, code=1)
 
 
+def test_a_grant_that_would_not_do_what_it_seems_to_is_refused_or_gets_a_note(cluster):
+    cluster.start(1, FLAGS)
+    add_users(cluster)
+    assert "note" not in do(cluster, "grant shop --topic * --topic a* --session * --node quorate")
+    for flags, code, words in (
+        ("--topic a,b", 1, "repeat the flag"),
+        ("--session web", 1, "only node"),
+        ("--consul-key shop/", 0, "names one key"),
+        ("--redis shop:", 0, "no prefix"),
+        ("--topic a* --read-only", 0, "keeps all its rights"),
+    ):
+        assert words in do(cluster, f"grant shop {flags}", code=code)
+
+
 def test_a_redis_grant_has_an_applications_commands_and_redis_users_are_users_too(cluster):
     [node] = cluster.start(1, FLAGS)
     add_users(cluster)

@@ -100,6 +100,24 @@ def test_bad_rules_are_refused_and_tokens_end_with_their_time_or_their_user(clus
     assert child.call("GET", "kv/a").status == grandchild.call("GET", "kv/a").status == 403
 
 
+def test_a_former_administrator_is_shown_with_its_tokens_until_they_are_revoked(cluster):
+    (root,) = start(cluster)
+    administer(cluster, "user grant-role web root")
+    made = root._replace(token="web:secret").put("acl/token", {"Policies": [{"Name": "global-management"}]})
+    holder, flags = root._replace(token=made["SecretID"]), ("--user", ROOT, *at(cluster.nodes[0]))
+    child = holder.put("acl/token", {"ServiceIdentities": [{"ServiceName": "db"}], "ExpirationTime": "2096-01-01T00:00:00Z"})
+    note = run(cluster, "user", "revoke-role", "web", "root", *flags).stderr
+    grants = json.loads(run(cluster, "user", "get", "web", "--json", *flags).stdout)["grants"]
+    assert holder.put("kv/a", b"1")
+    administer(cluster, "revoke web --all")
+    assert holder.call("GET", "kv/a").status == 403
+    assert {it["name"]: it["rights"] for it in grants} == {
+        made["AccessorID"]: "policy global-management",
+        child["AccessorID"]: f"service identity db, until {child['ExpirationTime']}",
+    }
+    assert "keeps its Consul tokens" in note
+
+
 @pytest.mark.parametrize("by", ["grant", "role"])
 def test_a_user_cannot_pass_for_another_service(cluster, by):
     (root,) = start(cluster)

@@ -12,7 +12,7 @@ use quorate_client::proto::etcdserverpb::{
     AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGetResponse, AuthUserGrantRoleRequest,
     AuthUserListRequest, AuthUserRevokeRoleRequest, ResponseHeader,
 };
-use quorate_client::proto::shards::{ChangeUserRequest, UserAction};
+use quorate_client::proto::shards::{ChangeUserRequest, DescribeUserRequest, UserAction};
 use quorate_client::{Client, ClientError};
 use serde_json::json;
 
@@ -167,9 +167,8 @@ pub(crate) fn run(args: UserArgs) -> Result<(), CliError> {
             let words =
                 format!("Role {} is revoked from user {}", printable(&role), printable(&name));
             let request = AuthUserRevokeRoleRequest { name, role };
-            let answer =
-                flags.endpoints.call(async |client| client.user_revoke_role(request).await)?;
-            flags.done(answer.header, || words)
+            let header = flags.endpoints.call(async |client| revoke_role(client, request).await)?;
+            flags.done(header, || words)
         }
     }
 }
@@ -215,6 +214,26 @@ async fn delete(client: &Client, name: &str) -> Result<Option<ResponseHeader>, C
     if user.has_other_records {
         complain(
             "note: the user's ACLs and Redis rules stay; delete it again when all members are upgraded",
+        );
+    }
+    Ok(answer.header)
+}
+
+/// Applications may depend on the Consul tokens that an administrator has made, so the tokens outlast the role `root`.
+async fn revoke_role(
+    client: &Client,
+    request: AuthUserRevokeRoleRequest,
+) -> Result<Option<ResponseHeader>, ClientError> {
+    let mut keeps_tokens = false;
+    if request.role == "root" {
+        let user = client.describe_user(DescribeUserRequest { user: request.name.clone() }).await;
+        keeps_tokens = user.is_ok_and(|it| it.grants.iter().any(|it| it.kind == "consul-token"));
+    }
+    let answer = client.user_revoke_role(request).await?;
+    if keeps_tokens {
+        complain(
+            "note: the user keeps its Consul tokens; `quorate user get` lists them, and \
+             `quorate revoke --all` deletes them",
         );
     }
     Ok(answer.header)

@@ -190,7 +190,11 @@ fn edit(
         return Err(CommandError::Invalid(format!("--{kind} needs a name of 1 to 1,024 bytes")));
     }
     let rights = if rights.is_empty() { ReadWrite::BOTH } else { ReadWrite::parse(rights)? };
-    if !language.edit(plan, GrantEdit { kind, name, rights, revokes })? && revokes {
+    let is_changed = language.edit(plan, GrantEdit { kind, name, rights, revokes })?;
+    if !is_changed && !revokes && rights != ReadWrite::BOTH {
+        plan.note("the user had such a grant already, and keeps all its rights; `quorate revoke` takes rights away");
+    }
+    if !is_changed && revokes {
         let advice = "nothing was revoked. `quorate user get` lists its grants and their sources";
         return Err(CommandError::Missing(format!(
             "the user itself has no such grant on {kind} {}; {advice}",

@@ -48,7 +48,7 @@ impl ConsulError {
 
     pub(crate) fn no_token() -> Self {
         ConsulError::denied(
-            "users are enabled; send a token's secret, or user:password as the token",
+            "users are enabled; send a token's SecretID, or user:password as the token",
         )
     }
 

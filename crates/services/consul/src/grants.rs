@@ -6,8 +6,11 @@ use quorate_admin::users::{
 };
 use quorate_admin::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse, Grant};
 use quorate_kv::auth::Access;
-use quorate_kv::auth::policy::{Disposition, Resource, Rule};
-use quorate_registry::rights::{Decision, Rights, rules};
+use quorate_kv::auth::policy::{Disposition, Policies, Resource, Rule, Token};
+use quorate_registry::NODE;
+use quorate_registry::rights::{Decision, Rights, builtin, rules};
+
+use crate::acl::time;
 
 const KINDS: [&str; 4] = ["service", "node", "consul-key", "session"];
 /// In the order of [`KINDS`].
@@ -23,16 +26,12 @@ impl GrantLanguage for RegistryGrants {
     }
 
     fn describe(&self, user: UserView<'_>, found: &mut DescribeUserResponse) {
-        found.grants.extend(
-            user.table.grants(user.name).into_iter().flat_map(|it| &it.rules).map(as_grant),
-        );
-        for token in user.table.policies().tokens_of(user.name) {
-            found.grants.push(listed(
-                "consul-token",
-                &token.accessor,
-                "those of its policies",
-                DIRECT,
-            ));
+        let held = user.table.grants(user.name).map(|it| it.rules.clone()).unwrap_or_default();
+        found.grants.extend(rules::normalize(held).iter().map(as_grant));
+        let stored = user.table.policies();
+        for token in stored.tokens_of(user.name) {
+            let rights = token_rights(stored, token);
+            found.grants.push(listed("consul-token", &token.accessor, &rights, "consul acl"));
         }
     }
 
@@ -40,6 +39,19 @@ impl GrantLanguage for RegistryGrants {
         let (resource, (name, is_prefix)) = (resource_of(edit.kind), edit.name_or_prefix()?);
         let name =
             if resource == Resource::Service { name.to_ascii_lowercase() } else { name.to_owned() };
+        if !edit.revokes {
+            let names_node = if is_prefix { NODE.starts_with(name.as_str()) } else { name == NODE };
+            if matches!(resource, Resource::Node | Resource::Session) && !names_node {
+                return Err(edit.invalid(&format!(
+                    "the registry's only node is {NODE}, so write that name or '*'"
+                )));
+            }
+            if resource == Resource::Key && name.ends_with('/') && !is_prefix {
+                plan.note(
+                    "--consul-key without a final * names one key, and not the keys below it",
+                );
+            }
+        }
         let held = &mut plan.grants()?.rules;
         let place = held.iter().position(|it| {
             it.resource() == resource && it.name == name && it.is_prefix == is_prefix
@@ -87,6 +99,22 @@ impl GrantLanguage for RegistryGrants {
             }
         }))
     }
+}
+
+/// A token's policies, identities and expiry, for a list of grants.
+fn token_rights(stored: &Policies, token: &Token) -> String {
+    let policies = token.policies.iter().filter_map(|id| builtin::policy(stored, id));
+    let mut parts: Vec<String> = policies.map(|it| format!("policy {}", it.name)).collect();
+    for (kind, identities) in
+        [("service", &token.service_identities), ("node", &token.node_identities)]
+    {
+        parts.extend(identities.iter().map(|it| format!("{kind} identity {}", it.name)));
+    }
+    if parts.is_empty() {
+        return ReadWrite::NONE.words().into();
+    }
+    parts.extend(token.expires_at_ms.map(|end_ms| format!("until {}", time::format(end_ms))));
+    parts.join(", ")
 }
 
 /// Whether a rule takes a right from some names that a wider rule gives.

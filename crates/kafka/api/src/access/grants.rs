@@ -7,6 +7,7 @@ use quorate_admin::users::{
     DIRECT, GrantEdit, GrantLanguage, ReadWrite, UserPlan, UserView, listed, verdict,
 };
 use quorate_admin::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse, Grant};
+use quorate_kafka_catalog::is_topic_name;
 use quorate_kafka_keyspace::acl::ClientAcls;
 use quorate_kv::auth::acl::{
     Acl, CLUSTER_NAME, Effect, Operation, Pattern, ResourceType, USER_PREFIX, WILDCARD,
@@ -69,6 +70,13 @@ impl GrantLanguage for KafkaGrants {
             let revoked = revoked(held, edit)?;
             plan.change.deleted_acls.extend(revoked.iter().copied().cloned());
             return Ok(!revoked.is_empty());
+        }
+        // The wildcard stands for some further character, or for none.
+        let is_possible = is_topic_name(name) || is_topic_name(&edit.name.replace('*', "a"));
+        if resource_type == ResourceType::Topic && !is_possible {
+            return Err(
+                edit.invalid("no topic can have this name; repeat the flag for several topics")
+            );
         }
         // Only the cluster's users can log in to this API.
         plan.grants()?;

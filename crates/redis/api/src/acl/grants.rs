@@ -143,6 +143,9 @@ impl GrantLanguage for RedisGrants {
         let user = if edit.revokes { self.planned(plan) } else { Some(self.grantee(plan, edit)?) };
         let Some(mut user) = user else { return Ok(false) };
         let is_changed = grant_rules::apply(&mut user, edit).map_err(|why| edit.invalid(why))?;
+        if !edit.revokes && edit.name.ends_with(':') {
+            plan.note("a Redis pattern without a final * is no prefix");
+        }
         // Rules beyond a user's limits could not be read back.
         User::new(false)
             .with(&user.rules(), false, Source::Store)

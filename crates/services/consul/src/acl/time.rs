@@ -2,7 +2,7 @@
 
 const DAY_S: u64 = 24 * 3600;
 
-pub(super) fn format(unix_ms: u64) -> String {
+pub(crate) fn format(unix_ms: u64) -> String {
     let (days, second) = (unix_ms / 1000 / DAY_S, unix_ms / 1000 % DAY_S);
     let year = (1970..9999_u64).find(|year| days < days_before(year + 1, 1)).unwrap_or(9999);
     let month = (1..12_u64).find(|month| days < days_before(year, month + 1)).unwrap_or(12);
