@@ -115,8 +115,12 @@ def check_referrals(zones):
 
     zones.cluster.until("the leader names the follower", lambda: at_leader() == (zones.ids[follower], []))
     assert at_leader() == (-1, [0]), "a consumer that comes back without a record is served"
-    for refused in zones.fetch(follower, 99), zones.fetch(follower, 0, zones.topic.epoch() + 1):
-        assert (refused["ErrorCode"], refused["PreferredReadReplica"]) == (NOT_LEADER, zones.ids[leader])
+    refused = zones.fetch(follower, 99)
+    assert (refused["ErrorCode"], refused["PreferredReadReplica"]) == (NOT_LEADER, zones.ids[leader])
+    # The follower cannot know the leader of a newer epoch, so it names any replica in another zone.
+    refused = zones.fetch(follower, 0, zones.topic.epoch() + 1)
+    assert refused["ErrorCode"] == NOT_LEADER
+    assert refused["PreferredReadReplica"] in [zones.ids[it] for it in (leader, *zones.others)]
     assert zones.fetch(leader, 99)["ErrorCode"] == OUT_OF_RANGE
 
     waiting = connect(zones.cluster, follower)
