@@ -11,6 +11,8 @@ from kafka_programs import HERE, go_clients, java, python_clients
 from oracle_access import DENY, GROUP, READ, TOPIC, acl
 from oracle_cases import await_coordinator
 from oracle_consumers import Member, described, prepare
+from oracle_offsets import Monitor
+from restoring import restore
 from running_programs import Program, addresses
 
 ILLEGAL_GENERATION, TOPIC_REFUSED, GROUP_REFUSED = 22, 29, 30
@@ -149,6 +151,31 @@ def test_a_group_outlives_its_coordinator_and_a_member(cluster, client):
     victim.start()
     orders.await_shares(2, 2)
     orders.pass_records()
+
+
+@pytest.mark.full
+def test_a_restored_group_has_no_members_and_goes_on_at_the_offsets_of_the_backup(cluster):
+    orders, backup = Orders(cluster, 1), cluster.directory / "backup"
+    (node,), members = cluster.nodes, [orders.start("group.instance.id=one"), orders.start(topic="^ord.*")]
+    orders.await_shares(2, 2)
+    orders.pass_records()
+    cluster.until("the backup is saved", lambda: node.command("snapshot", "save", str(backup)) is not None)
+    orders.pass_records()
+    monitor = Monitor(orders.broker, "orders")
+    for member in members:
+        member.kill()
+
+    orders.brokers = addresses(restore(cluster, backup, 3, node.arguments))
+    group = orders.await_group("the group is back", bool)
+    assert (group["state"], group["members"]) == ("Empty", [])
+    monitor.broker = connect(cluster, cluster.nodes[0])
+    _group, *commits = monitor.take(1 + PARTITIONS)
+    assert [it[:3] for it in commits] == [["orders", index, 1] for index in range(PARTITIONS)]
+    orders.start("group.instance.id=one")
+    orders.start(topic="^ord.*")
+    orders.await_shares(2, 2)
+    orders.pass_records()
+    assert orders.read() == sorted(orders.values)
 
 
 @pytest.mark.full

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 from kafka_connection import LATEST, MAX_TIMESTAMP, SECRET, WITHIN_S, Connection, error_codes, new_topic, until
 from kafka_programs import java
-from oracle_cases import commit
+from oracle_cases import commit, stable_member
 from oracle_offsets import (
     OFFSETS,
     Monitor,
@@ -99,3 +99,29 @@ def test_a_monitor_keeps_its_position_through_kills_and_kafkas_formatter_reads_t
     assert '"group":"billing"' in subprocess.check_output(
         java(f"{tools}.ConsoleConsumer", *words.split()), text=True, timeout=WITHIN_S
     )
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("has_ordinary_topic", [False, True])
+def test_offsets_from_before_an_upgrade_appear_without_a_new_commit(cluster, release_below, has_ordinary_topic):
+    newer, cluster.binary = cluster.binary, release_below(18)
+    (node,) = cluster.start_kafka()
+    broker = connect(cluster, node)
+    broker.create_topic("orders")
+    if has_ordinary_topic:
+        broker.create_topic(OFFSETS)
+    assert not error_codes(commit(broker, "billing", "orders", member=stable_member(broker, "billing")))
+    node.kill()
+    node.program = newer
+    node.start()
+    cluster.await_ready(node)
+    cluster.until("the feature level has risen", lambda: node.metric("quorate_feature_level") >= 18)
+    broker = connect(cluster, node)
+    if has_ordinary_topic:
+        broker.await_partitions(OFFSETS, 1)
+        assert not error_codes(broker.ask("DeleteTopics", 5, TopicNames=[OFFSETS], TimeoutMs=60_000))
+    until("the topic is internal", lambda: broker.ask("Metadata", 12, Topics=[{"Name": OFFSETS}])["Topics"][0]["IsInternal"])
+    monitor = Monitor(broker, "billing")
+    monitor.positions = [0] * len(monitor.positions)
+    group, offset = monitor.take(2)
+    assert (group[:4], offset) == (["group", "consumer", 1, "range"], ["orders", 0, 4, 0, "note"])
