@@ -44,7 +44,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects, and logs in if the node demands it. As with the etcd API, a user has no effect while authentication is off.
+    /// Connects, and logs in if the node demands it. As with the etcd API, a user has no effect while authentication is off,
+    /// and takes precedence over a certificate.
     pub(super) async fn open(
         endpoint: &str,
         dialer: Option<&Dialer>,
@@ -54,6 +55,10 @@ impl Connection {
             (Err(ClientError::Refused { code: Code::Unauthenticated, .. }), Some(user)) => {
                 Self::greet(endpoint, dialer, setup, Some(user)).await?
             }
+            (Ok(greeted), Some(user)) if dialer.is_some() => match greeted.is_anonymous().await? {
+                true => greeted,
+                false => Self::greet(endpoint, dialer, setup, Some(user)).await?,
+            },
             (greeted, _) => greeted?,
         };
         let Some(cache) = &setup.cache else { return Ok(Arc::new(connection)) };
@@ -102,6 +107,17 @@ impl Connection {
             is_retired: AtomicBool::new(false),
             has_user: setup.user.is_some(),
             tracking: None,
+        })
+    }
+
+    /// Whether the node serves this connection without a login. If not, a certificate has logged a user in.
+    async fn is_anonymous(&self) -> Result<bool, ClientError> {
+        let reply = self.send(redis::cmd("ACL").arg("WHOAMI")).await;
+        Ok(match reply.map_err(ClientError::of_a_question)? {
+            Value::BulkString(name) => name[..] == b"default"[..],
+            // The node does not know the command.
+            Value::ServerError(error) => error.code() == "ERR",
+            _ => false,
         })
     }
 
