@@ -28,7 +28,7 @@ READY_WITHIN_S = 180
 STOP_WITHIN_S = 10
 TRAEFIK_FLAGS = ("--global.checkNewVersion=false", "--global.sendAnonymousUsage=false", "--log.noColor=true")
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-# A login of the shell, such as that of `root.env`, would take precedence over a program's certificate.
+# A password or a token in the shell would take precedence over a program's certificate.
 LOGINS = ("QUORATE_USER", "QUORATE_PASSWORD", "ETCDCTL_", "CONSUL_", "REDISCLI_AUTH")
 INHERITED = {name: value for name, value in os.environ.items() if not name.startswith(LOGINS)}
 
@@ -211,6 +211,8 @@ def main() -> None:
     if not shutil.which(args.quorate):
         parser.error(f"{args.quorate} cannot be run. Build it with `cargo build --release`, or name it with --quorate.")
     ports, processes = Ports(args.port), Processes(args.dir.resolve())
+    if (args.dir / "quorate" / "n1").exists() and not processes.certs.exists():
+        sys.exit(f"{args.dir} holds a shop without TLS and logins. Move or remove it for an empty shop, or give another --dir.")
     ports.check()
     print("Starting. The first start also installs the clients, Traefik and Prometheus.", flush=True)
     python, traefik, prometheus = install()

@@ -187,3 +187,10 @@ def test_a_missing_binary_and_a_taken_port_are_named(binary, tmp_path):
             command = [sys.executable, SOURCE / "run.py", f"--quorate={program}", f"--port={port}", f"--dir={tmp_path}"]
             done = subprocess.run(command, capture_output=True, text=True, check=False)
             assert done.returncode != 0 and advice in done.stderr
+
+
+def test_the_data_of_an_insecure_shop_is_refused_with_advice(binary, tmp_path):
+    (tmp_path / "quorate" / "n1").mkdir(parents=True)
+    command = [sys.executable, SOURCE / "run.py", f"--quorate={binary}", f"--dir={tmp_path}"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode != 0 and "Move or remove it" in done.stderr
