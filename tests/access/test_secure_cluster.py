@@ -47,9 +47,9 @@ def start(cluster, *flags):
     return process, log.read_text()
 
 
-def as_root(cluster, line):
+def as_root(cluster, line, code=0):
     path = f"{etcd_binaries()}:{Path(kcat()).parent}"
-    return run(cluster, "bash", "-ec", f'PATH="{path}:$PATH"; . ./root.env; {line}')
+    return run(cluster, "bash", "-ec", f'PATH="{path}:$PATH"; . ./root.env; {line}', code=code)
 
 
 def strict_context(cluster, authority="ca", shown=None):
@@ -112,6 +112,9 @@ def test_a_secure_cluster_serves_each_api_only_with_a_login_also_after_a_restart
     for words, expected in [("put greeting", "OK"), ("etcdctl", "hello"), ("redis-cli", "OK"), ("kcat", ""), ("curl", ""), ("cert", "Wrote")]:
         assert expected in as_root(cluster, re.search(rf"(?m)^ .* {words} .*", printed)[0])
     assert "orders" in as_root(cluster, f"{cluster.binary} topic list")
+    for login in ("--cert certs/client-shop.pem --key certs/client-shop.key", "--user root:wrong"):
+        for words in ("get greeting", "task list mail", "topic list"):
+            as_root(cluster, f"{cluster.binary} {words} {login}", code=1)
     cluster.until("the service is known", lambda: "8080" in as_root(cluster, re.search("dig @.*", printed)[0]))
     rows = json.loads(as_root(cluster, f"{cluster.binary} status --json"))
     assert [[it["kind"] for it in row["open"]] for row in rows] == [["dns"]] * nodes
@@ -131,6 +134,25 @@ def test_a_secure_cluster_serves_each_api_only_with_a_login_also_after_a_restart
     assert "peer-n1.pem" in start(cluster)[1] and days_left() == 365
     assert (cluster.directory / "root.password").read_text().strip() == password
     assert "hello" in as_root(cluster, f"{cluster.binary} get greeting")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_roots_password_works_with_scram_when_kafka_is_added_unless_it_was_replaced(cluster, is_replaced):
+    process, _ = start(cluster, "--secure", "--nodes=1", f"--base-port={free_base_port(1)}", "--redis=false", "--consul=false")
+    if is_replaced:
+        as_root(cluster, f"echo other | {cluster.binary} user passwd root --interactive=false")
+    process.terminate()
+    assert process.wait(WITHIN_S) == 0
+    assert ("including root" in start(cluster, "--kafka")[1]) == is_replaced
+    as_root(cluster, f"{cluster.binary} topic list")
+    as_root(cluster, f"{cluster.binary} topic list --user root --password-file root.password", code=int(is_replaced))
+
+
+def test_a_certificate_name_that_would_never_match_is_refused(cluster):
+    grant = cluster.binary, "grant", "shop", f"--endpoints=127.0.0.1:{free_base_port(1)}", "--certificate"
+    for name in ("certs/client-shop.pem", "CN=web, O=Example", "/O=Example/CN=web", "CN = web", "subject=CN=web"):
+        assert "RFC2253" in run(cluster, *grant, name, code=2)
 
 
 def test_an_open_cluster_does_not_pass_for_a_secure_one(cluster):

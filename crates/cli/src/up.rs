@@ -99,7 +99,9 @@ pub(crate) fn run(args: UpArgs) -> Result<(), CliError> {
         let mut flags = vec![memory_flag(memory.as_deref(), layout.members.len())?];
         flags.extend(shards.map(|shards| format!("--shards={shards}")));
         layout.check_ports()?;
+        let offered_scram = layout.apis.offers_scram();
         print(&apis.apply(&mut layout)?)?;
+        let is_scram_new = layout.apis.offers_scram() && !offered_scram;
         layout.write(&dir)?;
         if layout.is_secure() {
             secure::write_files(&dir, &layout)?;
@@ -110,7 +112,8 @@ pub(crate) fn run(args: UpArgs) -> Result<(), CliError> {
             error,
         })?;
         let nodes = Vec::new();
-        let mut cluster = Cluster { binary, dir, layout, nodes, restart, restart_requests, flags };
+        let mut cluster =
+            Cluster { binary, dir, layout, nodes, restart, restart_requests, flags, is_scram_new };
         cluster.start_all()?;
         // Whatever happens, the nodes are stopped in order before anyone reads the reason.
         let outcome = cluster.run(&mut stop).await;
@@ -157,6 +160,8 @@ struct Cluster {
     restart_requests: Signal,
     /// The flags that all nodes get beside those of the layout.
     flags: Vec<String>,
+    /// Whether the nodes offer logins by SCRAM, and did not at the previous start.
+    is_scram_new: bool,
 }
 
 impl Cluster {
@@ -193,12 +198,13 @@ impl Cluster {
             return Ok(());
         }
         let was_set_up = secure::is_set_up(&self.dir);
-        secure::enable_authentication(
-            &self.dir,
-            &Client::new(&self.endpoints()?, Options::default())?,
-        )
-        .await?;
+        let endpoints = self.endpoints()?;
+        secure::enable_authentication(&self.dir, &Client::new(&endpoints, Options::default())?)
+            .await?;
         if was_set_up {
+            if self.is_scram_new {
+                print(&secure::add_verifiers(&self.dir, &endpoints).await)?;
+            }
             return Ok(());
         }
         // So far the nodes have accepted only clients with a certificate.

@@ -49,7 +49,8 @@ fn about_refusal(error: &ClientError) -> Option<&'static str> {
                 "Authentication is switched on: give a user with --user NAME or QUORATE_USER.",
             ),
             "etcdserver: authentication failed, invalid user ID or password" => Some(
-                "There is no such user, or the password is another one: see --user and --password.",
+                "There is no such user, or the password is another one: see --user and --password. \
+                 For a token, see the node's log.",
             ),
             "etcdserver: given member URLs are invalid" => {
                 Some("Write each URL as http://HOST:PORT or https://HOST:PORT.")

@@ -53,7 +53,7 @@ const KAFKA: OptionalApi = OptionalApi {
         format!(
             "  echo hello | kcat -b 127.0.0.1:{port} -P -t orders -X security.protocol=SASL_SSL \
              -X ssl.ca.location=\"$QUORATE_CACERT\" -X sasl.mechanism=PLAIN -X sasl.username=root \
-             -F <(echo \"sasl.password=$QUORATE_PASSWORD\")\n"
+             -F <(echo \"sasl.password=$ROOT_PASSWORD\")\n"
         )
     },
     variables: |_, port| format!("export QUORATE_BROKERS=127.0.0.1:{port}\n"),
@@ -162,6 +162,11 @@ impl ServedApis {
             consul: true,
             dns_port_offset: None,
         }
+    }
+
+    /// Whether an API offers logins by SCRAM. Only then does a new password get verifiers.
+    pub(super) fn offers_scram(&self) -> bool {
+        self.kafka
     }
 }
 

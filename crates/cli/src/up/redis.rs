@@ -38,7 +38,7 @@ pub(super) const API: OptionalApi = OptionalApi {
     examples: |_, port| format!("  redis-cli -p {port} set greeting hello\n"),
     secure_examples: |_, port| {
         format!(
-            "  REDISCLI_AUTH=\"$QUORATE_PASSWORD\" redis-cli -p {port} --tls --cacert \"$QUORATE_CACERT\" --user root \
+            "  REDISCLI_AUTH=\"$ROOT_PASSWORD\" redis-cli -p {port} --tls --cacert \"$QUORATE_CACERT\" --user root \
              set greeting hello\n"
         )
     },

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, SystemTime};
 use quorate_client::proto::etcdserverpb::{
     AuthStatusRequest, AuthUserAddRequest, AuthUserChangePasswordRequest,
 };
-use quorate_client::{Client, ClientError};
+use quorate_client::{Client, ClientError, Credentials, Endpoint, Options};
 use quorate_tls::{Dialer, Expiry, PairFiles};
 
 use super::apis::APIS;
@@ -103,6 +103,28 @@ pub(super) async fn enable_authentication(dir: &Path, client: &Client) -> Result
         .map_or(Ok(()), |it| write_file(&dir.join(PASSWORD_FILE), &(it + "\n"), SECRET_MODE, false))
 }
 
+/// Gives root's password its SCRAM verifiers. Returns a notice about the passwords that may still lack them.
+pub(super) async fn add_verifiers(dir: &Path, endpoints: &[Endpoint]) -> String {
+    let users = match set_password_again(dir, endpoints).await {
+        Ok(()) => "Users other than root",
+        Err(_) => "Existing users, including root,",
+    };
+    format!("{users} may need `quorate user passwd` before they can log in by SCRAM.\n")
+}
+
+/// The request logs in with the file's password, so a password that was replaced never comes back.
+async fn set_password_again(dir: &Path, endpoints: &[Endpoint]) -> Result<(), CliError> {
+    let password = crate::password::from_file(&dir.join(PASSWORD_FILE).to_string_lossy())
+        .map_err(CliError::NotDone)?;
+    let root = Credentials { name: ROOT.into(), password: password.clone() };
+    let client =
+        Client::for_user(endpoints, Options { timeout: READY_WITHIN, ..Options::default() }, root)?;
+    client
+        .user_change_password(AuthUserChangePasswordRequest { name: ROOT.into(), password })
+        .await?;
+    Ok(())
+}
+
 /// Each step may be repeated after an unknown outcome.
 async fn try_to_enable(client: &Client, password: Option<&str>) -> Result<(), ClientError> {
     if let Some(password) = password {
@@ -153,14 +175,19 @@ pub(super) fn console_login(dir: &Path) -> String {
     format!("Its authority is {authority}. Log in as root, with the password in {password}.\n")
 }
 
+/// The commands log in by certificate. With a user in a variable, they would ignore `--cert` and a token, and still act as root.
 fn variables(dir: &Path, layout: &Layout) -> String {
     let urls = Vec::from_iter(layout.members.iter().map(|member| member.client_url())).join(",");
     let (authority, password) = (word(certs(dir).authority().cert), word(dir.join(PASSWORD_FILE)));
-    let mut text = String::from("# Each start of `quorate up` writes this file again.\n");
+    let PairFiles { cert, key } = certs(dir).client(ROOT);
+    let (cert, key) = (word(cert), word(key));
+    let mut text = format!(
+        "# Each start of `quorate up` writes this file again.\nROOT_PASSWORD=\"$(cat {password})\"\n"
+    );
     for program in ["QUORATE", "ETCDCTL"] {
         text.push_str(&format!(
             "export {program}_ENDPOINTS={urls}\nexport {program}_CACERT={authority}\n\
-             export {program}_USER={ROOT}\nexport {program}_PASSWORD=\"$(cat {password})\"\n"
+             export {program}_CERT={cert}\nexport {program}_KEY={key}\n"
         ));
     }
     let first = &layout.members[0];

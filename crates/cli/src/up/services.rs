@@ -76,7 +76,7 @@ fn secure_examples(member: &Member, port: u16) -> String {
 fn variables(member: &Member, _: u16) -> String {
     format!(
         "export CONSUL_HTTP_ADDR={}\nexport CONSUL_CACERT=\"$QUORATE_CACERT\"\n\
-         export CONSUL_HTTP_TOKEN=\"root:$QUORATE_PASSWORD\"\n",
+         export CONSUL_HTTP_TOKEN=\"root:$ROOT_PASSWORD\"\n",
         member.client_url()
     )
 }

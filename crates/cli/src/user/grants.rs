@@ -138,7 +138,26 @@ impl FromArgMatches for GrantFlags {
 
 /// `quorate grant`
 pub(crate) fn grant(GrantArgs { grants, user }: GrantArgs) -> Result<(), CliError> {
+    for Grant { name, .. } in grants.0.iter().filter(|it| it.kind == "certificate") {
+        if is_mistaken_certificate_name(name) {
+            return Err(CliError::Misuse(format!(
+                "--certificate {}: give the certificate's subject, as in CN=web,O=Example; \
+                 `openssl x509 -in FILE -noout -subject -nameopt RFC2253` prints it after subject=",
+                printable(name)
+            )));
+        }
+    }
     edit(&user, UserAction::Grant, grants.0, "granted to")
+}
+
+/// Whether a name is that of a file, or a subject in a form that would never match.
+fn is_mistaken_certificate_name(name: &str) -> bool {
+    let Some((attribute, rest)) = name.split_once('=') else {
+        return matches!(name.rsplit_once('.'), Some((_, "pem" | "crt")));
+    };
+    attribute == "subject"
+        || attribute.contains(['/', ' '])
+        || rest.replace("\\,", "_").contains(", ")
 }
 
 /// `quorate revoke`

@@ -34,7 +34,7 @@ const ANY_PEER: Risk = Risk {
     kind: "no-peer-authentication",
     text: "any program that reaches the peer port can act as a member",
     fix: "run `quorate cert node NAME HOST`, restart all members with its flags, then move each with \
-          `quorate member update NAME --peer-urls https://HOST:PORT`",
+          `quorate member update NAME --peer-urls https://HOST:PORT` and restart it with that URL in `--listen-peer-urls`",
 };
 const CLIENT_AS_PEER: Risk = Risk {
     kind: "client-as-peer",

@@ -427,11 +427,17 @@ impl Brokers {
                 };
                 format!("no TLS connection to {broker}: {error}\n{hint}")
             }
+            // In TLS 1.3, a client learns only after its handshake that its certificate was refused.
+            BrokerError::Broken(error) if error.to_string().contains("received fatal alert") => {
+                format!("no TLS connection to {broker}: {error}\nCheck --cert and --key.")
+            }
             // A broker closes the connection without a word for each of these causes.
             BrokerError::Broken(error) => {
                 let hint = match (&self.options.login, &self.options.dialer) {
                     (None, None) => "If it needs a login or TLS, give --user or --cacert. ",
-                    (None, Some(_)) => "If it needs a login, give --user. ",
+                    (None, Some(_)) => {
+                        "If it needs a login, give --user, or the --cert of a user. "
+                    }
                     (Some(_), None) => "If it needs TLS, give --cacert. ",
                     (Some(_), Some(_)) => "",
                 };

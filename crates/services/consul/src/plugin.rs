@@ -23,7 +23,7 @@ pub use flags::{RegistryConfig, RegistryFlagError, RegistryFlags};
 const OPEN_DNS: Risk = Risk {
     kind: "dns",
     text: "DNS tells the addresses of services without a login",
-    fix: "restart without `--listen-dns`",
+    fix: "restart without `--listen-dns`, or `quorate up` with `--consul=false`",
 };
 
 /// The plug-in for the service registry. Its probes and its DNS server each get half of its open files.
