@@ -181,6 +181,7 @@ fn api(
 #[cfg(test)]
 mod tests {
     use quorate_frontend::flags::defaults;
+    use quorate_frontend::ports::Listener;
 
     use super::*;
 
@@ -197,6 +198,23 @@ mod tests {
             api(&flags, &mut properties, ClientPorts::default(), &mut Vec::new()).is_ok()
         };
         assert!(starts("OTHER://127.0.0.1:8") && !starts("SSL://127.0.0.1:8"));
+    }
+
+    #[test]
+    fn a_variable_alone_does_not_switch_tls_off() {
+        let listen = [Listener { address: "127.0.0.1:2379".parse().unwrap(), is_tls: true }];
+        let clients = ClientPorts { listen: &listen, urls: &[], tls: None };
+        for variable in ["KAFKA_ADVERTISED_LISTENERS", "KAFKA_CFG_LISTENERS"] {
+            for protocols in [None, Some("PLAINTEXT:PLAINTEXT")] {
+                let kafka_protocols = protocols.map(str::to_owned);
+                let flags = KafkaFlags { kafka: true, kafka_protocols, ..defaults() };
+                let (mut properties, mut warnings) = (Properties::default(), Vec::new());
+                properties.add_variable(variable, "PLAINTEXT://127.0.0.1:9092");
+                let config = api(&flags, &mut properties, clients, &mut warnings).unwrap().unwrap();
+                assert_eq!(config.listeners[0].listen[0].is_tls, protocols.is_none());
+                assert_eq!(warnings.iter().any(|it| it.starts_with(variable)), protocols.is_none());
+            }
+        }
     }
 
     #[test]

@@ -83,12 +83,19 @@ pub(super) fn read(
         let own = bound.get(index);
         let told =
             advertised.iter().find(|it| it.name == name || (it.name.is_empty() && index == 0));
-        let (rules, tls) = match own.or(told).filter(|_| !name.is_empty()) {
+        let named = own.or(told).filter(|_| !name.is_empty());
+        let (rules, tls) = match named {
             Some(endpoint) => security.of(endpoint, properties, clients.tls)?,
             None => {
                 (ListenerRules::default(), ListenerTls { is_on: has_tls, ..Default::default() })
             }
         };
+        // A variable may be meant for another program, so it cannot switch TLS off by itself.
+        let drops_tls = has_tls && !tls.is_on && flags.kafka_protocols.is_none();
+        if let Some(endpoint) = named.filter(|it| drops_tls && it.list.is_variable()) {
+            let why = "a client port has TLS, so a listener without TLS needs its protocol in --kafka-protocols";
+            return Err(endpoint.refuse(why).into());
+        }
         let addresses = match own {
             Some(endpoint) => vec![endpoint.resolve()?],
             None => beside(clients.listen, has_tls, flags.kafka_port_offset)?,
@@ -102,6 +109,13 @@ pub(super) fn read(
             warnings.push(format!(
                 "Kafka clients are sent to {}, which works only on this machine; give --kafka-advertise",
                 advertised.authority()
+            ));
+        }
+        if own.is_none() && named.is_some() && advertised.port != first.address.port() {
+            warnings.push(format!(
+                "Kafka clients are sent to {}, but the node listens on {}; unless that port is mapped, set KAFKA_LISTENERS",
+                advertised.authority(),
+                first.address
             ));
         }
         let rules = ListenerRules { is_additional: index > 0, ..rules };

@@ -19,7 +19,7 @@ const NEEDLESS: &str = "process.roles controller zookeeper inter.broker security
     sasl.mechanism.inter.broker sasl.mechanism.controller kraft enable.kraft num.network.threads num.io.threads \
     num.recovery.threads num.replica replica.fetch background.threads socket.send socket.receive offsets.topic \
     transaction.state.log share.coordinator log.retention.check log.cleaner.threads log.cleaner.backoff confluent metric \
-    replica.selector max.incremental.fetch";
+    replica.selector max.incremental.fetch controlled.shutdown group.coordinator";
 /// Parts of the names of settings with which Kafka keeps clients out.
 const OF_ACCESS: [&str; 5] = ["authorizer", ".users", ".passwords", "allow.everyone", "jaas"];
 
@@ -47,6 +47,11 @@ impl Property {
     /// The value of a flag that stands for a setting.
     pub(crate) fn of_flag(flag: &str, value: &str) -> Self {
         Property { value: value.into(), written: flag.into(), place: None }
+    }
+
+    /// Whether the setting comes from a `KAFKA_…` variable.
+    pub(crate) fn is_variable(&self) -> bool {
+        self.place.is_none() && self.written.starts_with("KAFKA_")
     }
 
     /// An error that names the variable, or the file and the line. It does not show the value.
@@ -145,6 +150,8 @@ fn why_ignored(key: &str) -> &'static str {
         "controller.quorum.voters" | "controller.quorum.bootstrap.servers" => {
             "--initial-cluster names the members"
         }
+        "advertised.host.name" | "advertised.port" => "advertised.listeners has replaced them",
+        "create.topics" => "`quorate topic create` creates topics",
         _ if begins_with_any(key, NEEDLESS) => "Quorate needs nothing in their place",
         _ if OF_ACCESS.iter().any(|part| key.contains(part)) => {
             "only `quorate user add` and `quorate auth enable` keep clients out"
