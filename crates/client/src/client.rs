@@ -15,6 +15,7 @@ use crate::cache::writes::Caches;
 use crate::endpoint::ANSWER_BYTES_MAX;
 use crate::error::{ClientError, Outcome};
 use crate::login::{Connection, Credentials, Login, RedisLogin, Token};
+use crate::operation::{Answer, Operation};
 use crate::proto::backup::SaveRequest;
 use crate::proto::backup::backup_client::BackupClient;
 use crate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -328,17 +329,25 @@ impl Client {
     }
 
     /// Tries the operation on one endpoint after the other, until one answers or going on could do it twice.
-    pub(crate) async fn call<T, F>(
+    pub(crate) async fn call<T: Send + 'static, F>(
         &self,
         repeat: Repeat,
-        operation: impl Fn(Connection) -> F,
+        operation: impl Fn(Connection) -> F + Sync,
     ) -> Result<T, ClientError>
     where
-        F: Future<Output = Result<Response<T>, Status>>,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
     {
+        self.with_retries(repeat, &operation).await.map(Answer::take)
+    }
+
+    async fn with_retries(
+        &self,
+        repeat: Repeat,
+        operation: &dyn Operation,
+    ) -> Result<Answer, ClientError> {
         let mut attempts = self.1.as_ref().map(|resilience| resilience.retries.begin());
         loop {
-            let error = match self.try_each(repeat, Some(self.0.timeout), &operation).await {
+            let error = match self.try_each(repeat, Some(self.0.timeout), operation).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
@@ -351,48 +360,46 @@ impl Client {
     }
 
     /// As [`call`](Self::call), for an operation that changes nothing.
-    pub(crate) async fn ask<T, F>(
+    pub(crate) async fn ask<T: Send + 'static, F>(
         &self,
-        operation: impl Fn(Connection) -> F,
+        operation: impl Fn(Connection) -> F + Sync,
     ) -> Result<T, ClientError>
     where
-        F: Future<Output = Result<Response<T>, Status>>,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
     {
         self.call(Repeat::Harmless, operation).await.map_err(ClientError::of_a_question)
     }
 
     /// As [`call`](Self::call), for an operation that changes something.
-    pub(crate) async fn change<T, F>(
+    pub(crate) async fn change<T: Send + 'static, F>(
         &self,
-        operation: impl Fn(Connection) -> F,
+        operation: impl Fn(Connection) -> F + Sync,
     ) -> Result<T, ClientError>
     where
-        F: Future<Output = Result<Response<T>, Status>>,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
     {
         self.call(Repeat::OnlyIfItDidNotHappen, operation).await
     }
 
     /// As [`call`](Self::call), for an operation that takes as long as it takes, and must not be done twice.
-    pub(crate) async fn wait<T, F>(
+    pub(crate) async fn wait<T: Send + 'static, F>(
         &self,
-        operation: impl Fn(Connection) -> F,
+        operation: impl Fn(Connection) -> F + Sync,
     ) -> Result<T, ClientError>
     where
-        F: Future<Output = Result<Response<T>, Status>>,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
     {
         // A long wait is no load, and must not fill a bulkhead or be a breaker's only probe.
-        self.without_policy().try_each(Repeat::OnlyIfItDidNotHappen, None, operation).await
+        let client = self.without_policy();
+        client.try_each(Repeat::OnlyIfItDidNotHappen, None, &operation).await.map(Answer::take)
     }
 
-    async fn try_each<T, F>(
+    async fn try_each(
         &self,
         repeat: Repeat,
         timeout: Option<Duration>,
-        operation: impl Fn(Connection) -> F,
-    ) -> Result<T, ClientError>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+        operation: &dyn Operation,
+    ) -> Result<Answer, ClientError> {
         let nodes = self.0.nodes.len();
         let first = self.preferred();
         // A write that was sent to a hanging node can't be taken back. So a node that may hang is asked for its status first.
@@ -437,7 +444,7 @@ impl Client {
                     }
                 }
             }
-            let error = match self.attempt_gated(timeout, index, &operation).await {
+            let error = match self.attempt_gated(timeout, index, operation).await {
                 Ok(answer) => {
                     self.0.preferred.store(index, Ordering::Relaxed);
                     return Ok(answer);
@@ -461,14 +468,14 @@ impl Client {
             Ok(pass) => pass,
             Err(error) => return Standing::Away(error),
         };
-        let answer = self.attempt_within(Some(within), index, status).await;
+        let answer = self.attempt_within(Some(within), index, &status).await;
         // A status is no success for the breaker: a node can tell it, and still fail every write.
         if let Some(pass) = pass
             && answer.as_ref().is_err_and(ClientError::is_about_the_endpoint)
         {
             pass.end(true);
         }
-        match answer {
+        match answer.map(Answer::take::<StatusResponse>) {
             Ok(status) if status.leader == 0 => Standing::Leaderless,
             Ok(status) if status.is_learner || is_full(&status) => Standing::Limited,
             Err(ClientError::Uncertain { endpoint, message }) => {
@@ -480,15 +487,15 @@ impl Client {
         }
     }
 
-    async fn attempt<T, F>(
+    async fn attempt<T: Send + 'static, F>(
         &self,
         index: usize,
-        operation: impl Fn(Connection) -> F,
+        operation: impl Fn(Connection) -> F + Sync,
     ) -> Result<T, ClientError>
     where
-        F: Future<Output = Result<Response<T>, Status>>,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        self.attempt_within(Some(self.0.timeout), index, operation).await
+        self.attempt_within(Some(self.0.timeout), index, &operation).await.map(Answer::take)
     }
 
     /// Passes the breaker and the bulkhead of a node, if the client has a policy.
@@ -497,15 +504,12 @@ impl Client {
         self.1.as_ref().map(|resilience| resilience.gates[index].admit(endpoint)).transpose()
     }
 
-    async fn attempt_gated<T, F>(
+    async fn attempt_gated(
         &self,
         timeout: Option<Duration>,
         index: usize,
-        operation: impl Fn(Connection) -> F,
-    ) -> Result<T, ClientError>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+        operation: &dyn Operation,
+    ) -> Result<Answer, ClientError> {
         let pass = self.admit(index)?;
         let answer = self.attempt_within(timeout, index, operation).await;
         if let Some(pass) = pass {
@@ -515,27 +519,24 @@ impl Client {
     }
 
     /// Asks one node. If the node refuses an outdated token, the client logs in and tries again.
-    async fn attempt_within<T, F>(
+    async fn attempt_within(
         &self,
         timeout: Option<Duration>,
         index: usize,
-        operation: impl Fn(Connection) -> F,
-    ) -> Result<T, ClientError>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+        operation: &dyn Operation,
+    ) -> Result<Answer, ClientError> {
         let Some(login) = &self.0.login else {
-            return self.once(timeout, index, Token::default(), &operation).await;
+            return self.once(timeout, index, Token::default(), operation).await;
         };
         let within = timeout.unwrap_or(self.0.timeout);
         let token = match login.token() {
             Some(token) => token,
             None => self.log_in(login, within, index).await?,
         };
-        match self.once(timeout, index, token, &operation).await {
+        match self.once(timeout, index, token, operation).await {
             Err(ClientError::Refused { message, .. }) if Login::is_outdated(&message) => {
                 let token = self.log_in(login, within, index).await?;
-                self.once(timeout, index, token, &operation).await
+                self.once(timeout, index, token, operation).await
             }
             outcome => outcome,
         }
@@ -547,31 +548,28 @@ impl Client {
         within: Duration,
         index: usize,
     ) -> Result<Token, ClientError> {
-        let authenticate = |connection| login.authenticate(connection);
+        let authenticate = |connection: Connection| login.authenticate(connection);
         let answer = self.once(Some(within), index, Token::default(), &authenticate).await;
         // Logging in changes nothing, so it does not matter whether it happened.
-        login.learn(answer).map_err(ClientError::of_a_question)
+        login.learn(answer.map(Answer::take)).map_err(ClientError::of_a_question)
     }
 
-    async fn once<T, F>(
+    async fn once(
         &self,
         timeout: Option<Duration>,
         index: usize,
         token: Token,
-        operation: &impl Fn(Connection) -> F,
-    ) -> Result<T, ClientError>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
+        operation: &dyn Operation,
+    ) -> Result<Answer, ClientError> {
         let node = &self.0.nodes[index];
         let token = token.with_redis_login(self.2.clone());
-        let operation = operation(Connection::new(node.channel.clone(), token));
+        let operation = operation.send_on(Connection::new(node.channel.clone(), token));
         let outcome = match timeout {
             Some(timeout) => tokio::time::timeout(timeout, operation).await,
             None => Ok(operation.await),
         };
         match outcome {
-            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Ok(answer)) => Ok(answer),
             Ok(Err(status)) => Err(ClientError::from_status(&node.endpoint.to_string(), &status)),
             Err(_) => {
                 let endpoint = node.endpoint.to_string();

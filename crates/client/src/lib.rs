@@ -36,6 +36,7 @@ pub mod error;
 mod feeds;
 mod lease;
 mod login;
+mod operation;
 mod quotas;
 mod recipes;
 mod requests;
