@@ -19,7 +19,7 @@ pub mod token;
 use std::ffi::OsStr;
 use std::io::IsTerminal;
 use std::path::Path;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 
 pub use quorate_frontend::duration::parse as read_duration;
 pub use quorate_terminal::complain;
@@ -42,10 +42,18 @@ pub fn waiting_runtime() -> Result<tokio::runtime::Runtime, CliError> {
     Ok(quorate_terminal::waiting_runtime()?)
 }
 
-/// Runs a command that mostly waits. It is behind a box, so that the runtime is not compiled once for each command.
+/// Runs a command that mostly waits.
 pub fn wait_for<T>(command: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
     let command: Pin<Box<dyn Future<Output = _> + '_>> = Box::pin(command);
-    waiting_runtime()?.block_on(command)
+    let mut outcome = None;
+    run_to_end(pin!(async { outcome = Some(command.await) }))?;
+    outcome.expect("the command has run to its end")
+}
+
+/// This function is not generic, so that the runtime is compiled once for all commands.
+fn run_to_end(command: Pin<&mut dyn Future<Output = ()>>) -> Result<(), CliError> {
+    waiting_runtime()?.block_on(command);
+    Ok(())
 }
 
 /// A number with a noun in the singular or the plural.
