@@ -7,7 +7,7 @@ mod produce;
 mod settings;
 mod trim;
 
-use clap::{Args, Subcommand, value_parser};
+use clap::{ArgGroup, Args, Subcommand, value_parser};
 use quorate_command::error::CliError;
 use quorate_command::{print, wait_for};
 use quorate_kafka_wire::ErrorCode;
@@ -101,13 +101,14 @@ struct CreateArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("changes").required(true).multiple(true)
+    .args(["partitions", "replicas", "config", "delete_config"])))]
 struct AlterArgs {
     /// The topic
     topic: String,
 
     /// The new number of partitions. It can only grow, and most keys then go to another partition
     #[arg(long, value_name = "N", value_parser = value_parser!(i32).range(1..))]
-    #[arg(required_unless_present_any = ["config", "delete_config", "replicas"])]
     partitions: Option<i32>,
 
     /// The new number of replicas. The cluster chooses their nodes, also for partitions that were assigned to brokers
