@@ -89,6 +89,23 @@ impl Directory {
         Ok(())
     }
 
+    /// Ends the reassignments that wait only for removed members, which never return. The partitions keep their replicas.
+    pub(super) fn end_stranded_reassignments(&mut self, root: &Membership) {
+        let is_stranded = |shard: &&ShardEntry| {
+            let mut awaited = shard.assigned().filter(|it| !shard.nodes.contains(&it.0)).peekable();
+            shard.original().next().is_some()
+                && !shard.is_moving()
+                && awaited.peek().is_some()
+                && awaited.all(|node| root.get(node).is_none())
+        };
+        let stranded = Vec::from_iter(self.placed().filter(is_stranded).map(ShardEntry::group));
+        for group in stranded {
+            self.change_shard(group, &mut |shard| {
+                shard.assignment.iter_mut().for_each(|it| it.original.clear());
+            });
+        }
+    }
+
     /// Asks the leader of a term to yield to a node, also while the balancer is off.
     pub fn request_election(&mut self, group: GroupId, term: u64, node: NodeId) {
         self.change_shard(group, &mut |shard| {

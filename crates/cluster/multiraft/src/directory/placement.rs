@@ -250,6 +250,7 @@ impl Directory {
         for (place, step) in steps {
             next.change_shard(*groups.get(*place)?, &mut |shard| shard.begin(*step));
         }
+        next.end_stranded_reassignments(root);
         (next != *self).then(|| Directory { version: self.version + 1, ..next })
     }
 }

@@ -271,6 +271,10 @@ fn a_reassignment_lasts_until_the_replicas_have_moved_or_it_is_cancelled()
     for brokers in [vec![], vec![1, 1], vec![4]] {
         assert!(matches!(change(&created, Some(brokers)), Err(TopicRefusal::InvalidAssignment(_))));
     }
+    let waiting = change(&created, Some(vec![3]))?;
+    assert!(waiting.begin_steps(&[], &root).is_none());
+    let ended = waiting.begin_steps(&[], &self::root(1..=2)).expect("its target was removed");
+    assert!(shard(&ended).original().next().is_none() && shard(&ended).nodes().eq([NodeId(2)]));
     let step = quorate_placement::balancer::Step::Move { from: NodeId(2), to: NodeId(3) };
     let moving = change(&created, Some(vec![3]))?
         .begin_steps(&[(COORDINATORS as usize, step)], &root)
