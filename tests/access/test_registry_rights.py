@@ -166,6 +166,10 @@ def test_no_etcd_request_shows_the_headers_of_a_check(cluster, flags):
     assert "service:payment" in cluster.nodes[0].command("service", "list", "--json", "--user", "web:secret")
     records = [base64.b64decode(it["value"]) for it in etcd(root, "services/list", {}, token)["records"]]
     assert len(records) == 2 and b"header-sample" not in b"".join(records)
+    for prefix in CATALOG, PREFIX:
+        keys = json.dumps({"key": b64(prefix), "range_end": b64(prefix[:-1] + "0")}).encode()
+        _, page = http(cluster.nodes[0], "/console/api/etcd/keys", keys, {"Authorization": token})
+        assert (key["key"] in str(page)) == (prefix == CATALOG), page
     compare, write = [key | {"target": "VALUE", "result": "LESS", "value": b64("x")}], [{"request_put": key}]
     for path, body in (
         ("kv/range", key | {"sort_target": "VALUE", "sort_order": "DESCEND"}),

@@ -3,7 +3,7 @@
 use quorate_frontend::node_client::{NodeClient, Ranged};
 use quorate_kv::auth::{Access, AuthQuery, Principal, ROOT};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{KeyRange, Query, RangeRequest, Response, SortTarget};
+use quorate_kv::request::{KeyRange, Query, RangeRequest, RangeResponse, Response, SortTarget};
 use quorate_kv::reserved::catalog;
 use quorate_root::error::Error;
 
@@ -30,6 +30,16 @@ pub(crate) async fn read(
         Err(Error::Store(StoreError::PermissionDenied)) if !is_sorted_by_value => {}
         answer => return answer,
     }
+    let (term, range) = read_without_probes(node, user, request).await?;
+    Ok(Ranged::Answer { term, range })
+}
+
+/// Reads a range for a user that may not see the checks' secrets. Returns the term too.
+pub(crate) async fn read_without_probes(
+    node: &NodeClient,
+    user: &Principal,
+    request: RangeRequest,
+) -> Result<(u64, RangeResponse), Error> {
     let (needs, serializable) = ([(Access::Read, request.range.clone())], request.serializable);
     require(node, user, &needs).await?;
     let root = node.on_behalf_of(Principal { user: ROOT.to_owned(), checked_at: None });
@@ -41,7 +51,7 @@ pub(crate) async fn read(
     // The answer must have nothing that was written after a revocation.
     require(node, user, &needs).await?;
     range.kvs.iter_mut().for_each(catalog::remove_probe);
-    Ok(Ranged::Answer { term, range })
+    Ok((term, range))
 }
 
 async fn require(

@@ -13,7 +13,9 @@ use quorate_duties::BoxFuture;
 use quorate_frontend::certificate_names::CertificateNames;
 use quorate_http::{RouteRequest, RouteResponse};
 use quorate_kv::auth::Principal;
+use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, Query, RangeRequest, Response as Answer};
+use quorate_kv::reserved::catalog::needed_to_read;
 use quorate_root::error::Error as NodeError;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -23,7 +25,7 @@ use crate::face::EtcdService;
 use crate::grpc::Payload;
 use crate::metadata::Metadata;
 use crate::method::Method;
-use crate::{audit, convert, denials, gateway};
+use crate::{audit, catalog, convert, denials, gateway};
 
 /// The fields are in base64, and mean what they mean in `/v3/kv/range`.
 #[derive(Deserialize)]
@@ -95,6 +97,20 @@ impl DataView for EtcdService {
     }
 }
 
+/// The keys of the registry's checks are no secret from a user that may read their range.
+async fn read_keys(face: &EtcdService, request: RangeRequest) -> Result<(u64, Answer), NodeError> {
+    let answer = face.node.query(Query::Range(request.clone()), request.serializable).await;
+    match (answer, face.node.user()) {
+        (Err(NodeError::Store(StoreError::PermissionDenied)), Some(user))
+            if needed_to_read(&request.range).is_some() =>
+        {
+            let (term, page) = catalog::read_without_probes(&face.node, user, request).await?;
+            Ok((term, Answer::Range(page)))
+        }
+        (answer, _) => answer,
+    }
+}
+
 /// A node without a leader reads its own copy, and says so.
 async fn keys(face: &EtcdService, request: KeysRequest) -> Result<Value, Status> {
     let decode = |text: &str| {
@@ -105,9 +121,7 @@ async fn keys(face: &EtcdService, request: KeysRequest) -> Result<Value, Status>
     let range = convert::key_range(start.clone(), end.clone());
     let (limit, keys_only, skips_count) = (PAGE_ITEMS, true, true);
     let request = RangeRequest { limit, keys_only, skips_count, ..RangeRequest::of(range) };
-    let read = |serializable| {
-        face.query(Query::Range(RangeRequest { serializable, ..request.clone() }), serializable)
-    };
+    let read = |serializable| read_keys(face, RangeRequest { serializable, ..request.clone() });
     let (is_stale, answer) = tokio::select! {
         biased;
         () = face.admin.leaderless() => (true, read(true).await),
@@ -115,7 +129,7 @@ async fn keys(face: &EtcdService, request: KeysRequest) -> Result<Value, Status>
     };
     let log =
         |error: &_| denials::log_request(face, Method::Range, &audit::keys(&start, &end), error);
-    let page = match answer.inspect_err(log)? {
+    let page = match face.verdict(answer).inspect_err(log)? {
         (_, Answer::Range(page)) => page,
         (_, other) => unreachable!("the node answered a read with {other:?}"),
     };
