@@ -123,6 +123,8 @@ def test_a_redis_grant_has_an_applications_commands_and_redis_users_are_users_to
             do(cluster, f"user can shop redis {line}", code=code)
 
     assert ask(redis(cluster, "root"), "ACL SETUSER solo on >old ~a:* ~b:* +@all") == OK
+    users = run(cluster, "user", "list", ROOT, *at(node))
+    assert "solo" not in users.stdout and users.stderr.endswith("further users: solo\n")
     do(cluster, "revoke solo --redis a:*")
     assert {name for kind, name in listed(cluster, "solo") if kind == "redis"} == {"b:*"}
     subprocess.run([cluster.binary, "user", "passwd", "solo", "--interactive=false", ROOT, *at(node)], input=b"new\n", check=True)

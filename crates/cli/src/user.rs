@@ -141,14 +141,7 @@ pub(crate) fn run(args: UserArgs) -> Result<(), CliError> {
         UserCommand::Get { detail, user } => get(detail, &user),
         UserCommand::Can(args) => grants::can(args),
         UserCommand::Quota(command) => quota::run(command),
-        UserCommand::List(flags) => {
-            let request = AuthUserListRequest {};
-            let answer = flags.endpoints.call(async |client| client.user_list(request).await)?;
-            let users = &answer.users;
-            flags.output.show(answer.header, json!({ "users": users }), || {
-                users.iter().map(|name| printable(name) + "\n").collect()
-            })
-        }
+        UserCommand::List(flags) => list(&flags),
         UserCommand::Passwd { user: Named { name, flags }, typed } => {
             let password = typed.new_password(&name)?;
             let header =
@@ -171,6 +164,23 @@ pub(crate) fn run(args: UserArgs) -> Result<(), CliError> {
             flags.done(header, || words)
         }
     }
+}
+
+/// Scripts pass the listed names to etcd's calls, so the users that only Redis has are in a note.
+fn list(flags: &CallArgs) -> Result<(), CliError> {
+    let (answer, separate) = flags.endpoints.call(async |client| {
+        let answer = client.user_list(AuthUserListRequest {}).await?;
+        Ok::<_, ClientError>((answer, grants::separate_users(client).await))
+    })?;
+    let users = &answer.users;
+    flags.output.show(answer.header, json!({ "users": users }), || {
+        users.iter().map(|name| printable(name) + "\n").collect()
+    })?;
+    if !separate.is_empty() {
+        let names = Vec::from_iter(separate.iter().map(|name| printable(name)));
+        complain(&format!("note: only Redis has these further users: {}", names.join(" ")));
+    }
+    Ok(())
 }
 
 fn get(has_detail: bool, Named { name, flags }: &Named) -> Result<(), CliError> {
@@ -226,7 +236,8 @@ async fn revoke_role(
 ) -> Result<Option<ResponseHeader>, ClientError> {
     let mut keeps_tokens = false;
     if request.role == "root" {
-        let user = client.describe_user(DescribeUserRequest { user: request.name.clone() }).await;
+        let named = DescribeUserRequest { user: request.name.clone(), ..Default::default() };
+        let user = client.describe_user(named).await;
         keeps_tokens = user.is_ok_and(|it| it.grants.iter().any(|it| it.kind == "consul-token"));
     }
     let answer = client.user_revoke_role(request).await?;

@@ -193,6 +193,15 @@ pub(super) fn can(CanArgs { name, kind, request, from, flags }: CanArgs) -> Resu
     }
 }
 
+/// The users that only Redis has; none if the node does not tell.
+pub(super) async fn separate_users(client: &Client) -> Vec<String> {
+    if is_etcdctl() {
+        return Vec::new();
+    }
+    let request = DescribeUserRequest { lists_separate_users: true, ..Default::default() };
+    client.describe_user(request).await.map(|it| it.separate_users).unwrap_or_default()
+}
+
 /// A user on all APIs. Without a description, the caller uses etcd's call, which every version knows.
 pub(super) async fn describe(
     client: &Client,
@@ -201,7 +210,10 @@ pub(super) async fn describe(
     if is_etcdctl() {
         return Ok(None);
     }
-    match client.describe_user(DescribeUserRequest { user: name.into() }).await {
+    match client
+        .describe_user(DescribeUserRequest { user: name.into(), ..Default::default() })
+        .await
+    {
         Err(ClientError::Refused { message, .. })
             if message.starts_with("unknown ") || message.ends_with("user name not found") =>
         {

@@ -39,6 +39,13 @@ pub(crate) async fn describe(
     call: &CommandCall<'_>,
     request: wire::DescribeUserRequest,
 ) -> Result<wire::DescribeUserResponse, CommandError> {
+    if request.lists_separate_users {
+        // This query refuses a client that may not list the cluster's users.
+        call.node.query(Query::Auth(AuthQuery::Users), false).await?;
+        let table = call.node.history(None).await?.auth;
+        let separate_users = languages(call).flat_map(|it| it.separate_users(&table)).collect();
+        return Ok(wire::DescribeUserResponse { separate_users, ..Default::default() });
+    }
     let table = newest_users(call.node, &request.user).await?;
     let has_level = call.node.status().await?.level >= LEVEL;
     Ok(wire::DescribeUserResponse {

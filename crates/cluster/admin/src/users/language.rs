@@ -22,6 +22,11 @@ pub trait GrantLanguage: fmt::Debug + Send + Sync + 'static {
     /// Adds the user's rights on this API to a description.
     fn describe(&self, user: UserView<'_>, found: &mut DescribeUserResponse);
 
+    /// The names of the users that only this API has.
+    fn separate_users(&self, _: &AuthTable) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Adds one grant or revocation to a plan. Returns whether that changes the user's records.
     fn edit(&self, plan: &mut UserPlan<'_>, edit: GrantEdit<'_>) -> Result<bool, CommandError>;
 

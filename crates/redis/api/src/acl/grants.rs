@@ -9,6 +9,7 @@ use quorate_admin::users::{
     GrantEdit, GrantLanguage, ReadWrite, UserPlan, UserView, listed, verdict,
 };
 use quorate_admin::wire::{CheckUserRequest, CheckUserResponse, DescribeUserResponse};
+use quorate_kv::store::AuthTable;
 use quorate_redis::database::Database;
 use quorate_redis::pattern;
 
@@ -132,6 +133,11 @@ impl GrantLanguage for RedisGrants {
             return;
         };
         found.grants.push(listed("redis-login", view.name, login, "ACL SETUSER"));
+    }
+
+    fn separate_users(&self, table: &AuthTable) -> Vec<String> {
+        let names = table.redis().users.values().map(|it| it.name.clone());
+        names.filter(|name| name != DEFAULT && !table.has_user(name)).collect()
     }
 
     fn edit(&self, plan: &mut UserPlan<'_>, edit: GrantEdit<'_>) -> Result<bool, CommandError> {
