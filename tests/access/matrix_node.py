@@ -58,7 +58,9 @@ class GuardedNode:
         for key, lease in {"canary": 0, "canary/leader/1": 0, f"canary/{MARKER}": CANARY_LEASE}.items():
             self.etcd("kv/put", key=b64(key), value=b64(MARKER), lease=lease)
         self.redis("MSET", "canary", REDIS_MARKER, REDIS_MARKER, "1")
-        self.redis("FUNCTION", "LOAD", f"#!lua name=canary\nredis.register_function('f', function() end) -- {REDIS_MARKER}")
+        # A load has a time limit, which a busy host can exceed.
+        code = f"#!lua name=canary\nredis.register_function('f', function() end) -- {REDIS_MARKER}"
+        self.cluster.until("the library is loaded", lambda: self.operator.ask("FUNCTION", "LOAD", "REPLACE", code) == b"canary")
 
     def add_topics(self) -> None:
         """The topic "canary" has a feed of the Redis key, so both guards cover it."""
@@ -66,6 +68,8 @@ class GuardedNode:
             self.cluster.until("the broker is known", lambda: broker.ask("Metadata", 4)["Brokers"])
             for topic in "canary", "own", MARKER:
                 broker.create_topic(topic)
+            self.cluster.until("there are coordinators", lambda: not error_codes(broker.ask("FindCoordinator", 0, Key="canary")))
+            self.cluster.until("all of them answer", lambda: not error_codes(broker.ask("ListGroups", 0)))
             [commits] = broker.ask("Metadata", 12, Topics=[{"Name": COMMITS}])["Topics"]
             self.topic_ids = broker.topic_ids | {COMMITS: commits["TopicId"]}
             self.etcd("feeds/create", topic="canary", keyspace="redis", prefix=b64("canary"), has_contents=True)
@@ -166,6 +170,7 @@ class GuardedNode:
             with suppress(FileNotFoundError):
                 files.add(os.readlink(file))
         tables = [table for pattern in ("net/tcp*", "net/udp*") for table in process.glob(pattern)]
-        sockets = [line.split() for table in tables for line in table.read_text().splitlines()[1:]]
+        # A read of a table can skip a line while other programs close sockets.
+        sockets = [line.split() for table in tables * 3 for line in table.read_text().splitlines()[1:]]
         # A listener has no remote port.
         return {int(it[1][-4:], 16) for it in sockets if it[2].endswith(":0000") and f"socket:[{it[9]}]" in files}

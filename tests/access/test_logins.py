@@ -63,6 +63,7 @@ def start_with_certificates(cluster):
     node.flags["--listen-client-urls"] = node.flags["--advertise-client-urls"] = f"https://127.0.0.1:{node.port}"
     node.start()
     cluster.until("the node serves", lambda: node.command("user", "list", *shown(cluster, "root")))
+    cluster.status(*shown(cluster, "root"))
     return node
 
 

@@ -22,7 +22,7 @@ CATALOG = f"{PREFIX}catalog/"
 
 def administer(cluster, *lines):
     for line in lines:
-        assert cluster.nodes[0].command(*line.split(), "--user", ROOT) is not None, line
+        run(cluster, *line.split(), "--user", ROOT, *at(cluster.nodes[0]))
 
 
 def start(cluster, count=1, *flags):
@@ -30,7 +30,7 @@ def start(cluster, count=1, *flags):
     agents = start_quorate(cluster, count, (*LOOPBACK_PROBES, "--bcrypt-cost", "4", *flags))
     assert agents[0].call("PUT", "acl/bootstrap").status == 401
     for line in (f"user add {ROOT}", "user add web:secret", "user grant-role root root", "auth enable"):
-        assert cluster.nodes[0].command(*line.split()) is not None, line
+        run(cluster, *line.split(), *at(cluster.nodes[0]))
     return [agent._replace(token=ROOT) for agent in agents]
 
 

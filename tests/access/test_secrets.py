@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 from local_cluster import free_base_port
-from nodes import WITHIN_S
-from wire import Connection
+from nodes import WITHIN_S, PatientConnection
 
 SECRET = "sample/pass@word"
 FROM_WINDOWS = f"\ufeff{SECRET}\r\n".encode()
@@ -25,8 +24,8 @@ def test_an_error_hides_the_password_of_a_url(binary, line):
 
 
 def test_a_password_file_may_have_a_byte_order_mark(cluster):
-    [node] = cluster.start(1, [])
-    at, file = f"--endpoints=127.0.0.1:{node.port}", cluster.directory / "password"
+    [node] = cluster.start(1, ["--bcrypt-cost", "4"])
+    at, file = f"--endpoints=127.0.0.1:{node.port} --timeout={WITHIN_S}", cluster.directory / "password"
     assert run(cluster.binary, f"user add root --interactive=false {at}", FROM_WINDOWS).returncode == 0
     assert node.command("auth", "enable") and node.command("put", "a", "1", f"--user=root:{SECRET}")
     child = run(cluster.binary, f"lock --user=root:{SECRET} {at} name env")
@@ -53,7 +52,7 @@ def test_the_redis_password_is_not_in_the_list_of_processes(cluster, flags, vari
     assert str(port) in shown and SECRET not in shown + log.read_text()
     assert shown.startswith("redis-server\0")
     assert Path(f"/proc/{process.pid}/comm").read_text().strip() == Path(cluster.binary).name[:15]
-    with closing(Connection(port, WITHIN_S)) as client:
+    with closing(PatientConnection(port)) as client:
         assert client.ask("DBSIZE").text.startswith("NOAUTH")
         client.ask("AUTH", SECRET)
         assert client.ask("DBSIZE") == 0

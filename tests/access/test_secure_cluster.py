@@ -116,7 +116,9 @@ def test_a_secure_cluster_serves_each_api_only_with_a_login_also_after_a_restart
         for words in ("get greeting", "task list mail", "topic list"):
             as_root(cluster, f"{cluster.binary} {words} {login}", code=1)
     cluster.until("the service is known", lambda: "8080" in as_root(cluster, re.search("dig @.*", printed)[0]))
-    rows = json.loads(as_root(cluster, f"{cluster.binary} status --json"))
+    status = f"if {cluster.binary} status --json >status.json 2>/dev/null; then echo good; fi"
+    cluster.until("all shards have leaders", lambda: "good" in as_root(cluster, status))
+    rows = json.loads((cluster.directory / "status.json").read_text())
     assert [[it["kind"] for it in row["open"]] for row in rows] == [["dns"]] * nodes
     https(port, "/v3/kv/range", strict_context(cluster, shown="client-root"), read)
     for shown in (None, "client-root", "node-n1", "peer-n1"):
@@ -161,17 +163,17 @@ def test_an_open_cluster_does_not_pass_for_a_secure_one(cluster):
 
 
 def test_the_log_status_and_the_console_list_what_is_open(cluster):
-    [node] = cluster.start_kafka(1, ["--redis"])
+    [node] = cluster.start_kafka(1, ["--redis", "--bcrypt-cost", "4"])
     cluster.until("the log has the list", lambda: "can act as a member; to close it" in node.log.read_text())
-    assert "quorate auth enable" in node.command("status")
+    assert "quorate auth enable" in cluster.status()
     kinds = ["no-login", "no-client-tls", "no-peer-authentication"]
     report = json.loads(http(node, "/console/api/report", b"{}", {"Content-Type": "application/json"})[1])
     assert [it["kind"] for it in report["open"]] == kinds
-    addresses = json.loads(node.command("status", "--json"))[0]["open"][0]["addresses"]
+    addresses = json.loads(cluster.status("--json"))[0]["open"][0]["addresses"]
     assert {f"127.0.0.1:{port}" for port in (node.port, node.redis_port, node.kafka_port)} <= set(addresses)
     acl = f"acl add ann --allow read --topic orders -b 127.0.0.1:{node.kafka_port} --user root:pw".split()
     assert "no effect yet" in run(cluster, cluster.binary, *acl)
 
     assert node.command("user", "add", "root:pw") and node.command("auth", "enable")
     assert "no effect yet" not in run(cluster, cluster.binary, *acl)
-    assert [it["kind"] for it in json.loads(node.command("status", "--json", "--user=root:pw"))[0]["open"]] == kinds[1:]
+    assert [it["kind"] for it in json.loads(cluster.status("--json", "--user=root:pw"))[0]["open"]] == kinds[1:]

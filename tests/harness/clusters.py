@@ -107,6 +107,18 @@ class Cluster:
         """Waits for a condition. Fails early if a running node exits."""
         wait_until([node for node in self.nodes if node.process.returncode is None], what, condition)
 
+    def status(self, *flags: str) -> str:
+        """The output of `quorate status` at the first node. The command fails while a shard has no leader, so it is repeated."""
+        output = None
+
+        def succeeds() -> bool:
+            nonlocal output
+            output = self.nodes[0].command("status", *flags)
+            return output is not None
+
+        self.until("the status is good", succeeds)
+        return output or ""
+
     def connect(self, node: Node | None = None) -> Connection:
         """A Redis connection to a node, by default the first."""
         port = (node or self.nodes[0]).redis_port

@@ -164,7 +164,7 @@ def consumer_descriptions(broker: Connection, version: int, name: str) -> Replie
 @case("ConsumerGroupHeartbeat")
 def consumer_migration(broker: Connection, version: int, name: str) -> Replies:
     new, _ = prepare(broker, name, version)
-    fields = {"Protocols": [{"Name": "range", "Metadata": embedded(name)}], "GroupInstanceId": "one"}
+    fields: Message = {"Protocols": [{"Name": "range", "Metadata": embedded(name)}], "GroupInstanceId": "one"}
     old = broker.ask("JoinGroup", 5, **joining(name, **fields))["MemberId"]
     who = {"GroupId": name, "MemberId": old, "GenerationId": 1}
     broker.ask("SyncGroup", 3, **who, Assignments=[{"MemberId": old, "Assignment": embedded(name, [0, 1])}])

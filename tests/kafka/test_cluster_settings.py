@@ -65,8 +65,9 @@ def test_variables_and_a_file_set_defaults_that_clients_can_change(cluster):
     file.write_bytes(b'\xef\xbb\xbfnum.partitions=9\r\nmessage.max.bytes : "500" # small\r\ndelete.topic.enable=FALSE')
     variables = {"KAFKA_CFG_NUM_PARTITIONS": "2", "KAFKA_PORT": "tcp://127.0.0.1:1", "KAFKA_MISSPELLED": "s3cr3t"}
     (node,) = cluster.start_kafka(1, ["--kafka-config", str(file)], lambda _: variables)
+    cluster.until("the log names the unknown variable", lambda: "supported: KAFKA_MISSPELLED" in node.log.read_text())
     broker, log = connect(cluster, node), node.log.read_text()
-    assert "supported: KAFKA_MISSPELLED" in log and "s3cr3t" not in log and " KAFKA_PORT" not in log
+    assert "s3cr3t" not in log and " KAFKA_PORT" not in log
     assert sources(cluster, broker, "default.replication.factor") == [("1", DEFAULT)]
     assert broker.ask("CreateTopics", 7, Topics=[new_topic("t", -1)])["Topics"][0]["NumPartitions"] == 2
     broker.await_partitions("t", 2)
@@ -79,7 +80,7 @@ def test_variables_and_a_file_set_defaults_that_clients_can_change(cluster):
     assert not alter(cluster, broker, {"message.max.bytes": "900"}) and not alter(
         cluster, broker, {"message.max.bytes": "800"}, "1"
     )
-    assert broker.produce("t", batch(bytes(600)))["ErrorCode"] == 0
+    cluster.until("the new limit holds", lambda: broker.produce("t", batch(bytes(600)))["ErrorCode"] == 0)
     expected = [("800", ONE_BROKER), ("900", ALL_BROKERS), ("500", START), ("1048588", DEFAULT)]
     assert sources(cluster, broker, "max.message.bytes", "t") == expected
     assert not alter(cluster, broker, {"message.max.bytes": None}, "1")

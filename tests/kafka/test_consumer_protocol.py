@@ -95,7 +95,8 @@ def test_a_live_group_migrates_in_both_directions(cluster, strategy):
     assert sorted(it["protocol"] for it in orders.await_shares(2, 2)["members"]) == ["classic", "consumer"]
     orders.pass_records()
     new.stop()
-    assert orders.await_shares(4)["protocol"] == strategy
+    orders.await_group("the group is classic again", lambda group: group["protocol"] == strategy)
+    orders.await_shares(4)
     orders.pass_records()
     assert orders.read() == sorted(orders.values)
 

@@ -7,7 +7,7 @@ import pytest
 from clusters import broker_count, node_ports
 from kafka_connection import SECRET, Connection, new_topic
 from nodes import KAFKA_PORT_OFFSET
-from restoring import at, run
+from restoring import at, redis, run
 
 UNSUPPORTED_SASL_MECHANISM, LISTENER_NOT_FOUND = 33, 72
 # The ports that a node without Redis leaves free.
@@ -104,7 +104,7 @@ def test_a_change_of_the_redis_password_ends_its_connections_to_a_sasl_listener(
     flags = ("--redis", "--redis-shards", "1", "--kafka", "--kafka-listen", listener)
     (node,) = cluster.launch([port], flags)
     cluster.await_ready(node)
-    admin = cluster.connect()
+    admin = redis(cluster, node)
     admin.ask("CONFIG", "SET", "requirepass", SECRET)
     broker = cluster.cleanup.enter_context(closing(Connection(node.kafka_port, "default")))
     assert broker.ask("Metadata", 9, Topics=[])["Brokers"]

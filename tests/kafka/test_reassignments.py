@@ -46,15 +46,19 @@ def nodes_by_id(topic):
 def test_a_partition_grows_moves_and_shrinks_with_its_records(cluster):
     first, *_ = cluster.start_kafka(3)
     topic = Topic(cluster, "orders", replicas=1)
+
+    def shard():
+        return first_shard(first, topic) or {}
+
     for brokers, copies in (([3, 1, 2], 3), ([2, 3], 3), ([1], 1)):
         topic.advance()
         reassign(topic, brokers)
         await_replicas(topic, brokers)
-        cluster.until("the copies are there", lambda copies=copies: len(first_shard(first, topic)["members"]) == copies)
+        cluster.until("the copies are there", lambda copies=copies: len(shard().get("members", [])) == copies)
     alter = first.program, "topic", "alter", "orders", "--replicas", "3", "--brokers", f"127.0.0.1:{first.kafka_port}"
     cluster.until("the count is set", lambda: subprocess.run(alter, check=False).returncode == 0)
     cluster.until("three are in sync", lambda: len(topic.metadata()["Partitions"][0]["IsrNodes"]) == 3)
-    assert not first_shard(first, topic)["is_pinned"]
+    cluster.until("the pin is gone", lambda: shard().get("is_pinned") is False)
     topic.check()
 
     topic.write()

@@ -81,8 +81,8 @@ def loops_with(node, groups):
 def test_etcd_shards_that_begin_beside_redis_stay_in_the_loop_of_root(cluster):
     node = start_with_keys(cluster, 2, [*FOUR_SHARDS, "--shards", "2"])
     cluster.until("etcd has shards", lambda: loops_with(node, ETCD_GROUPS) == [".", "."])
-    assert " 1+2 " in node.command("status")
-    assert json.loads(node.command("status", "--json"))[0]["event_loops"] == 3
+    assert " 1+2 " in cluster.status()
+    assert json.loads(cluster.status("--json"))[0]["event_loops"] == 3
 
 
 def test_etcd_shards_keep_their_loops_to_themselves_when_redis_is_added(cluster):
@@ -93,7 +93,7 @@ def test_etcd_shards_keep_their_loops_to_themselves_when_redis_is_added(cluster)
     node.arguments = [*node.arguments, *FOUR_SHARDS]
     restart(cluster, node, 2)
     PatientConnection(node.redis_port).ask_all([("SET", key, key) for key in KEYS])
-    assert set(loops_with(node, REDIS_GROUPS)) == {"loop-3"}
+    cluster.until("Redis has its shards in one loop", lambda: loops_with(node, REDIS_GROUPS) == ["loop-3"] * 4)
     restart(cluster, node, 2)
     check_keys(node)
     assert set(loops_with(node, REDIS_GROUPS)) == {"loop-3", "loop-4"}

@@ -46,7 +46,8 @@ def start_guarded_consul(cluster: Cluster) -> Agent:
     settings = f'primary_datacenter = "dc1", acl {{ enabled = true, default_policy = "deny", {tokens} }}'
     launch(cluster, "consul", [*consul_agent(cluster.directory, "quorate", port, [port]), "-hcl", settings])
     agent = Agent(port, SECRET)
-    cluster.until("Consul takes its token", lambda: agent.call("GET", "acl/token/self").status == 200 and agent.passing("consul"))
+    cluster.until("Consul takes its token", lambda: agent.call("GET", "acl/token/self").status == 200)
+    cluster.until("Consul has registered itself", lambda: bool(agent.passing("consul")))
     return agent
 
 
@@ -64,6 +65,7 @@ def management(admin: Agent) -> Iterator[object]:
     token = admin.put("acl/token", fields)
     holder = admin._replace(token=token["SecretID"])
     yield masked([policy, token, [it for it in admin.get("acl/policies") if it["Name"] == "first"]])
+    body: object
     for agent, method, target, body in (
         (admin, "PUT", path, policy | {"Name": "second", "Description": "a note", "Datacenters": ["dc1"]}),
         *((admin, "GET", it, None) for it in (path, "acl/policy/name/second", own, f"acl/tokens?policy={policy['ID']}")),
