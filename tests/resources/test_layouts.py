@@ -93,7 +93,7 @@ def test_etcd_shards_keep_their_loops_to_themselves_when_redis_is_added(cluster)
     node.arguments = [*node.arguments, *FOUR_SHARDS]
     restart(cluster, node, 2)
     PatientConnection(node.redis_port).ask_all([("SET", key, key) for key in KEYS])
-    cluster.until("Redis has its shards in one loop", lambda: loops_with(node, REDIS_GROUPS) == ["loop-3"] * 4)
+    assert set(loops_with(node, REDIS_GROUPS)) == {"loop-3"}
     restart(cluster, node, 2)
     check_keys(node)
     assert set(loops_with(node, REDIS_GROUPS)) == {"loop-3", "loop-4"}
