@@ -41,6 +41,8 @@ class Table:
         """Creates the columns on the running nodes, and writes their first entries. Returns the nodes."""
         nodes = self.cluster.nodes
         self.cluster.until("all brokers are known", lambda: all(broker_count(node) == len(nodes) for node in nodes))
+        if len(nodes) == 3:
+            self.cluster.await_balance()
         for kind in COLUMNS:
             if reason := NOT_APPLICABLE[self.layout].get(kind):
                 print(f"{kind.__name__} does not apply: {reason}")

@@ -5,12 +5,14 @@ pytest gives it as the fixture `cluster`. A script puts this folder on `sys.path
 
 from __future__ import annotations
 
+import json
 import socket
 import struct
 import sys
 import tempfile
 import urllib.error
 import urllib.request
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
@@ -102,6 +104,23 @@ class Cluster:
 
         self.until("the leaders are in place", lambda: all(map(is_settled, self.nodes)))
         self.until("the balancer is off", lambda: self.nodes[0].command("shards", "placement", "--balancer", "off") is not None)
+
+    def await_balance(self) -> None:
+        """Waits until the balancer has given the nodes equal numbers of shards to lead. Each node must have a replica of all.
+
+        Before that, the broker that has registered last may get all the leaders of a new topic.
+        """
+
+        def is_balanced() -> bool:
+            led: Counter[str | None] = Counter()
+            for route, field in ("list", "shards"), ("ranges", "ranges"), ("partitions", "partitions"):
+                status, body = http(self.nodes[0], f"/v3/shards/{route}", b"{}")
+                if status != 200:
+                    return False
+                led.update(shard.get("preferred_leader") for shard in json.loads(body).get(field, []))
+            return None not in led and len(led) == len(self.nodes) and max(led.values()) - min(led.values()) <= 1
+
+        self.until("the leaders are balanced", is_balanced)
 
     def until(self, what: str, condition: Callable[[], bool]) -> None:
         """Waits for a condition. Fails early if a running node exits."""

@@ -125,6 +125,7 @@ def test_a_shard_returns_from_the_future_and_revives_nothing(cluster, clocks):
 @pytest.mark.parametrize("restarts", [False, True], ids=["jumps", "starts"])
 def test_a_broker_whose_clock_is_a_month_ahead_trims_no_record_and_expires_no_offset(cluster, clocks, restarts):
     wrong, *_ = nodes = cluster.start_kafka(3, (), clocks.environment)
+    cluster.await_balance()
     stamped = {"message.timestamp.type": "LogAppendTime"}
     topic = Topic(cluster, "orders", 3, configs=stamped)
     topic.advance(2)

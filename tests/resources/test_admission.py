@@ -31,6 +31,7 @@ def stored_mib(node):
 @pytest.mark.full
 def test_a_long_entry_causes_no_election_and_a_paused_leader_is_replaced(cluster):
     nodes = cluster.start_kafka(3, ("--redis", *ONE_DATA_LOOP))
+    cluster.await_balance()
     # The partitions share the loop of the Redis shard, and their epochs show each election.
     topic = Topic(cluster, "neighbour", 3)
     topic.await_leaders(nodes)
