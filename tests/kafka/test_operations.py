@@ -229,8 +229,8 @@ def test_a_rolling_restart_a_wiped_node_and_a_move_lose_nothing(cluster):
 
 @pytest.mark.full
 def test_a_rolling_restart_gives_no_error_to_the_clients_of_another_node(cluster):
-    cluster.await_balance()
     first, *others = cluster.start_kafka(3, TWO_LOOPS)
+    cluster.await_balance()
     topic = Topic(cluster, "orders", 3)
     topic.advance()
     consumer, producer, admin = (cluster.cleanup.enter_context(closing(Connection(first.kafka_port))) for _ in range(3))
