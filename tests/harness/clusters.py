@@ -109,6 +109,7 @@ class Cluster:
         """Waits until the balancer has given the nodes equal numbers of shards to lead. Each node must have a replica of all.
 
         Before that, the broker that has registered last may get all the leaders of a new topic.
+        Afterwards, a topic with two partitions for each node has a leader on each node.
         """
 
         def is_balanced() -> bool:

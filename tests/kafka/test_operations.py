@@ -231,7 +231,7 @@ def test_a_rolling_restart_a_wiped_node_and_a_move_lose_nothing(cluster):
 def test_a_rolling_restart_gives_no_error_to_the_clients_of_another_node(cluster):
     first, *others = cluster.start_kafka(3, TWO_LOOPS)
     cluster.await_balance()
-    topic = Topic(cluster, "orders", 3)
+    topic = Topic(cluster, "orders", 6)
     topic.advance()
     consumer, producer, admin = (cluster.cleanup.enter_context(closing(Connection(first.kafka_port))) for _ in range(3))
     members = [stable_member(consumer, f"group-{number}") for number in range(8)]
@@ -243,7 +243,7 @@ def test_a_rolling_restart_gives_no_error_to_the_clients_of_another_node(cluster
         assert answer["Topics"][0]["Partitions"][0]["ErrorCode"] == 0
 
     def produce(number):
-        records = topic.next_batch(partition := number % 3)
+        records = topic.next_batch(partition := number % 6)
         answer = producer.produce(topic.name, records, partition=partition)
         # Leaders move, so a producer is sent elsewhere. But no outcome is unknown.
         assert answer["ErrorCode"] in (0, NOT_LEADER_OR_FOLLOWER)

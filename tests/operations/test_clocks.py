@@ -127,7 +127,7 @@ def test_a_broker_whose_clock_is_a_month_ahead_trims_no_record_and_expires_no_of
     wrong, *_ = nodes = cluster.start_kafka(3, (), clocks.environment)
     cluster.await_balance()
     stamped = {"message.timestamp.type": "LogAppendTime"}
-    topic = Topic(cluster, "orders", 3, configs=stamped)
+    topic = Topic(cluster, "orders", 6, configs=stamped)
     topic.advance(2)
     before = topic.contents()
     if restarts:
@@ -136,11 +136,11 @@ def test_a_broker_whose_clock_is_a_month_ahead_trims_no_record_and_expires_no_of
     if restarts:
         wrong.start()
         cluster.await_ready(wrong)
-    short = Topic(cluster, "short", 3, configs=stamped | {"retention.ms": "500"})
+    short = Topic(cluster, "short", 6, configs=stamped | {"retention.ms": "500"})
     for each in (topic, short):
         each.await_leaders(nodes)
     # When these records are gone, each leader has checked the retention of all its partitions.
-    for partition in range(3):
+    for partition in range(6):
         written = short.at_leader(partition, lambda it, at=partition: it.produce("short", short.next_batch(at), partition=at))
         assert abs(written["LogAppendTimeMs"] / 1000 - time.time()) < 600
 

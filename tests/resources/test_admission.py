@@ -33,17 +33,17 @@ def test_a_long_entry_causes_no_election_and_a_paused_leader_is_replaced(cluster
     nodes = cluster.start_kafka(3, ("--redis", *ONE_DATA_LOOP))
     cluster.await_balance()
     # The partitions share the loop of the Redis shard, and their epochs show each election.
-    topic = Topic(cluster, "neighbour", 3)
+    topic = Topic(cluster, "neighbour", 6)
     topic.await_leaders(nodes)
     cluster.settle_leaders()
     client, count = redis(cluster, nodes[0]), 200_000
     for first in range(0, count, 10_000):
         client.ask("SADD", "{a}all", *range(first, first + 10_000))
-    epochs, leader = [topic.epoch(it) for it in range(3)], leader_of(nodes)
+    epochs, leader = [topic.epoch(it) for it in range(6)], leader_of(nodes)
 
     assert cluster.connect(leader).ask("SUNIONSTORE", "{a}copy", "{a}all") == count
     cluster.until("all replicas have the copy", lambda: all(it.metric("quorate_shard_keys") == 2 for it in nodes))
-    assert ([topic.epoch(it) for it in range(3)], leader_of(nodes)) == (epochs, leader)
+    assert ([topic.epoch(it) for it in range(6)], leader_of(nodes)) == (epochs, leader)
 
     leader.process.send_signal(signal.SIGSTOP)
     assert redis(cluster, next(it for it in nodes if it is not leader)).ask("SCARD", "{a}copy") == count
