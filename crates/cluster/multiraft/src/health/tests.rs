@@ -161,7 +161,7 @@ fn a_follower_that_returns_works_only_once_it_has_caught_up() {
     let (mut cluster, lags) = (Cluster::new(3), "under-replicated 2/3 [3]");
     assert_eq!(cluster.assess(0, [leads(&[1, 2]), follows(1), Down]), lags);
     assert_eq!(cluster.assess(1, third_is_behind(5, 10)), lags);
-    assert_eq!(cluster.assess(2, [Late, follows(1), follows(1)]), lags);
+    assert_eq!(cluster.assess(2, [Late, follows(1), follows(1)]), "under-replicated 1/3 [1, 3]");
     cluster.assessor = Assessor::new(ELECTION_TIME);
     assert_eq!(cluster.assess(3, third_is_behind(6, 20)), lags);
     assert_eq!(cluster.assess(4, third_is_behind(20, 30)), "healthy");
