@@ -43,10 +43,10 @@ impl Context {
             _ => None,
         };
         need.is_none_or(|need| {
-            let (table, nobody) = (&self.session.service.table, RedisLogin::default());
+            let (table, no_login) = (&self.session.service.table, RedisLogin::default());
             table.redis().admits(
                 &table.current(),
-                self.session.redis_login.get().unwrap_or(&nobody),
+                self.session.redis_login.get().unwrap_or(&no_login),
                 Some(&need),
             )
         })
