@@ -15,7 +15,7 @@ from tracked_orders import Orders, placing
 from tracked_topic import Topic
 
 EARLIER = os.environ.get("EARLIER_QUORATE")
-REDIS_LEVEL = 19
+REDIS_LEVEL = 20
 EVENTUAL_LEVEL = 12
 TASKS_LEVEL = 10
 

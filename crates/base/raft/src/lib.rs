@@ -469,6 +469,11 @@ impl Raft {
         self.boot
     }
 
+    /// The newest index of this member's log that is durable here. It may be below the commit index.
+    pub fn durable_index(&self) -> Index {
+        self.durable
+    }
+
     /// Whether the number of this run is durable. If it is not, the next run may have the same.
     pub fn is_run_durable(&self) -> bool {
         self.unsynced_run.is_none()

@@ -1,6 +1,7 @@
 //! The trait with which a protocol describes itself to the runtime: the encoding of its messages and records, and its peers.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -30,6 +31,10 @@ pub trait Codec<P: Protocol> {
     fn encode_record(record: &P::Record, buffer: &mut BytesMut);
     /// Reads a record.
     fn decode_record(bytes: Bytes) -> Result<P::Record, Undecodable>;
+    /// Where the [blobs](quorate_storage::Log::append_with_blobs) are, in a record's encoding of this length.
+    fn blobs_in(_record: &P::Record, _length: usize) -> Vec<Range<usize>> {
+        Vec::new()
+    }
     /// Visits the messages of peers that a request carries from another event loop. It is asked for each request.
     fn visit_carried(_request: &P::Request, _visit: &mut dyn FnMut(NodeId, &P::Message)) {}
     /// Whether a message may take long on its way, or must arrive behind those that do. These have a connection of their own,
@@ -59,6 +64,10 @@ pub trait Roster<P: Protocol> {
     /// must be cheap.
     fn level(_state: &P) -> u32 {
         0
+    }
+    /// Whether the log may have [blobs](Codec::blobs_in), which earlier versions cannot read. It is asked every turn.
+    fn allows_blobs(_state: &P) -> bool {
+        false
     }
     /// How many event loops the node has, once that is decided. The first loop is asked every turn until then.
     fn loops(_state: &P) -> Option<u32> {

@@ -470,6 +470,7 @@ where
     /// Opens and closes connections as the protocol's peers change.
     fn follow_roster(&mut self) {
         self.level.store(C::level(self.host.state()), Ordering::Relaxed);
+        self.world.journal.allows_blobs = C::allows_blobs(self.host.state());
         self.port.note_loops(|| C::loops(self.host.state()));
         let version = C::version(self.host.state());
         if version != self.roster_version {

@@ -40,9 +40,9 @@ pub(crate) struct Journal<V: Vfs> {
     on_done: Arc<Notify>,
     /// When the last job began.
     began: Instant,
-    /// The encoded records that the log has not taken yet, and the length of each.
+    /// The encoded records that the log has not taken yet, and the length and the blobs of each.
     buffer: BytesMut,
-    lengths: Vec<usize>,
+    lengths: Vec<(usize, Vec<Range<usize>>)>,
     /// The release that the log has not taken yet.
     release_before: Option<u64>,
     durable: u64,
@@ -57,6 +57,7 @@ pub(crate) struct Journal<V: Vfs> {
     is_full: bool,
     /// Whether this is the first event loop's log.
     pub(crate) is_first: bool,
+    pub(crate) allows_blobs: bool,
 }
 
 impl<V: Vfs> Journal<V> {
@@ -102,6 +103,7 @@ impl<V: Vfs> Journal<V> {
             retry_at: None,
             is_full: false,
             is_first: false,
+            allows_blobs: false,
         };
         Ok((journal, durable))
     }
@@ -109,7 +111,9 @@ impl<V: Vfs> Journal<V> {
     pub(crate) fn append<P: Protocol, C: Codec<P>>(&mut self, record: &P::Record) {
         let before = self.buffer.len();
         C::encode_record(record, &mut self.buffer);
-        self.lengths.push(self.buffer.len() - before);
+        let length = self.buffer.len() - before;
+        let blobs = if self.allows_blobs { C::blobs_in(record, length) } else { Vec::new() };
+        self.lengths.push((length, blobs));
         self.pass_on();
     }
 
@@ -128,9 +132,9 @@ impl<V: Vfs> Journal<V> {
     fn pass_on(&mut self) {
         let Some(log) = &mut self.log else { return };
         let mut records = &self.buffer[..];
-        for length in self.lengths.drain(..) {
+        for (length, blobs) in self.lengths.drain(..) {
             let (record, rest) = records.split_at(length);
-            if let Err(error) = log.append(record) {
+            if let Err(error) = log.append_with_blobs(record, &blobs) {
                 self.failure.get_or_insert(error);
             }
             records = rest;

@@ -15,7 +15,7 @@
 //! - What a record *means*. Groups, terms, entries and snapshots are the caller's.
 //! - Threads, clocks, randomness, and any order that differs between two runs: the simulator runs
 //!   this very code on a disk of its own and must see the same bytes each time. The caller provides
-//!   random values (a log's id).
+//!   random values (a log's id). Only [`DiskVfs`], which the simulator replaces, uses threads.
 //! - Access to the disk that does not go through [`Vfs`].
 //! - A second try after a failed write or sync. What is on the disk is not known any more; the log
 //!   refuses everything from then on, and the process ends. A full disk is not such a failure: the

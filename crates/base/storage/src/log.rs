@@ -20,6 +20,11 @@
 //! has its own epoch, which every record in it carries, so that remains of an earlier use are never
 //! taken for records.
 //!
+//! # Blobs
+//!
+//! A caller may name long parts of a record that its store will keep as they are ([`Log::append_with_blobs`]). These go to files
+//! of their own, which the store can link: see `blobs.rs`. Their batch also waits for the syncs of those files and of the directory.
+//!
 //! # What recovery can tell, and what it cannot
 //!
 //! Every record carries how much of its segment was durable when it was written. With that,
@@ -65,6 +70,7 @@
 //! and a sync that succeeds after one that failed says nothing about the first. The log answers
 //! [`LogError::Poisoned`] from then on; the caller ends the process.
 
+mod blobs;
 mod error;
 mod high_water_mark;
 mod options;
@@ -74,17 +80,20 @@ mod recovery;
 mod segment;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
 #[cfg(feature = "mutants")]
 pub use crate::mutant::Mutant;
+pub use blobs::find_blob;
 pub use error::{LogError, Result};
 pub use options::LogOptions;
 pub use record::{LogId, RECORD_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX, Sequence};
 pub use recovery::Recovered;
 
+use blobs::{Blobs, Piece};
 use error::Attempt;
 use high_water_mark::HighWaterMark;
 use pool::Pool;
@@ -127,6 +136,11 @@ pub struct Log<V: Vfs> {
     buffer: Vec<u8>,
     /// Where in `buffer` each further segment begins. Reused.
     cuts: Vec<Cut>,
+    /// Where in `buffer` the blobs are, in order.
+    buffered_blobs: Vec<Range<usize>>,
+    blobs: Blobs,
+    /// Whether new segments allow blobs. Earlier versions cannot read those, so this waits for the caller's first blob.
+    wants_blobs: bool,
     next: Sequence,
     durable: Sequence,
     /// Whether everything durable is vouched for by something after it.
@@ -196,6 +210,9 @@ impl<V: Vfs> Log<V> {
             high_water_mark: tail.high_water_mark,
             buffer: Vec::new(),
             cuts: Vec::new(),
+            buffered_blobs: Vec::new(),
+            blobs: tail.blobs,
+            wants_blobs: false,
             next: tail.next,
             durable: recovered.last,
             is_marked: tail.is_marked,
@@ -236,6 +253,17 @@ impl<V: Vfs> Log<V> {
         Ok(sequence)
     }
 
+    /// Like [`Log::append`]. The log may keep these ranges of the record in [files of their own](find_blob).
+    pub fn append_with_blobs(&mut self, record: &[u8], blobs: &[Range<usize>]) -> Result<Sequence> {
+        let bounds = blobs.iter().flat_map(|it| [it.start, it.end]).chain([record.len()]);
+        assert!(bounds.is_sorted(), "blobs lie in their record, one after the other");
+        let at = self.buffer.len() + record::HEADER_BYTES;
+        let sequence = self.append(record)?;
+        self.buffered_blobs.extend(blobs.iter().map(|it| at + it.start..at + it.end));
+        self.wants_blobs |= !blobs.is_empty();
+        Ok(sequence)
+    }
+
     /// Makes everything appended so far durable; returns the last record's place. Without new
     /// records it returns immediately. [`LogError::Full`] leaves everything as it was, to be tried
     /// again; any other failure is final.
@@ -255,6 +283,7 @@ impl<V: Vfs> Log<V> {
             {
                 self.buffer.clear();
                 self.cuts.clear();
+                self.buffered_blobs.clear();
             } else {
                 self.note_failure(outcome)?;
             }
@@ -320,6 +349,10 @@ impl<V: Vfs> Log<V> {
         while self.retained.len() > 1 && self.retained[1].first <= sequence {
             let released = self.retained.pop_front().expect("there are two");
             let outcome = self.pool.give(&self.vfs, &self.names, released.index, released.capacity);
+            self.note_failure(outcome)?;
+            // Only now, because a segment without its blobs is corrupt.
+            let outcome =
+                self.blobs.remove(&self.vfs, &self.dir, |it| it.segment <= released.index);
             self.note_failure(outcome)?;
         }
         Ok(())
@@ -480,15 +513,39 @@ impl<V: Vfs> Log<V> {
     /// Writes and syncs the first `bytes` of the buffer. If there is no room for them, that may be
     /// repeated.
     fn write_piece(&mut self, bytes: usize) -> Result<()> {
+        let blobs = self.buffered_blobs.partition_point(|it| it.end <= bytes);
+        let gaps = self.write_blobs(blobs)?;
         let active = &mut self.active;
         assert_eq!(active.end % ALIGNMENT as u64, 0, "a record must begin aligned");
-        let written = active.file.write_at(&self.buffer[..bytes], active.end);
-        written.attempt_in_room("write", &active.path)?;
+        let mut from = 0;
+        for gap in gaps.into_iter().chain(std::iter::once(bytes..bytes)) {
+            let written =
+                active.file.write_at(&self.buffer[from..gap.start], active.end + from as u64);
+            written.attempt_in_room("write", &active.path)?;
+            from = gap.end;
+        }
         if !self.options.has(Mutant::SkipsSync) {
             active.file.sync_data().attempt("sync", &active.path)?;
         }
         active.end += bytes as u64;
+        self.buffered_blobs.drain(..blobs);
+        self.buffered_blobs.iter_mut().for_each(|it| *it = it.start - bytes..it.end - bytes);
         Ok(())
+    }
+
+    /// Makes the first blobs of the buffer durable. Returns the ranges of the buffer that the segment need not get.
+    fn write_blobs(&mut self, count: usize) -> Result<Vec<Range<usize>>> {
+        let Active { header, end, .. } = self.active;
+        if count == 0 || !header.allows_blobs || !self.vfs.suits_links(&self.dir) {
+            return Ok(Vec::new());
+        }
+        let piece = Piece { segment: header.index, offset: end, bytes: &self.buffer };
+        let ranges = &self.buffered_blobs[..count];
+        let gaps = self.blobs.write((&self.vfs, &self.dir), piece, ranges, &self.options)?;
+        if !self.options.has(Mutant::ForgetsBlobNames) {
+            self.names.sync().attempt("sync directory", &self.dir)?;
+        }
+        Ok(gaps)
     }
 
     /// Goes on to the next segment, which will begin with `first`. The one in use must be synced.
@@ -500,6 +557,7 @@ impl<V: Vfs> Log<V> {
             first,
             epoch: self.active.header.epoch.next(),
             capacity,
+            allows_blobs: self.wants_blobs,
         };
         // No file of the pool is shorter than the first segment.
         let stretched = match capacity > self.options.segment_bytes_at(Index(1)) {
@@ -594,6 +652,7 @@ fn create<V: Vfs>(vfs: &V, dir: &Path, options: &LogOptions) -> Result<Tail<V::F
         first: Sequence(1),
         epoch: Epoch(1),
         capacity,
+        allows_blobs: false,
     };
     let path = segment::activate(vfs, dir, &file, &path, &header)?;
     vfs.sync_dir(dir).attempt("sync directory", dir)?;
@@ -608,6 +667,7 @@ fn create<V: Vfs>(vfs: &V, dir: &Path, options: &LogOptions) -> Result<Tail<V::F
         is_marked: true,
         retained: VecDeque::from([Retained::of(&header)]),
         pool,
+        blobs: Blobs::default(),
         high_water_mark: HighWaterMark::default(),
         recovered,
     })

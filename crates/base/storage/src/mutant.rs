@@ -16,6 +16,12 @@ pub enum Mutant {
     IgnoresFull,
     /// A segment that is missing behind the last one is not missed.
     MissesNothing,
+    /// A blob gets its name without a sync.
+    SkipsBlobSync,
+    /// A blob's name is not made durable.
+    ForgetsBlobNames,
+    /// Recovery keeps the blobs of a torn tail.
+    KeepsTornBlobs,
     /// A log is moved away before the mark is durable that memory is lost.
     MovesBeforeMark,
     /// The mark that memory is lost is taken away once the log was moved.

@@ -7,7 +7,7 @@
 //! These are all the guarantees of the interface:
 //! - A write is durable once a `sync_data` on its file, begun after the write, has succeeded.
 //!   Until then each 512-byte sector of it may or may not reach the disk, in any order.
-//! - A file's name (its creation, renaming or removal) is durable once `sync_dir` on its directory
+//! - A file's name (its creation, linking, renaming or removal) is durable once `sync_dir` on its directory
 //!   has succeeded. A rename happens wholly or not at all.
 //! - After a failed `sync_data` nothing is known about the writes before it, and a later success
 //!   says nothing about them either.
@@ -43,6 +43,19 @@ pub trait Vfs: Clone {
     /// Gives a file another name in the same directory, replacing what had that name; or gives a
     /// directory another name beside it, which must be free.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+
+    /// Gives a file a further name, in any directory: a hard link. Fails with `AlreadyExists` if the name is taken.
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()>;
+
+    /// Whether it pays to create files in a directory, so that the directories beside it can link them.
+    fn suits_links(&self, _dir: &Path) -> bool {
+        true
+    }
+
+    /// Calls [`VfsFile::sync_data`] for each file, in any order.
+    fn sync_together(&self, files: &[Self::File]) -> io::Result<()> {
+        files.iter().try_for_each(VfsFile::sync_data)
+    }
 
     /// Removes a file's name. Handles that are open stay usable.
     fn remove(&self, path: &Path) -> io::Result<()>;

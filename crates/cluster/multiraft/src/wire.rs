@@ -32,6 +32,7 @@ use thiserror::Error;
 use crate::envelope::Envelope;
 use crate::host::{Record, RecordBody};
 use entries::WireEntry;
+pub use entries::locate_in_record;
 use memory::{WireHandshake, WireKnown, born_in, handshake, known, wire_handshake, wire_known};
 use relay::WireRelay;
 pub(crate) use snapshot::SnapshotEncoder;

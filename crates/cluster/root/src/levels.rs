@@ -59,10 +59,14 @@ use crate::{Config, Root};
 /// | 17 | each node chooses its own event loops; quotas of clients; more than 4,096 partitions |
 /// | 18 | direct grants and login names of users; the registry's policies and tokens; Kafka's further settings and records |
 /// | 19 | the archive; hosts in the registry; managed tasks and events; Redis' ordered pipelines and large values |
-pub const LEVEL: Level = Level(19);
+/// | 20 | blobs: files that the write-ahead log shares with partitions |
+pub const LEVEL: Level = Level(20);
 
 /// The level that a cluster with shards of any kind rises to.
-pub const WITH_SHARDS: Level = Level(19);
+pub const WITH_SHARDS: Level = Level(20);
+
+/// The level from which on a node's logs and partitions may have blobs.
+pub const BLOBS: Level = Level(20);
 
 /// The level from which on users may have direct grants and login names, and the registry may have policies and tokens.
 pub const GRANTS: Level = quorate_kv::auth::grants::LEVEL;
@@ -167,12 +171,11 @@ impl Root {
         let needed = self.config.level_needed.max(of_shards);
         let has = needed.max(self.store().level());
         // A member that runs without any flag for shards keeps the others from creating them, which cannot be undone.
+        let follows = |it: &Level| (RESERVATIONS..*it).contains(&has) && self.is_announced(*it);
         let wanted = if self.awaited_registry >= REGISTRY_FIRST_AFTER {
             REGISTRY
-        } else if (RESERVATIONS..WITH_SHARDS).contains(&has) && self.is_announced(WITH_SHARDS) {
-            WITH_SHARDS
-        } else if (RESERVATIONS..OWN_LOOPS).contains(&has) && self.is_announced(OWN_LOOPS) {
-            OWN_LOOPS
+        } else if let Some(level) = [WITH_SHARDS, ARCHIVE, OWN_LOOPS].into_iter().find(follows) {
+            level
         } else if has < REGISTRY && self.is_announced(REGISTRY) {
             REGISTRY
         } else {

@@ -3,6 +3,10 @@
 use bytes::{Buf, Bytes};
 use quorate_kafka_wire::batch::{self, BatchHeader, Marker, Records};
 
+/// A shorter batch is never in a blob, because a file and its sync would cost more than a second write. Readers rely on this
+/// bound, so it must not rise.
+pub const BLOB_BYTES_MIN: usize = 512 << 10;
+
 /// A batch. Its bytes may be those of a log entry, so the offset and the epoch are put into them only when they are copied.
 #[derive(Clone)]
 pub(crate) struct Batch {
@@ -87,6 +91,11 @@ impl Batch {
 
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
+    }
+
+    /// The bytes as their entry has them, without the offset and the epoch.
+    pub(crate) fn as_logged(&self) -> &[u8] {
+        &self.bytes
     }
 
     /// Adds the batch as a fetch returns it.

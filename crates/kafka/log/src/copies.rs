@@ -34,7 +34,7 @@ pub struct Stretch {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Copied {
     #[prost(message, required, tag = "1")]
-    stretch: Stretch,
+    pub(crate) stretch: Stretch,
     /// The leader's settings, without a batch.
     #[prost(message, required, tag = "2")]
     append: Append,
@@ -50,7 +50,7 @@ impl Copied {
 
 impl Stretch {
     /// Its batches; none unless they follow each other from the base offset on, and have no producers.
-    fn split(&self) -> Option<Vec<Bytes>> {
+    pub(crate) fn split(&self) -> Option<Vec<Bytes>> {
         let (mut next, mut batches) = (self.base_offset, Vec::new());
         for batch in batch::split(&self.batches) {
             let (_, bytes) = batch.ok()?;

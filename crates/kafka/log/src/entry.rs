@@ -1,9 +1,12 @@
 //! The entries of a partition's Raft log: a version byte, and protocol buffers. They carry the leader's time and settings.
 
+use std::ops::Range;
+
 use bytes::{Buf, Bytes};
 use prost::Message as _;
 use quorate_kafka_groups::transactions::{Ticket, Verdict};
 
+use crate::batch::{BLOB_BYTES_MIN, Batch};
 use crate::feeds::Deliver;
 use crate::store::VERSION;
 
@@ -103,4 +106,23 @@ impl Entry {
         let entry = Entry::decode(bytes).ok()?;
         Some((entry.time_ms, entry.change?))
     }
+}
+
+/// Where an entry's payload has batches that the write-ahead log should keep as blobs, so that they are written only once.
+///
+/// The payload may be that of another data model. If it passes for a partition's, it only costs a file.
+pub fn blobs_in(payload: &Bytes) -> Vec<Range<usize>> {
+    let is_long = |it: &Bytes| it.len() >= BLOB_BYTES_MIN;
+    let batches = match is_long(payload).then(|| Entry::read(payload.clone())).flatten() {
+        Some((_, Change::Append(append))) => vec![append.batch],
+        Some((_, Change::Copy(copied))) => copied.stretch.split().unwrap_or_default(),
+        _ => return Vec::new(),
+    };
+    // A decoded field shares the payload's memory.
+    let range_of = |batch: &Bytes| {
+        let start = batch.as_ptr().addr().checked_sub(payload.as_ptr().addr())?;
+        Some(start..start + batch.len()).filter(|it| it.end <= payload.len())
+    };
+    let blobs = batches.iter().filter(|it| is_long(it) && Batch::header_of(it).is_some());
+    blobs.filter_map(range_of).collect()
 }

@@ -34,8 +34,9 @@ mod tests;
 mod transactions;
 mod waits;
 
-pub use batch::Aborted;
+pub use batch::{Aborted, BLOB_BYTES_MIN};
 pub use copies::Stretch;
+pub use entry::blobs_in;
 pub use feeds::{Cursors, Delivery, Source};
 pub use partition::{Partition, Query};
 pub use partitions::Partitions;

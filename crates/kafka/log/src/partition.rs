@@ -11,6 +11,7 @@ use quorate_multiraft::router::Access;
 use quorate_multiraft::{Model, Opened, Shards};
 use quorate_raft::{Raft, Term};
 
+use crate::batch::BLOB_BYTES_MIN;
 use crate::entry::{Change, Entry};
 use crate::followers::FollowerReads;
 use crate::log::Stamp;
@@ -135,6 +136,9 @@ impl StateMachine for Partition {
 
     fn apply(&mut self, entry: Committed<'_>) -> Result<Option<Reply>, Stop> {
         let unknown = || Stop::Unknown("this version does not know the partition's entry".into());
+        if entry.payload.len() >= BLOB_BYTES_MIN && entry.index > entry.raft.durable_index() {
+            self.volume.expect_blob(entry.index);
+        }
         let (time_ms, change) = Entry::read(entry.payload).ok_or_else(unknown)?;
         let (stamp, mutants) = (Stamp { term: entry.term.0, time_ms }, self.volume.mutants);
         let result = self.volume.change(|log, folder| match change {

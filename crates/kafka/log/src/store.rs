@@ -20,6 +20,7 @@ use prost::Message as _;
 use quorate_core::{CollectMap, Mutants};
 use quorate_engine::{BatchNumber, EngineError, Scrub, Size};
 use quorate_multiraft::model::{Digest, Stop, Storage};
+use quorate_raft::Index;
 
 use crate::Partition;
 use crate::log::{Log, Marked};
@@ -32,8 +33,8 @@ pub(crate) use folder::{Folder, VERSION};
 pub use folders::Folders;
 pub use import::LogImport;
 pub(crate) use pool::Job;
-use pool::Pool;
 pub use pool::Spawn;
+use pool::{Pool, Work};
 use received::{Held, Piece, Received};
 use segment::Files;
 pub(crate) use segment::{Aborts, Segment, Span};
@@ -42,6 +43,8 @@ pub(crate) use segment::{Aborts, Segment, Span};
 const FLUSH_BYTES: u64 = 8 << 20;
 /// With so many bytes that are not durable, further entries wait.
 const UNFLUSHED_BYTES_MAX: u64 = 128 << 20;
+/// For how many polls a flush waits for blobs. The write-ahead log may itself wait for the room that the flush frees.
+const BLOB_POLLS_MAX: u32 = 3;
 /// The entries that a leader keeps for a follower that gets a snapshot. Beyond them, a further round brings the batches.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
 /// How many pieces a follower names. They take about 1 MB.
@@ -71,6 +74,8 @@ pub struct Volume {
     error: Option<EngineError>,
     /// The bytes of batches that no flush has taken.
     fresh_bytes: u64,
+    /// The newest long entry that was applied, while this node's write-ahead log has not synced it.
+    unlogged: Option<Index>,
     cleaner: Cleaner,
 }
 
@@ -78,6 +83,14 @@ struct Flush {
     job: Job<Flushed>,
     batch: BatchNumber,
     bytes: u64,
+    postponed: Option<Postponed>,
+}
+
+/// The work of a flush that waits until the write-ahead log has an entry's blob, so that it need not write that batch.
+struct Postponed {
+    work: Work,
+    until: Index,
+    polls: u32,
 }
 
 impl Volume {
@@ -98,6 +111,7 @@ impl Volume {
             flush: None,
             error: None,
             fresh_bytes: 0,
+            unlogged: None,
             cleaner: Cleaner::new(cleaner),
         }
     }
@@ -170,6 +184,17 @@ impl Volume {
         result
     }
 
+    /// Notes that an entry is being applied which may have a blob.
+    pub(crate) fn expect_blob(&mut self, index: Index) {
+        self.unlogged = Some(index);
+    }
+
+    /// Notes that this node's write-ahead log has synced the entries up to an index.
+    pub(crate) fn note_logged(&mut self, upto: Index) {
+        self.unlogged.take_if(|it| *it <= upto);
+        self.resume_flush_if(|it| it.until <= upto);
+    }
+
     /// The damage that a reader has found.
     pub(crate) fn damage(&self) -> Option<&EngineError> {
         self.state.log.segments.iter().find_map(|it| it.files.damage.get())
@@ -192,6 +217,8 @@ impl Volume {
         }
         let lists = numbered().filter(|(_, name)| Files::is_aborted_name(name));
         lists.filter_map(|(number, _)| files.get(&number)).for_each(|it| it.note_aborted_file());
+        let blobs = numbered().filter(|(_, name)| name.ends_with(folder::BLOBS_SUFFIX));
+        blobs.filter_map(|(number, _)| files.get(&number)).for_each(|it| it.note_blobs());
         let strays = numbered().filter(|(number, _)| !files.contains_key(number));
         self.strays = strays.map(|(_, name)| name.clone()).collect();
         self.error = loaded.as_ref().err().cloned();
@@ -236,6 +263,7 @@ impl Volume {
             // A replica that waits for a snapshot may not be polled.
             self.flush();
             self.start_flush();
+            self.resume_flush_if(|_| true);
         }
     }
 
@@ -264,14 +292,24 @@ impl Volume {
         if self.flush.is_none() && self.wanted > self.durable && self.is_loaded {
             let (checkpoints, folder) = (self.checkpoints.clone(), self.folder.clone());
             let (state, batch, mutants) = (self.state.clone(), self.newest, self.mutants);
-            let job =
-                self.folder.pool.start(move || checkpoints.write(&folder, (state, batch), mutants));
-            self.flush = Some(Flush { job, batch, bytes: std::mem::take(&mut self.fresh_bytes) });
+            let (job, work) = Job::of(move || checkpoints.write(&folder, (state, batch), mutants));
+            let (bytes, mut postponed) = (std::mem::take(&mut self.fresh_bytes), None);
+            match self.unlogged.take() {
+                Some(until) => postponed = Some(Postponed { work, until, polls: 0 }),
+                None => self.folder.pool.submit(work),
+            }
+            self.flush = Some(Flush { job, batch, bytes, postponed });
+        }
+    }
+
+    fn resume_flush_if(&mut self, is_due: impl FnOnce(&mut Postponed) -> bool) {
+        if let Some(due) = self.flush.as_mut().and_then(|it| it.postponed.take_if(is_due)) {
+            self.folder.pool.submit(due.work);
         }
     }
 
     fn collect_flush(&mut self) {
-        let Some(Flush { job, batch, bytes }) = &self.flush else { return };
+        let Some(Flush { job, batch, bytes, .. }) = &self.flush else { return };
         let Poll::Ready(result) = job.poll() else { return };
         match result {
             Ok(flushed) => {
@@ -300,6 +338,10 @@ impl Volume {
     }
 
     fn poll(&mut self) -> Result<BatchNumber, EngineError> {
+        self.resume_flush_if(|it| {
+            it.polls += 1;
+            it.polls > BLOB_POLLS_MAX
+        });
         self.collect_flush();
         if let Some(damage) = self.damage().or(self.error.as_ref().filter(|it| it.is_damage())) {
             return Err(damage.clone());

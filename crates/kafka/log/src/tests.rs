@@ -1,5 +1,6 @@
 //! One replica without a cluster: reads against a plain list of records, crashes at each write, transfers, damage and compaction.
 
+mod blobs;
 mod copies;
 mod long_batches;
 mod space;

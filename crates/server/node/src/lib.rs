@@ -38,6 +38,6 @@ pub use quorate_root::{
 };
 
 pub use config::Config;
-pub use durable::{Durable, membership_in, slots_in};
+pub use durable::{Durable, blobs_in, membership_in, slots_in};
 pub use node::{MUTANTS, Node, REMOVAL_CHECKS};
 pub use requests::is_urgent;

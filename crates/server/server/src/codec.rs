@@ -1,6 +1,7 @@
 //! The database's encodings and its peers, for the runtime.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -9,7 +10,7 @@ use quorate_frontend::clock;
 use quorate_node::event_loops::HandOver;
 use quorate_node::handover::Handover;
 use quorate_node::service::NodeRequest;
-use quorate_node::{Envelope, Node, Record, Timer, wire};
+use quorate_node::{Envelope, Node, Record, Timer, levels, wire};
 use quorate_runtime::{Codec, Load, Merge, Roster, Undecodable, Writer};
 
 use crate::config::HttpUrl;
@@ -37,6 +38,10 @@ impl Codec<Node> for NodeCodec {
 
     fn decode_record(bytes: Bytes) -> Result<Record, Undecodable> {
         wire::decode_record(bytes).map_err(undecodable)
+    }
+
+    fn blobs_in(record: &Record, length: usize) -> Vec<Range<usize>> {
+        quorate_node::blobs_in(record, length)
     }
 
     fn visit_carried(request: &NodeRequest, visit: &mut dyn FnMut(NodeId, &Envelope)) {
@@ -116,6 +121,10 @@ impl Roster<Node> for NodeCodec {
 
     fn level(state: &Node) -> u32 {
         state.level().0
+    }
+
+    fn allows_blobs(state: &Node) -> bool {
+        state.host().root().level >= levels::BLOBS.0
     }
 
     fn loops(state: &Node) -> Option<u32> {

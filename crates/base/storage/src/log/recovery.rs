@@ -11,7 +11,7 @@
 //!    record was written, this is corruption.
 //! 3. Otherwise the bad place belongs to the last batch, whose sync never finished. It is a torn
 //!    tail. Everything from there on is overwritten with zeros, so that remains can never be taken
-//!    for records.
+//!    for records. The blobs from there on are removed, or they would replace parts of later records.
 //!
 //! Then the part of the log that no later record proves to be durable is written again and synced.
 //! It has to be durable, because the caller will act on these records. A sync alone is not enough:
@@ -28,6 +28,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::Retained;
+use super::blobs::{Blob, Blobs};
 use super::error::{Attempt, LogError, Result};
 use super::high_water_mark::HighWaterMark;
 use super::options::LogOptions;
@@ -67,6 +68,7 @@ pub(super) struct Tail<F> {
     pub(super) is_marked: bool,
     pub(super) retained: VecDeque<Retained>,
     pub(super) pool: Pool<F>,
+    pub(super) blobs: Blobs,
     pub(super) high_water_mark: HighWaterMark,
     pub(super) recovered: Recovered,
 }
@@ -76,6 +78,7 @@ pub(super) struct Tail<F> {
 struct Listing {
     segments: Vec<Index>,
     free: Vec<Index>,
+    blobs: Blobs,
     /// The names of files that were going to become segments.
     preparing: Vec<String>,
     has_high_water_mark: bool,
@@ -104,12 +107,12 @@ pub(super) fn recover<V: Vfs>(
     options: &LogOptions,
     on_record: &mut dyn FnMut(Sequence, Bytes),
 ) -> Result<Option<Tail<V::File>>> {
-    let listing = Listing::read(vfs, dir)?;
+    let mut listing = Listing::read(vfs, dir)?;
     let high_water_mark = listing.read_high_water_mark(vfs, dir, options)?;
     let Some((&last, complete)) = listing.segments.split_last() else {
-        // The segment in use is never released: where there are free files there was a log.
+        // The segment in use is never released: where there are free files or blobs there was a log.
         let gone = high_water_mark.noted().or(listing.free.first().map(|index| index.next()));
-        if let Some(index) = gone {
+        if let Some(index) = gone.or(listing.blobs.0.last().map(|blob| blob.segment)) {
             let place = Intact { readable_from: None, sequence: Sequence(1) };
             return Err(missing(dir, index, place));
         }
@@ -126,7 +129,7 @@ pub(super) fn recover<V: Vfs>(
             previous.hand_over(on_record);
             (previous.bytes, previous.found) = (Bytes::new(), Vec::new());
         }
-        let segment = Segment::read(vfs, dir, index, options, previous.as_ref())?;
+        let segment = Segment::read(vfs, dir, (index, &listing.blobs), options, previous.as_ref())?;
         if let Some(previous) = previous.take() {
             previous.check_complete(&segment.header)?;
         }
@@ -134,7 +137,8 @@ pub(super) fn recover<V: Vfs>(
         previous = Some(segment);
     }
     let mut segment = previous.expect("there is a last segment");
-    if high_water_mark.noted().is_some_and(|noted| noted > last) {
+    // A blob is written only after the name of its segment is durable.
+    if high_water_mark.noted().max(listing.blobs.0.last().map(|blob| blob.segment)) > Some(last) {
         return Err(missing(dir, last.next(), segment.place()));
     }
     if !options.has(Mutant::CutsRot) {
@@ -152,6 +156,15 @@ pub(super) fn recover<V: Vfs>(
     // A process that was killed between a rename and the sync of it has left a name that can be
     // seen and is not durable.
     vfs.sync_dir(dir).attempt("sync directory", dir)?;
+    // Only now, because a segment whose release was not durable could come back without its blobs.
+    if !listing.blobs.0.is_empty() {
+        let live = (retained[0].index, 0)..(last, segment.end as u64);
+        let is_live = |blob: &Blob| {
+            live.contains(&(blob.segment, blob.offset)) || options.has(Mutant::KeepsTornBlobs)
+        };
+        listing.blobs.remove(vfs, dir, |blob| !blob.is_finished || !is_live(blob))?;
+        vfs.sync_dir(dir).attempt("sync directory", dir)?;
+    }
 
     let recovered = Recovered {
         first: retained[0].first,
@@ -173,6 +186,7 @@ pub(super) fn recover<V: Vfs>(
         is_marked,
         retained,
         pool,
+        blobs: listing.blobs,
         high_water_mark,
         recovered,
     }))
@@ -185,6 +199,7 @@ impl Listing {
             match Name::parse(&name) {
                 Name::Segment(index) => listing.segments.push(index),
                 Name::Free(index) => listing.free.push(index),
+                Name::Blob(blob) => _ = listing.blobs.0.insert(blob),
                 Name::Preparing => listing.preparing.push(name),
                 Name::HighWaterMark => listing.has_high_water_mark = true,
                 Name::Foreign => {}
@@ -213,7 +228,7 @@ impl<F: VfsFile> Segment<F> {
     fn read<V: Vfs<File = F>>(
         vfs: &V,
         dir: &Path,
-        index: Index,
+        (index, blobs): (Index, &Blobs),
         options: &LogOptions,
         previous: Option<&Self>,
     ) -> Result<Self> {
@@ -225,7 +240,7 @@ impl<F: VfsFile> Segment<F> {
             return Err(missing(dir, previous.header.index.next(), place));
         }
         let path = index.path(dir);
-        let (file, bytes) = twice(&path, || {
+        let (file, mut bytes) = twice(&path, || {
             let file = vfs.open(&path)?;
             let length = usize::try_from(file.len()?).expect("a segment fits into memory");
             let mut bytes = vec![0; length];
@@ -237,6 +252,10 @@ impl<F: VfsFile> Segment<F> {
         if previous.is_some_and(|previous| previous.header.epoch >= header.epoch) {
             let what = "its epoch is not later than the segment's before it";
             return Err(LogError::NotALog { file: path, what });
+        }
+        for blob in blobs.0.iter().filter(|blob| blob.segment == index && blob.is_finished) {
+            let path = dir.join(blob.name());
+            twice(&path, || blob.read_into(&vfs.open(&path)?, &mut bytes))?;
         }
 
         let (mut found, mut end, mut next) = (Vec::new(), HEADER_BYTES as usize, header.first);

@@ -11,6 +11,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::blobs::Blob;
 use super::error::{Attempt, LogError, Result};
 use super::record::{Epoch, LogId, Sequence, long, word};
 use crate::vfs::{SECTOR_BYTES, Vfs, VfsFile};
@@ -18,7 +19,9 @@ use crate::vfs::{SECTOR_BYTES, Vfs, VfsFile};
 /// The length of a segment's header.
 pub(super) const HEADER_BYTES: u64 = SECTOR_BYTES;
 /// The latest format that this code writes and reads.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
+/// The format of a segment that cannot have blobs. It differs in nothing else.
+const FORMAT_WITHOUT_BLOBS: u32 = 1;
 const MAGIC: [u8; 8] = *b"QUORLOG\n";
 /// The part of the header that has fields; any later format keeps the first sixteen bytes' meaning
 /// and the checksum over these.
@@ -55,6 +58,7 @@ impl Index {
 pub(super) enum Name {
     Segment(Index),
     Free(Index),
+    Blob(Blob),
     /// Was going to become a segment.
     Preparing,
     HighWaterMark,
@@ -78,7 +82,7 @@ impl Name {
         } else if let Some(index) = index(FREE_SUFFIX) {
             Self::Free(index)
         } else {
-            Self::Foreign
+            Blob::parse(name).map_or(Self::Foreign, Self::Blob)
         }
     }
 }
@@ -119,13 +123,15 @@ pub(super) struct Header {
     pub(super) epoch: Epoch,
     /// The file's length.
     pub(super) capacity: u64,
+    pub(super) allows_blobs: bool,
 }
 
 impl Header {
     fn encode(&self) -> [u8; HEADER_BYTES as usize] {
         let mut bytes = [0; HEADER_BYTES as usize];
         bytes[0..8].copy_from_slice(&MAGIC);
-        bytes[8..12].copy_from_slice(&FORMAT.to_le_bytes());
+        let format = if self.allows_blobs { FORMAT } else { FORMAT_WITHOUT_BLOBS };
+        bytes[8..12].copy_from_slice(&format.to_le_bytes());
         bytes[16..32].copy_from_slice(&self.log_id.0.to_le_bytes());
         bytes[32..40].copy_from_slice(&self.index.0.to_le_bytes());
         bytes[40..48].copy_from_slice(&self.first.0.to_le_bytes());
@@ -172,6 +178,7 @@ impl Header {
             first: Sequence(long(bytes, 40)),
             epoch: Epoch(word(bytes, 48)),
             capacity: long(bytes, 56),
+            allows_blobs: found > FORMAT_WITHOUT_BLOBS,
         };
         if header.log_id != log_id {
             let what = "it carries the id of another log";
@@ -219,6 +226,7 @@ mod tests {
         first: Sequence(40),
         epoch: Epoch(6),
         capacity: HEADER_BYTES,
+        allows_blobs: true,
     };
     const PLACE: Intact = Intact { readable_from: None, sequence: Sequence(40) };
     const EXPECTED: (LogId, Index, Intact) = (LogId(5), Index(2), PLACE);
@@ -239,7 +247,7 @@ mod tests {
         let checksum = checksum(&bytes);
         bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
         let newer = Header::decode(Path::new("f"), &bytes, EXPECTED);
-        assert!(matches!(newer, Err(LogError::NewerFormat { found: 9, supported: 1, .. })));
+        assert!(matches!(newer, Err(LogError::NewerFormat { found: 9, supported: 2, .. })));
     }
 
     #[test]
@@ -253,7 +261,7 @@ mod tests {
         }
         assert_eq!(Name::parse(HIGH_WATER_MARK_NAME), Name::HighWaterMark);
         let others = ["next1.preparing", "next-.preparing", "preparing", "README"];
-        let almost = ["12.segment", "+0000000000000000012.segment", ".segment"];
+        let almost = ["12.segment", "+0000000000000000012.segment", ".segment", "1-2-3.blob"];
         for foreign in others.into_iter().chain(almost) {
             assert_eq!(Name::parse(foreign), Name::Foreign, "{foreign}");
         }

@@ -2,10 +2,18 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 
 use super::{Vfs, VfsDir, VfsFile};
+
+/// A linked file takes space until its last name is gone. With less free space than this, a deletion must free space without delay.
+const LINKS_FREE_BYTES_MIN: u64 = 2 << 30;
+
+/// Whether the system has refused a link for a lasting reason. Two mounts of one device show that in no other way.
+static REFUSES_LINKS: AtomicBool = AtomicBool::new(false);
 
 /// The real file system. Every call blocks until the operating system has answered.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,6 +41,42 @@ impl Vfs for DiskVfs {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        use io::ErrorKind::{CrossesDevices, PermissionDenied, Unsupported};
+        fs::hard_link(from, to).inspect_err(|error| {
+            let is_lasting =
+                matches!(error.kind(), CrossesDevices | PermissionDenied | Unsupported);
+            REFUSES_LINKS.fetch_or(is_lasting, Ordering::Relaxed);
+        })
+    }
+
+    /// Not on a disk of its own, and not if space or inodes may run out.
+    fn suits_links(&self, dir: &Path) -> bool {
+        let device = |path: &Path| fs::metadata(or_here(path)).ok().map(|it| it.dev());
+        !REFUSES_LINKS.load(Ordering::Relaxed)
+            && device(dir) == dir.parent().and_then(device)
+            && rustix::fs::statvfs(dir).is_ok_and(|it| {
+                it.f_bavail.saturating_mul(it.f_frsize) >= LINKS_FREE_BYTES_MIN
+                    && it.f_favail >= it.f_files / 2
+            })
+    }
+
+    /// Concurrent syncs share the commits of the file system's journal, and the flushes of the disk.
+    fn sync_together(&self, files: &[DiskFile]) -> io::Result<()> {
+        let [first, others @ ..] = files else { return Ok(()) };
+        thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for file in others {
+                match thread::Builder::new().spawn_scoped(scope, || file.sync_data()) {
+                    Ok(thread) => threads.push(thread),
+                    Err(_) => file.sync_data()?,
+                }
+            }
+            first.sync_data()?;
+            threads.into_iter().try_for_each(|it| it.join().expect("a sync does not panic"))
+        })
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

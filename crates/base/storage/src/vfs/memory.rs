@@ -151,12 +151,7 @@ impl Vfs for MemoryVfs {
 
     fn create_new(&self, path: &Path) -> io::Result<MemoryFile> {
         let mut disk = self.disk();
-        if disk.names.contains_key(path) || disk.directories.contains(path) {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        if !disk.directories.contains(parent(path)) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
+        disk.check_free(path)?;
         disk.faults.admit_opening()?;
         disk.admit_change()?;
         disk.admit_name()?;
@@ -184,6 +179,16 @@ impl Vfs for MemoryVfs {
         let inode = disk.named(from)?;
         disk.admit_change()?;
         disk.change(NameChange::Rename { from: from.to_owned(), to: to.to_owned(), inode });
+        Ok(())
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut disk = self.disk();
+        let inode = disk.named(from)?;
+        disk.check_free(to)?;
+        disk.admit_change()?;
+        disk.admit_name()?;
+        disk.change(NameChange::Create { path: to.to_owned(), inode });
         Ok(())
     }
 
@@ -349,6 +354,17 @@ impl Disk {
 
     fn named(&self, path: &Path) -> io::Result<u64> {
         self.names.get(path).copied().ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    /// Checks that a file can get this name.
+    fn check_free(&self, path: &Path) -> io::Result<()> {
+        if self.names.contains_key(path) || self.directories.contains(path) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        if !self.directories.contains(parent(path)) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        Ok(())
     }
 
     fn change(&mut self, change: NameChange) {

@@ -101,6 +101,7 @@ struct Reached {
     remains_zeroed: u64,
     released: u64,
     segments_recycled: u64,
+    blobs_recovered: u64,
 }
 
 /// What the log should know.
@@ -113,9 +114,24 @@ struct Model {
     /// Everything before this place may be gone.
     released: u64,
     attempts: u64,
+    /// Whether some records are long, and have blobs.
+    has_blobs: bool,
 }
 
 impl Model {
+    fn append(&mut self, log: &mut Log<MemoryVfs>, bytes: usize) {
+        self.attempts += 1;
+        let has_blobs = self.has_blobs && bytes > 1000;
+        let bytes = payload(log.next(), if has_blobs { 7 * bytes } else { bytes }, self.attempts);
+        let (left, right) = bytes.split_at(bytes.len() / 3);
+        let appended = match has_blobs {
+            true => log.append_with_blobs(&bytes, &[3..left.len(), left.len()..bytes.len()]),
+            false => log.append_parts(&[left, right]),
+        };
+        self.appended.push(bytes);
+        assert_eq!(appended.expect("the record fits").0, self.appended.len() as u64);
+    }
+
     fn check(&mut self, recovered: &Recovered, records: &Records) -> TestCaseResult {
         prop_assert!(
             recovered.last.0 >= self.acknowledged,
@@ -150,18 +166,11 @@ fn run(actions: &[Action], options: &LogOptions, model: &mut Model) -> TestCaseR
     for action in actions {
         let reopens = matches!(action, Action::Close | Action::Kill { .. } | Action::Crash { .. });
         match action {
-            Action::Append { bytes } => {
-                model.attempts += 1;
-                let bytes = payload(log.next(), *bytes, model.attempts);
-                let (left, right) = bytes.split_at(bytes.len() / 3);
-                let sequence = log.append_parts(&[left, right]).expect("the record fits");
-                model.appended.push(bytes);
-                prop_assert_eq!(sequence.0, model.appended.len() as u64);
-            }
+            Action::Append { bytes } => model.append(&mut log, *bytes),
             Action::Sync => {
-                let free = free_files(&vfs);
+                let free = count_files(&vfs, ".free");
                 model.acknowledged = log.sync().expect("the disk is healthy").0;
-                model.reached.segments_recycled += u64::from(free_files(&vfs) < free);
+                model.reached.segments_recycled += u64::from(count_files(&vfs, ".free") < free);
             }
             Action::Release { fraction } => {
                 let before = Sequence(model.acknowledged * fraction / 100);
@@ -174,7 +183,9 @@ fn run(actions: &[Action], options: &LogOptions, model: &mut Model) -> TestCaseR
             Action::Close => {
                 model.acknowledged = log.next().0 - 1;
                 log.close().expect("the disk is healthy");
-                log = open(&vfs, options).expect("a closed log opens").0;
+                log = open(&vfs, options)
+                    .map_err(|error| TestCaseError::fail(format!("the log did not open: {error}")))?
+                    .0;
             }
             Action::Kill { seed } => {
                 be_stopped_in_a_batch(&vfs, &mut log, model, &mut chooser(*seed));
@@ -194,6 +205,9 @@ fn run(actions: &[Action], options: &LogOptions, model: &mut Model) -> TestCaseR
                 .map_err(|error| TestCaseError::fail(format!("the log did not open: {error}")))?;
             model.check(&recovered, &records)?;
             log = reopened;
+            let blobs = count_files(&vfs, ".blob");
+            model.reached.blobs_recovered += u64::from(blobs > 0);
+            prop_assert_eq!(count_files(&vfs, ".blob-new"), 0);
         }
     }
     vfs.crash(&mut chooser(actions.len() as u64));
@@ -209,13 +223,9 @@ fn be_stopped_in_a_batch(
     model: &mut Model,
     choose: &mut dyn FnMut(u64) -> u64,
 ) {
-    vfs.stop_after(choose(10));
+    vfs.stop_after(choose(if model.has_blobs { 40 } else { 10 }));
     for _ in 0..choose(8) {
-        model.attempts += 1;
-        let bytes = LENGTHS[choose(LENGTHS.len() as u64) as usize];
-        let bytes = payload(log.next(), bytes, model.attempts);
-        log.append(&bytes).expect("the record fits");
-        model.appended.push(bytes);
+        model.append(log, LENGTHS[choose(LENGTHS.len() as u64) as usize]);
     }
     if let Ok(durable) = log.sync() {
         model.acknowledged = durable.0;
@@ -237,6 +247,10 @@ fn interrupt_recovery(vfs: &MemoryVfs, options: &LogOptions, choose: &mut dyn Fn
 
 /// Runs random schedules until one breaks a property.
 fn search(mutant: Option<Mutant>, cases: u32) -> Result<Reached, String> {
+    search_with(mutant, cases, false)
+}
+
+fn search_with(mutant: Option<Mutant>, cases: u32, has_blobs: bool) -> Result<Reached, String> {
     let reached = Cell::new(Reached::default());
     let config = Config { cases, failure_persistence: None, ..Config::default() };
     let schedules = (1_u64..5, prop::collection::vec(action(), 1..60));
@@ -246,7 +260,8 @@ fn search(mutant: Option<Mutant>, cases: u32) -> Result<Reached, String> {
         prop::test_runner::TestRng::deterministic_rng(prop::test_runner::RngAlgorithm::ChaCha),
     )
     .run(&schedules, |(segment_pages, actions)| {
-        let mut model = Model { reached: reached.get(), ..Model::default() };
+        let mut model = Model { reached: reached.get(), has_blobs, ..Model::default() };
+        let segment_pages = if has_blobs { 6 * segment_pages } else { segment_pages };
         let outcome = run(&actions, &options(segment_pages, mutant), &mut model);
         reached.set(model.reached);
         outcome
@@ -254,9 +269,9 @@ fn search(mutant: Option<Mutant>, cases: u32) -> Result<Reached, String> {
     outcome.map(|()| reached.get()).map_err(|error| error.to_string())
 }
 
-fn free_files(vfs: &MemoryVfs) -> usize {
+fn count_files(vfs: &MemoryVfs, suffix: &str) -> usize {
     let names = vfs.list(Path::new(DIR)).expect("the directory is there");
-    names.iter().filter(|name| name.ends_with(".free")).count()
+    names.iter().filter(|name| name.ends_with(suffix)).count()
 }
 
 #[test]
@@ -284,6 +299,20 @@ fn a_log_whose_segments_grow_survives_the_same_faults() {
             run(&actions, &options, &mut Model::default())
         })
         .unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
+fn a_log_with_blobs_survives_the_same_faults() {
+    let reached = search_with(None, 1000, true).unwrap_or_else(|error| panic!("{error}"));
+    assert!(reached.blobs_recovered > 100 && reached.segments_recycled > 20, "{reached:?}");
+}
+
+#[test]
+fn a_blob_that_is_not_durable_or_outlives_its_record_is_caught() {
+    for mutant in [Mutant::SkipsBlobSync, Mutant::ForgetsBlobNames, Mutant::KeepsTornBlobs] {
+        let error = search_with(Some(mutant), 1000, true).expect_err("it was not caught");
+        assert!(error.contains("was acknowledged") || error.contains("did not open"), "{error}");
+    }
 }
 
 #[test]

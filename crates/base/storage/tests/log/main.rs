@@ -1,5 +1,6 @@
 //! The log and the data directory on a simulated disk. The tests are one program, so that what they share is compiled once.
 
+mod blobs;
 mod corruption;
 mod crashes;
 mod full_disk;

@@ -3,6 +3,7 @@
 //! Each entry is encoded for every follower and every disk. The derived code would clone it, measure it at each level of nesting,
 //! and copy its payload twice. So the message and the record with entries are also written by hand, to the same bytes.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
@@ -12,6 +13,7 @@ use quorate_raft::{Append, Entry, Index, Origin, Term};
 
 use super::membership::WireMembership;
 use super::memory::wire_handshake;
+use crate::{Record, RecordBody};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct WireEntry {
@@ -155,6 +157,31 @@ pub(super) fn put_appended<B: BufMut>(
     [record, before].iter().for_each(|fields| fields.put(buffer));
     put_entries(2, entries, buffer);
     behind.put(buffer);
+}
+
+/// Where some parts of the payloads are, in a record's encoding of this length. `parts_of` gives the parts of one payload, in order.
+pub fn locate_in_record(
+    record: &Record,
+    length: usize,
+    parts_of: fn(&Bytes) -> Vec<Range<usize>>,
+) -> Vec<Range<usize>> {
+    let mut parts = Vec::new();
+    if let RecordBody::Raft(quorate_raft::Record::Appended { entries, commit, .. }) = &record.record
+    {
+        let mut end = length - Fields::of(&[(3, commit.0)]).len;
+        for entry in entries.iter().rev() {
+            // Without a membership, an entry ends with its payload.
+            if entry.membership.is_none() {
+                let at = end - entry.payload.len();
+                parts.extend(
+                    parts_of(&entry.payload).iter().rev().map(|it| at + it.start..at + it.end),
+                );
+            }
+            end -= entries_len(std::slice::from_ref(entry));
+        }
+        parts.reverse();
+    }
+    parts
 }
 
 fn put_entries(tag: u8, entries: &[Entry], buffer: &mut impl BufMut) {

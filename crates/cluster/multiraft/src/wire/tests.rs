@@ -272,6 +272,11 @@ proptest! {
         let record = Record::of_raft(GroupId(group), record);
         let mut buffer = Vec::new();
         encode_record(&record, &mut buffer);
+        if let RecordBody::Raft(raft::Record::Appended { entries, .. }) = &record.record {
+            let halves = locate_in_record(&record, buffer.len(), |it| vec![0..it.len() / 2, it.len() / 2..it.len()]);
+            let payloads = entries.iter().filter(|it| it.membership.is_none()).flat_map(|it| &it.payload[..]);
+            prop_assert!(halves.into_iter().flat_map(|it| &buffer[it]).eq(payloads));
+        }
         prop_assert_eq!(decode_record(buffer.into()), Ok(record));
     }
 

@@ -269,7 +269,7 @@ fn stage(folder: &Folder, mut state: Marked, mutants: Mutants) -> Result<Flushed
     let (mut flushed, mut has_new_names) = (Flushed::new(), false);
     for segment in state.log.segments.iter_mut().filter(|it| !it.tail.is_empty()) {
         let mut writer = Writer::new(segment);
-        segment.tail.iter().try_for_each(|batch| writer.push(batch))?;
+        writer.push_logged(&segment.tail)?;
         has_new_names |= writer.has_created(&segment.extent);
         segment.extent = match mutants.has("checkpoints_before_syncing_segments") {
             true => writer.write()?,

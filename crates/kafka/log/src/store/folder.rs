@@ -12,12 +12,16 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::{BufMut, Bytes};
 use quorate_engine::{DiskSpace, EngineError};
+use quorate_storage::data_dir::LOG_NAME;
 use quorate_storage::vfs::{Vfs, VfsFile};
 
 use super::pool::{Job, Pool};
 
 /// The version of all formats of this crate.
 pub(crate) const VERSION: u8 = 1;
+
+/// Ends the name of a segment's folder of blobs. A replica's folder has no other inner folders.
+pub(crate) const BLOBS_SUFFIX: &str = ".blobs";
 
 /// Tells the space of the disk that holds a path.
 pub(crate) type Measure = fn(&Path) -> Option<DiskSpace>;
@@ -29,6 +33,7 @@ pub(crate) trait Disk: Send + Sync {
     fn create_new(&self, path: &Path) -> io::Result<AnyFile>;
     fn open(&self, path: &Path) -> io::Result<AnyFile>;
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove(&self, path: &Path) -> io::Result<()>;
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
@@ -47,6 +52,10 @@ impl<V: Vfs<File: Send + Sync + 'static> + Send + Sync> Disk for V {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         Vfs::rename(self, from, to)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        Vfs::link(self, from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -173,8 +182,34 @@ impl Folder {
         })
     }
 
-    /// Removes a file, if it is there.
+    /// Creates a folder in this one, unless it is there.
+    pub(crate) fn make_inner(&self, name: &str) -> Result<(), EngineError> {
+        self.with("create", name, |disk, path| disk.create_dir_all(&path))
+    }
+
+    /// The names in the write-ahead log of this replica's event loop; none if they cannot be read.
+    pub(crate) fn list_log(&self) -> Vec<String> {
+        self.disk.list(&self.log_dir()).unwrap_or_default()
+    }
+
+    pub(crate) fn open_in_log(&self, name: &str) -> Result<File, EngineError> {
+        let path = self.log_dir().join(name);
+        Ok(File { file: self.disk.open(&path).map_err(|it| failed(&it, "open", &path))?, path })
+    }
+
+    /// Gives a file a further name in this folder, which must be free.
+    pub(crate) fn link(&self, file: &File, name: &str) -> Result<(), EngineError> {
+        self.with("link", name, |disk, path| disk.link(&file.path, &path))
+    }
+
+    /// Removes a file or a folder of blobs, if it is there.
     pub(crate) fn remove(&self, name: &str) -> Result<(), EngineError> {
+        if name.ends_with(BLOBS_SUFFIX) {
+            let blobs = self.with("list", name, |disk, path| unless_absent(disk.list(&path)))?;
+            blobs.iter().flatten().try_for_each(|it| self.remove(&format!("{name}/{it}")))?;
+            return self
+                .with("remove", name, |disk, it| unless_absent(disk.remove_dir(&it)).map(drop));
+        }
         self.with("remove", name, |disk, path| unless_absent(disk.remove(&path)).map(drop))
     }
 
@@ -245,6 +280,11 @@ impl Folder {
         EngineError::Corrupt { what: self.path.join(name).display().to_string(), why: why.into() }
     }
 
+    /// The write-ahead log lies beside the folder of all partitions.
+    fn log_dir(&self) -> PathBuf {
+        self.path.parent().unwrap_or(&self.path).with_file_name(LOG_NAME)
+    }
+
     fn with<T>(
         &self,
         action: &'static str,
@@ -273,6 +313,13 @@ impl File {
 
     pub(crate) fn write_at(&self, bytes: &[u8], position: u64) -> Result<(), EngineError> {
         self.file.write_at(bytes, position).map_err(|error| failed(&error, "write", &self.path))
+    }
+
+    /// Adds a hole to a file that is shorter than this.
+    pub(crate) fn extend_to(&self, bytes: u64) -> Result<(), EngineError> {
+        // A length that is there is set again, because its sync may have failed.
+        let bytes = bytes.max(self.len()?);
+        self.file.set_len(bytes).map_err(|error| failed(&error, "extend", &self.path))
     }
 
     /// Frees the file's space.

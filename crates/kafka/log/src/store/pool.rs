@@ -16,7 +16,7 @@ use quorate_engine::EngineError;
 /// Runs a function on another thread.
 pub type Spawn = fn(Box<dyn FnOnce() + Send>);
 
-type Work = Box<dyn FnOnce() + Send>;
+pub(crate) type Work = Box<dyn FnOnce() + Send>;
 
 /// A queue of work. A clone is a handle on the same.
 #[derive(Clone)]
@@ -76,9 +76,9 @@ impl Pool {
         &self,
         work: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
     ) -> Job<T> {
-        let (sender, receiver) = mpsc::sync_channel(1);
-        self.submit(move || drop(sender.send(work())));
-        Job(receiver)
+        let (job, work) = Job::of(work);
+        self.submit(work);
+        job
     }
 
     /// Waits for the work that is running. All other work is dropped.
@@ -112,6 +112,15 @@ impl Shared {
 }
 
 impl<T> Job<T> {
+    /// A job, and the work that is yet to be submitted for it.
+    pub(crate) fn of(work: impl FnOnce() -> Result<T, EngineError> + Send + 'static) -> (Self, Work)
+    where
+        T: Send + 'static,
+    {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        (Job(receiver), Box::new(move || drop(sender.send(work()))))
+    }
+
     pub(crate) fn poll(&self) -> Poll<Result<T, EngineError>> {
         match self.0.try_recv() {
             Ok(result) => Poll::Ready(result),

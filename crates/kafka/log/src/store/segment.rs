@@ -5,11 +5,14 @@
 //! | `N.log` | frames: the version (1 byte), the batch's length (4), a checksum (4), and the batch as a fetch returns it |
 //! | `N.index` | for every 16 KiB: a base offset (8), its position (8), the highest timestamp before it (8), a checksum (4) |
 //! | `N.aborted` | for each aborted transaction: its producer, first offset, marker and stable offset (8 each), a checksum (4) |
+//! | `N.blobs/POSITION` | a [long batch](blobs), whose records are a hole in `N.log` |
 //!
 //! A checksum also covers N and the position, so it finds a write that has gone to the wrong place. A damaged index is written
 //! again from its segment. Until then reads begin earlier. The same holds for the list of aborted transactions.
 
 mod aborted;
+mod appender;
+mod blobs;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,15 +21,18 @@ use bytes::{Buf, BufMut, Bytes};
 use quorate_engine::EngineError;
 use tracing::warn;
 
-use super::folder::{File, Folder, VERSION};
+use super::folder::{BLOBS_SUFFIX, File, Folder, VERSION};
 use crate::batch::Batch;
 pub(crate) use aborted::Aborts;
+use appender::Appender;
 
 const ABORTED_SUFFIX: &str = ".aborted";
 const FRAME_HEADER_BYTES: usize = 9;
 const INDEX_ENTRY_BYTES: usize = 28;
 const INDEX_INTERVAL_BYTES: u64 = 16 << 10;
 const READ_BYTES: usize = 128 << 10;
+/// What is read for a header that a hole may follow.
+const HEADER_READ_BYTES: usize = 512;
 const WRITE_BYTES: usize = 1 << 20;
 /// Records of this length are written from where they are. A copy would cost more than a further system call.
 const UNBUFFERED_BYTES: usize = 128 << 10;
@@ -88,6 +94,8 @@ pub(crate) struct Files {
     has_failed_to_reindex: AtomicBool,
     /// Whether there may be a list of aborted transactions. Most segments have none.
     has_aborted_file: AtomicBool,
+    /// Whether there may be a folder of blobs.
+    has_blobs: AtomicBool,
 }
 
 /// A segment. A clone is a view that later entries do not change.
@@ -130,15 +138,7 @@ pub(crate) struct Writer {
     log: Appender,
     index: Appender,
     aborted: Appender,
-}
-
-struct Appender {
-    name: String,
-    /// Whether the file must be there, once it has bytes.
-    is_required: bool,
-    file: Option<File>,
-    position: u64,
-    buffer: Vec<u8>,
+    has_linked: bool,
 }
 
 impl Span {
@@ -205,12 +205,17 @@ impl Files {
             is_reindexing,
             has_failed_to_reindex,
             has_aborted_file,
+            has_blobs: AtomicBool::new(false),
         })
     }
 
     /// The number in the name of a segment's file.
     pub(crate) fn number_in(name: &str) -> Option<u64> {
-        [".log", ".index", ABORTED_SUFFIX].iter().find_map(|it| name.strip_suffix(it))?.parse().ok()
+        [".log", ".index", ABORTED_SUFFIX, BLOBS_SUFFIX]
+            .iter()
+            .find_map(|it| name.strip_suffix(it))?
+            .parse()
+            .ok()
     }
 
     pub(crate) fn is_aborted_name(name: &str) -> bool {
@@ -240,7 +245,8 @@ impl Files {
 
     fn names(&self) -> Vec<String> {
         let aborted = self.has_aborted_file.load(Ordering::Acquire).then(|| self.aborted_name());
-        [self.log_name(), self.index_name()].into_iter().chain(aborted).collect()
+        let blobs = self.has_blobs().then(|| self.blobs_name());
+        [self.log_name(), self.index_name()].into_iter().chain(aborted).chain(blobs).collect()
     }
 
     fn aborted_name(&self) -> String {
@@ -406,7 +412,7 @@ impl Reader<'_> {
 
     /// The next batch; none at the segment's end.
     pub(crate) fn next(&mut self) -> Result<Option<Batch>, EngineError> {
-        let (Segment { files, extent, tail, .. }, at) = (self.segment, self.cursor.position);
+        let (Segment { extent, tail, .. }, at) = (self.segment, self.cursor.position);
         if at >= extent.bytes {
             let batch = tail.get(self.cursor.in_tail).cloned();
             self.cursor.in_tail += usize::from(batch.is_some());
@@ -415,13 +421,11 @@ impl Reader<'_> {
         self.fill(FRAME_HEADER_BYTES)?;
         let mut header = &self.buffer[..];
         let (version, length, checksum) = (header.get_u8(), header.get_u32(), header.get_u32());
-        let frame_bytes = FRAME_HEADER_BYTES + length as usize;
-        self.fill(frame_bytes)?;
-        let bytes = self.buffer.split_to(frame_bytes).split_off(FRAME_HEADER_BYTES);
+        let bytes = self.take_batch(length as usize, checksum)?;
         // The checkpoint of a later format is refused, so another version here is damage.
-        let is_sound = version == VERSION && files.checksum(at, &bytes) == checksum;
-        let batch = Batch::parse(bytes).filter(|_| is_sound).ok_or_else(|| self.damage())?;
-        self.cursor.position += frame_bytes as u64;
+        let batch =
+            Batch::parse(bytes).filter(|_| version == VERSION).ok_or_else(|| self.damage())?;
+        self.cursor.position += (FRAME_HEADER_BYTES + batch.len()) as u64;
         Ok(Some(batch))
     }
 
@@ -439,7 +443,9 @@ impl Reader<'_> {
             Some(file) => file,
             none => none.insert(files.folder.open(&files.log_name())?),
         };
-        let length = (needed + FRAME_HEADER_BYTES).max(READ_BYTES).min(left);
+        let may_meet_hole = files.has_blobs() && self.buffer.is_empty();
+        let ahead = if may_meet_hole { HEADER_READ_BYTES } else { READ_BYTES };
+        let length = (needed + FRAME_HEADER_BYTES).max(ahead).min(left);
         self.buffer = file.read_at(self.cursor.position, length)?;
         Ok(())
     }
@@ -453,30 +459,35 @@ impl Reader<'_> {
 impl Writer {
     /// Begins at the end of a segment's extent.
     pub(crate) fn new(Segment { files, extent, .. }: &Segment) -> Self {
-        let appender = |name, is_required, position| Appender {
-            name,
-            is_required,
-            file: None,
-            position,
-            buffer: Vec::new(),
-        };
         Writer {
-            log: appender(files.log_name(), true, extent.bytes),
-            index: appender(files.index_name(), false, extent.index_bytes()),
-            aborted: appender(files.aborted_name(), false, extent.aborted_bytes()),
+            log: Appender::new(files.log_name(), true, extent.bytes),
+            index: Appender::new(files.index_name(), false, extent.index_bytes()),
+            aborted: Appender::new(files.aborted_name(), false, extent.aborted_bytes()),
             files: files.clone(),
             extent: *extent,
+            has_linked: false,
         }
     }
 
     /// Whether a file was created, whose name is yet to be made durable.
     pub(crate) fn has_created(&self, before: &Extent) -> bool {
         before.bytes == 0
+            || self.has_linked
             || (before.index_entries == 0 && self.extent.index_entries > 0)
             || (before.aborted_entries == 0 && self.extent.aborted_entries > 0)
     }
 
     pub(crate) fn push(&mut self, batch: &Batch) -> Result<(), EngineError> {
+        let records = self.push_header(batch);
+        if records.len() >= UNBUFFERED_BYTES {
+            return self.log.write_with(&self.files.folder, records);
+        }
+        self.log.buffer.extend_from_slice(records);
+        if self.log.buffer.len() >= WRITE_BYTES { self.write().map(drop) } else { Ok(()) }
+    }
+
+    /// Adds a batch's frame up to its records, and returns those.
+    fn push_header<'a>(&mut self, batch: &'a Batch) -> &'a [u8] {
         let position = self.extent.bytes;
         self.index(batch);
         let frames = &mut self.log.buffer;
@@ -488,11 +499,7 @@ impl Writer {
         let checksum =
             crc32c::crc32c_append(self.files.checksum(position, &frames[begin..]), records);
         frames[begin - 4..begin].copy_from_slice(&checksum.to_be_bytes());
-        if records.len() >= UNBUFFERED_BYTES {
-            return self.log.write_with(&self.files.folder, records);
-        }
-        frames.extend_from_slice(records);
-        if frames.len() >= WRITE_BYTES { self.write().map(drop) } else { Ok(()) }
+        records
     }
 
     /// Adds a batch to the index and the extent.
@@ -533,39 +540,13 @@ impl Writer {
             .chain(&self.index.file)
             .chain(&self.aborted.file)
             .try_for_each(File::sync)?;
+        if self.has_linked {
+            self.files.folder.child(&self.files.blobs_name()).sync()?;
+        }
         if !self.files.folder.is_cached() {
             self.log.file.iter().for_each(File::evict);
         }
         Ok(self.extent)
-    }
-}
-
-impl Appender {
-    fn write(&mut self, folder: &Folder) -> Result<(), EngineError> {
-        if self.buffer.is_empty() { Ok(()) } else { self.write_with(folder, &[]) }
-    }
-
-    /// Writes the buffer and then `more`. After an error, the buffer holds both.
-    fn write_with(&mut self, folder: &Folder, more: &[u8]) -> Result<(), EngineError> {
-        self.try_write(folder, more).inspect_err(|_| self.buffer.extend_from_slice(more))
-    }
-
-    fn try_write(&mut self, folder: &Folder, more: &[u8]) -> Result<(), EngineError> {
-        let file = match &mut self.file {
-            Some(file) => file,
-            none if self.position == 0 || !self.is_required => {
-                none.insert(folder.open_or_create(&self.name)?)
-            }
-            none => none.insert(folder.open(&self.name)?),
-        };
-        file.write_at(&self.buffer, self.position)?;
-        let end = self.position + self.buffer.len() as u64;
-        if !more.is_empty() {
-            file.write_at(more, end)?;
-        }
-        self.position = end + more.len() as u64;
-        self.buffer.clear();
-        Ok(())
     }
 }
 

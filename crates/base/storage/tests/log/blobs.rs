@@ -1,0 +1,114 @@
+//! Blobs on a disk that is full or damaged, and their release. `crashes.rs` has the power cuts.
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use quorate_storage::log::{Result, find_blob};
+use quorate_storage::{Log, LogError, LogId, LogOptions, MemoryVfs, Vfs, VfsFile};
+
+const DIR: &str = "log";
+/// Three records fill a segment.
+const RECORD_BYTES: usize = 20_000;
+
+fn open(vfs: &MemoryVfs) -> Result<(Log<MemoryVfs>, Vec<Bytes>)> {
+    let (mut options, mut records) = (LogOptions::new(LogId(1)), Vec::new());
+    options.segment_bytes = 64 << 10;
+    let (log, _) = Log::open(vfs.clone(), DIR, options, |_, it| records.push(it))?;
+    Ok((log, records))
+}
+
+fn record(number: u8) -> Vec<u8> {
+    vec![number; RECORD_BYTES]
+}
+
+fn write(log: &mut Log<MemoryVfs>, number: u8) {
+    let whole = 0..RECORD_BYTES;
+    log.append_with_blobs(&record(number), &[whole]).unwrap();
+    log.sync().unwrap();
+}
+
+fn filled(records: u8) -> (MemoryVfs, Log<MemoryVfs>) {
+    let vfs = MemoryVfs::new();
+    let (mut log, _) = open(&vfs).unwrap();
+    (1..=records).for_each(|it| write(&mut log, it));
+    (vfs, log)
+}
+
+fn blob_of(vfs: &MemoryVfs, number: u8) -> Option<PathBuf> {
+    let names = vfs.list(Path::new(DIR)).unwrap();
+    find_blob(&names, &record(number)).map(|it| Path::new(DIR).join(it))
+}
+
+#[test]
+fn only_a_segment_that_earlier_versions_refuse_has_blobs() {
+    let (vfs, _log) = filled(4);
+    let format = |index: u8| {
+        let (path, mut format) = (format!("{DIR}/{index:020}.segment"), [0]);
+        vfs.open(Path::new(&path)).unwrap().read_at(&mut format, 8).unwrap();
+        format[0]
+    };
+    assert_eq!([1, 2].map(format), [1, 2]);
+    assert_eq!([3, 4].map(|it| blob_of(&vfs, it).is_some()), [false, true]);
+}
+
+#[test]
+fn without_room_for_its_file_a_blob_goes_into_the_segment() {
+    for room in [0, 100] {
+        let (vfs, mut log) = filled(4);
+        let files = vfs.files();
+        vfs.set_capacity(Some(vfs.used_bytes() + room));
+        write(&mut log, 5);
+        assert_eq!(blob_of(&vfs, 5), None);
+        let is_blob = |it: &&(PathBuf, u64)| it.0.to_string_lossy().contains(".blob");
+        assert!(vfs.files().iter().filter(is_blob).eq(files.iter().filter(is_blob)));
+        vfs.crash(&mut |_| 0);
+        assert!(open(&vfs).unwrap().1.into_iter().eq((1..=5).map(record)));
+    }
+}
+
+#[test]
+fn a_blob_that_is_damaged_or_lost_is_corruption() {
+    let faults: [fn(&MemoryVfs, &Path); 4] = [
+        |vfs, path| vfs.corrupt(path, 9_000, 1),
+        |vfs, path| vfs.remove(path).unwrap(),
+        |vfs, path| vfs.open(path).unwrap().set_len(9_000).unwrap(),
+        |vfs, path| vfs.open(path).unwrap().set_len(1 << 20).unwrap(),
+    ];
+    for (fault, number) in faults.into_iter().flat_map(|it| [(it, 4), (it, 7)]) {
+        let (vfs, log) = filled(7);
+        log.close().unwrap();
+        fault(&vfs, &blob_of(&vfs, number).unwrap());
+        assert!(matches!(open(&vfs), Err(LogError::Corrupt { .. })), "record {number}");
+    }
+}
+
+#[test]
+fn a_release_removes_the_blobs_of_its_segments_wherever_the_power_fails() {
+    for (changes, keeps) in (0..9).flat_map(|it| [(it, 0), (it, 1)]) {
+        let (vfs, mut log) = filled(7);
+        vfs.stop_after(changes);
+        if log.release_before(log.durable()).is_ok() {
+            assert_eq!(blob_of(&vfs, 6), None);
+        }
+        vfs.crash(&mut |_| keeps);
+        let (_, records) = open(&vfs).unwrap();
+        for number in 4..=7 {
+            assert_eq!(blob_of(&vfs, number).is_some(), records.contains(&record(number).into()));
+        }
+    }
+}
+
+#[test]
+fn a_release_that_a_kill_has_interrupted_survives_a_power_cut_during_recovery() {
+    for (before_kill, before_cut) in (0..5).flat_map(|kill| (0..12).map(move |cut| (kill, cut))) {
+        let (vfs, mut log) = filled(7);
+        vfs.stop_after(before_kill);
+        log.release_before(log.durable()).unwrap_err();
+        vfs.stop_after(before_cut);
+        drop(open(&vfs));
+        // The disk loses only the oldest change that was not synced.
+        let mut keeps = 0;
+        vfs.crash(&mut |_| std::mem::replace(&mut keeps, 1));
+        assert_eq!(open(&vfs).unwrap().1.last(), Some(&record(7).into()));
+    }
+}
