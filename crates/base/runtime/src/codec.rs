@@ -1,7 +1,6 @@
 //! The trait with which a protocol describes itself to the runtime: the encoding of its messages and records, and its peers.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -31,8 +30,10 @@ pub trait Codec<P: Protocol> {
     fn encode_record(record: &P::Record, buffer: &mut BytesMut);
     /// Reads a record.
     fn decode_record(bytes: Bytes) -> Result<P::Record, Undecodable>;
-    /// Where the [blobs](quorate_storage::Log::append_with_blobs) are, in a record's encoding of this length.
-    fn blobs_in(_record: &P::Record, _length: usize) -> Vec<Range<usize>> {
+    /// Adds a record to `buffer` without its [blobs](quorate_storage::Log::append_with_blobs). Returns each of those with its
+    /// position in the added bytes.
+    fn encode_around_blobs(record: &P::Record, buffer: &mut BytesMut) -> Vec<(usize, Bytes)> {
+        Self::encode_record(record, buffer);
         Vec::new()
     }
     /// Visits the messages of peers that a request carries from another event loop. It is asked for each request.
@@ -65,7 +66,7 @@ pub trait Roster<P: Protocol> {
     fn level(_state: &P) -> u32 {
         0
     }
-    /// Whether the log may have [blobs](Codec::blobs_in), which earlier versions cannot read. It is asked every turn.
+    /// Whether the log may have [blobs](Codec::encode_around_blobs), which earlier versions cannot read. It is asked every turn.
     fn allows_blobs(_state: &P) -> bool {
         false
     }

@@ -42,7 +42,7 @@ pub(crate) struct Journal<V: Vfs> {
     began: Instant,
     /// The encoded records that the log has not taken yet, and the length and the blobs of each.
     buffer: BytesMut,
-    lengths: Vec<(usize, Vec<Range<usize>>)>,
+    lengths: Vec<(usize, Vec<(usize, Bytes)>)>,
     /// The release that the log has not taken yet.
     release_before: Option<u64>,
     durable: u64,
@@ -110,10 +110,12 @@ impl<V: Vfs> Journal<V> {
 
     pub(crate) fn append<P: Protocol, C: Codec<P>>(&mut self, record: &P::Record) {
         let before = self.buffer.len();
-        C::encode_record(record, &mut self.buffer);
-        let length = self.buffer.len() - before;
-        let blobs = if self.allows_blobs { C::blobs_in(record, length) } else { Vec::new() };
-        self.lengths.push((length, blobs));
+        let mut blobs = Vec::new();
+        match self.allows_blobs {
+            true => blobs = C::encode_around_blobs(record, &mut self.buffer),
+            false => C::encode_record(record, &mut self.buffer),
+        }
+        self.lengths.push((self.buffer.len() - before, blobs));
         self.pass_on();
     }
 

@@ -71,6 +71,7 @@
 //! [`LogError::Poisoned`] from then on; the caller ends the process.
 
 mod blobs;
+mod buffer;
 mod error;
 mod high_water_mark;
 mod options;
@@ -80,7 +81,6 @@ mod recovery;
 mod segment;
 
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -93,7 +93,8 @@ pub use options::LogOptions;
 pub use record::{LogId, RECORD_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX, Sequence};
 pub use recovery::Recovered;
 
-use blobs::{Blobs, Piece};
+use blobs::Blobs;
+use buffer::{Buffer, Part};
 use error::Attempt;
 use high_water_mark::HighWaterMark;
 use pool::Pool;
@@ -107,8 +108,6 @@ use crate::vfs::{SECTOR_BYTES, Vfs, VfsDir, VfsFile};
 
 /// Batches end on such a boundary, so that the page cache never has to read what is overwritten.
 const PAGE_BYTES: u64 = 4096;
-/// A buffer that has grown beyond this size is freed after its batch.
-const BUFFER_BYTES_KEPT: usize = 12 << 20;
 
 /// A write-ahead log in a directory of its own.
 ///
@@ -133,11 +132,9 @@ pub struct Log<V: Vfs> {
     pool: Pool<V::File>,
     high_water_mark: HighWaterMark,
     /// Framed records that are not written yet. Reused.
-    buffer: Vec<u8>,
+    buffer: Buffer,
     /// Where in `buffer` each further segment begins. Reused.
     cuts: Vec<Cut>,
-    /// Where in `buffer` the blobs are, in order.
-    buffered_blobs: Vec<Range<usize>>,
     blobs: Blobs,
     /// Whether new segments allow blobs. Earlier versions cannot read those, so this waits for the caller's first blob.
     wants_blobs: bool,
@@ -208,9 +205,8 @@ impl<V: Vfs> Log<V> {
             retained: tail.retained,
             pool: tail.pool,
             high_water_mark: tail.high_water_mark,
-            buffer: Vec::new(),
+            buffer: Buffer::default(),
             cuts: Vec::new(),
-            buffered_blobs: Vec::new(),
             blobs: tail.blobs,
             wants_blobs: false,
             next: tail.next,
@@ -240,28 +236,23 @@ impl<V: Vfs> Log<V> {
 
     /// Like [`Log::append`], for a record that lies in pieces.
     pub fn append_parts(&mut self, parts: &[&[u8]]) -> Result<Sequence> {
-        self.check_alive()?;
-        let bytes = parts.iter().map(|part| part.len() as u64).sum();
-        let bytes_max = self.record_bytes_max();
-        if bytes > bytes_max {
-            return Err(LogError::TooLarge { bytes, bytes_max });
-        }
-        let sequence = self.next;
-        self.push(Kind::Data, sequence, parts);
-        self.next = sequence.next();
-        self.is_marked = false;
-        Ok(sequence)
+        self.append_record(parts.iter().map(|part| Part::Plain(part)))
     }
 
-    /// Like [`Log::append`]. The log may keep these ranges of the record in [files of their own](find_blob).
-    pub fn append_with_blobs(&mut self, record: &[u8], blobs: &[Range<usize>]) -> Result<Sequence> {
-        let bounds = blobs.iter().flat_map(|it| [it.start, it.end]).chain([record.len()]);
-        assert!(bounds.is_sorted(), "blobs lie in their record, one after the other");
-        let at = self.buffer.len() + record::HEADER_BYTES;
-        let sequence = self.append(record)?;
-        self.buffered_blobs.extend(blobs.iter().map(|it| at + it.start..at + it.end));
-        self.wants_blobs |= !blobs.is_empty();
-        Ok(sequence)
+    /// Like [`Log::append`], for a record that is `rest` with blobs inserted at these rising positions of `rest`. The log does not
+    /// copy a blob, and may keep it in [a file of its own](find_blob).
+    pub fn append_with_blobs(&mut self, rest: &[u8], blobs: &[(usize, Bytes)]) -> Result<Sequence> {
+        if blobs.is_empty() {
+            return self.append(rest);
+        }
+        let (mut parts, mut from) = (Vec::new(), 0);
+        for (at, blob) in blobs {
+            parts.extend([Part::Plain(&rest[from..*at]), Part::Blob(blob)]);
+            from = *at;
+        }
+        parts.push(Part::Plain(&rest[from..]));
+        self.wants_blobs = true;
+        self.append_record(parts.iter().copied())
     }
 
     /// Makes everything appended so far durable; returns the last record's place. Without new
@@ -283,7 +274,6 @@ impl<V: Vfs> Log<V> {
             {
                 self.buffer.clear();
                 self.cuts.clear();
-                self.buffered_blobs.clear();
             } else {
                 self.note_failure(outcome)?;
             }
@@ -316,7 +306,7 @@ impl<V: Vfs> Log<V> {
     pub fn write_watermark(&mut self) -> Result<Sequence> {
         self.sync()?;
         if !self.is_marked {
-            self.push(Kind::Watermark, self.durable, &[]);
+            self.push(Kind::Watermark, self.durable, std::iter::empty());
             let outcome = self.sync();
             if matches!(outcome, Err(LogError::Full { .. })) {
                 // The mark was all that there was. Another one is made when it is tried again.
@@ -442,8 +432,30 @@ impl<V: Vfs> Log<V> {
         self.active.end > self.active.header.capacity / 2
     }
 
-    fn push(&mut self, kind: Kind, sequence: Sequence, parts: &[&[u8]]) {
-        let payload = parts.iter().map(|part| part.len()).sum();
+    fn append_record<'a>(
+        &mut self,
+        parts: impl Iterator<Item = Part<'a>> + Clone,
+    ) -> Result<Sequence> {
+        self.check_alive()?;
+        let bytes = parts.clone().map(|part| part.len() as u64).sum();
+        let bytes_max = self.record_bytes_max();
+        if bytes > bytes_max {
+            return Err(LogError::TooLarge { bytes, bytes_max });
+        }
+        let sequence = self.next;
+        self.push(Kind::Data, sequence, parts);
+        self.next = sequence.next();
+        self.is_marked = false;
+        Ok(sequence)
+    }
+
+    fn push<'a>(
+        &mut self,
+        kind: Kind,
+        sequence: Sequence,
+        parts: impl Iterator<Item = Part<'a>> + Clone,
+    ) {
+        let payload = parts.clone().map(|part| part.len()).sum();
         let framed = record::framed_bytes(payload) as u64;
         let (start, capacity) = self.last_piece();
         if start + framed > capacity {
@@ -453,9 +465,13 @@ impl<V: Vfs> Log<V> {
             self.cuts.push(Cut { at: self.buffer.len(), first: self.next, capacity });
         }
         let stamp = Stamp { epoch: self.epoch(), kind, sequence, synced: self.synced_bytes() };
-        // With room for the padding, which would otherwise copy a long record once more.
-        self.buffer.reserve(framed as usize + PAGE_BYTES as usize);
-        record::frame(&mut self.buffer, self.options.log_id, stamp, parts);
+        let (header, end) = (
+            record::header(self.options.log_id, stamp, parts.clone()),
+            self.buffer.len() + framed as usize,
+        );
+        self.buffer.push(Part::Plain(&header), self.last_piece().0);
+        parts.for_each(|part| self.buffer.push(part, self.last_piece().0));
+        self.buffer.pad_to(end);
     }
 
     /// How far the segment is filled in which the batch now ends, and how long that segment is.
@@ -485,7 +501,7 @@ impl<V: Vfs> Log<V> {
         while let Some(&Cut { at, first, capacity }) = self.cuts.first() {
             if at > 0 {
                 self.write_piece(at)?;
-                self.buffer.drain(..at);
+                self.buffer.remove_before(at);
                 self.cuts.iter_mut().for_each(|cut| cut.at -= at);
             }
             self.rotate(first, capacity)?;
@@ -494,16 +510,13 @@ impl<V: Vfs> Log<V> {
         let length = self.buffer.len();
         let end = self.active.end + length as u64;
         let padded = end.next_multiple_of(PAGE_BYTES).min(self.active.header.capacity);
-        self.buffer.resize(length + (padded - end) as usize, 0);
+        self.buffer.pad_to(length + (padded - end) as usize);
         let written = self.write_piece(self.buffer.len());
-        self.buffer.truncate(length);
+        self.buffer.pad_to(length);
         written?;
         // The padding is room for the next batch and no part of this one.
         self.active.end = end;
         self.buffer.clear();
-        if self.buffer.capacity() > BUFFER_BYTES_KEPT {
-            self.buffer = Vec::new();
-        }
         if self.is_half_full() {
             self.unprepared_bytes += length as u64;
         }
@@ -513,39 +526,29 @@ impl<V: Vfs> Log<V> {
     /// Writes and syncs the first `bytes` of the buffer. If there is no room for them, that may be
     /// repeated.
     fn write_piece(&mut self, bytes: usize) -> Result<()> {
-        let blobs = self.buffered_blobs.partition_point(|it| it.end <= bytes);
-        let gaps = self.write_blobs(blobs)?;
+        let in_files = self.write_blobs(bytes)?;
         let active = &mut self.active;
         assert_eq!(active.end % ALIGNMENT as u64, 0, "a record must begin aligned");
-        let mut from = 0;
-        for gap in gaps.into_iter().chain(std::iter::once(bytes..bytes)) {
-            let written =
-                active.file.write_at(&self.buffer[from..gap.start], active.end + from as u64);
-            written.attempt_in_room("write", &active.path)?;
-            from = gap.end;
-        }
+        let written = self.buffer.write(&active.file, active.end, bytes, in_files);
+        written.attempt_in_room("write", &active.path)?;
         if !self.options.has(Mutant::SkipsSync) {
             active.file.sync_data().attempt("sync", &active.path)?;
         }
         active.end += bytes as u64;
-        self.buffered_blobs.drain(..blobs);
-        self.buffered_blobs.iter_mut().for_each(|it| *it = it.start - bytes..it.end - bytes);
         Ok(())
     }
 
-    /// Makes the first blobs of the buffer durable. Returns the ranges of the buffer that the segment need not get.
-    fn write_blobs(&mut self, count: usize) -> Result<Vec<Range<usize>>> {
-        let Active { header, end, .. } = self.active;
-        if count == 0 || !header.allows_blobs || !self.vfs.suits_links(&self.dir) {
-            return Ok(Vec::new());
+    /// Gives durable files to the blobs in the first `bytes` of the buffer, in order. Returns how many have got one.
+    fn write_blobs(&mut self, bytes: usize) -> Result<usize> {
+        let (header, blobs) = (self.active.header, self.buffer.blobs_before(bytes));
+        if blobs.is_empty() || !header.allows_blobs || !self.vfs.suits_links(&self.dir) {
+            return Ok(0);
         }
-        let piece = Piece { segment: header.index, offset: end, bytes: &self.buffer };
-        let ranges = &self.buffered_blobs[..count];
-        let gaps = self.blobs.write((&self.vfs, &self.dir), piece, ranges, &self.options)?;
+        let count = self.blobs.write((&self.vfs, &self.dir), header.index, blobs, &self.options)?;
         if !self.options.has(Mutant::ForgetsBlobNames) {
             self.names.sync().attempt("sync directory", &self.dir)?;
         }
-        Ok(gaps)
+        Ok(count)
     }
 
     /// Goes on to the next segment, which will begin with `first`. The one in use must be synced.

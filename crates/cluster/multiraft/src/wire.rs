@@ -23,7 +23,9 @@ mod relay;
 mod snapshot;
 mod traced;
 
-use bytes::{BufMut, Bytes};
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes, BytesMut};
 use prost::{Message as _, Oneof};
 use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_raft::{self as raft, Index, Outcome, Term, Ticket};
@@ -32,7 +34,6 @@ use thiserror::Error;
 use crate::envelope::Envelope;
 use crate::host::{Record, RecordBody};
 use entries::WireEntry;
-pub use entries::locate_in_record;
 use memory::{WireHandshake, WireKnown, born_in, handshake, known, wire_handshake, wire_known};
 use relay::WireRelay;
 pub(crate) use snapshot::SnapshotEncoder;
@@ -155,12 +156,47 @@ pub fn encode_record_reserving<B: BufMut>(
             (wire_record(body), Some(*born))
         }
         RecordBody::Raft(raft::Record::Appended { after, entries, commit }) => {
-            return entries::put_appended(record.group, *after, entries, *commit, buffer, reserve);
+            let put = |buffer: &mut B, payload: &Bytes| buffer.put_slice(payload);
+            return entries::put_appended(
+                record.group,
+                *after,
+                entries,
+                *commit,
+                buffer,
+                reserve,
+                put,
+            );
         }
         RecordBody::Raft(body) => (wire_record(body), None),
         RecordBody::Guest(body) => (WireRecordKind::Guest(body.clone()), None),
     };
     append(&WireRecord { group: record.group.0, kind: Some(kind), born }, buffer, reserve);
+}
+
+/// As [`encode_record`], but leaves out the ranges of each payload that `blobs_in` gives in order. Returns each of those blobs with
+/// its position in the added bytes.
+pub fn encode_around_blobs(
+    record: &Record,
+    buffer: &mut BytesMut,
+    blobs_in: fn(&Bytes) -> Vec<Range<usize>>,
+) -> Vec<(usize, Bytes)> {
+    let (begin, mut blobs, reserve) = (buffer.len(), Vec::new(), BytesMut::reserve);
+    let put = |buffer: &mut BytesMut, payload: &Bytes| {
+        let mut from = 0;
+        for blob in blobs_in(payload) {
+            buffer.put_slice(&payload[from..blob.start]);
+            from = blob.end;
+            blobs.push((buffer.len() - begin, payload.slice(blob)));
+        }
+        buffer.put_slice(&payload[from..]);
+    };
+    match &record.record {
+        RecordBody::Raft(raft::Record::Appended { after, entries, commit }) => {
+            entries::put_appended(record.group, *after, entries, *commit, buffer, reserve, put);
+        }
+        _ => encode_record_reserving(record, buffer, reserve),
+    }
+    blobs
 }
 
 fn wire_record(record: &raft::Record) -> WireRecordKind {

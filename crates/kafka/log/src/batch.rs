@@ -5,7 +5,7 @@ use quorate_kafka_wire::batch::{self, BatchHeader, Marker, Records};
 
 /// A shorter batch is never in a blob, because a file and its sync would cost more than a second write. Readers rely on this
 /// bound, so it must not rise.
-pub const BLOB_BYTES_MIN: usize = 512 << 10;
+pub(crate) const BLOB_BYTES_MIN: usize = 512 << 10;
 
 /// A batch. Its bytes may be those of a log entry, so the offset and the epoch are put into them only when they are copied.
 #[derive(Clone)]

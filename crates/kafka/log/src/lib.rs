@@ -34,7 +34,7 @@ mod tests;
 mod transactions;
 mod waits;
 
-pub use batch::{Aborted, BLOB_BYTES_MIN};
+pub use batch::Aborted;
 pub use copies::Stretch;
 pub use entry::blobs_in;
 pub use feeds::{Cursors, Delivery, Source};

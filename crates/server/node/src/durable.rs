@@ -1,14 +1,15 @@
 //! What a node starts from: its log and its engines.
 
 use std::collections::BTreeMap;
-use std::ops::{Range, RangeInclusive};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use quorate_core::GroupId;
 use quorate_engine::{AnyEngine, EngineError};
 use quorate_kafka_log::Volume;
+pub use quorate_kafka_log::blobs_in;
 use quorate_kv::store::applied_in;
-use quorate_multiraft::{Logs, NoVolumes, Record, VolumeFactory, wire};
+use quorate_multiraft::{Logs, NoVolumes, VolumeFactory, wire};
 use quorate_raft as raft;
 
 /// What a node knows after a crash.
@@ -95,12 +96,4 @@ pub fn slots_in(engine: AnyEngine) -> Result<Option<RangeInclusive<u16>>, Engine
     let ends =
         store.slots().first().zip(store.slots().last()).filter(|_| !store.applied().is_empty());
     Ok(ends.map(|(lowest, highest)| lowest.first.number()..=highest.last.number()))
-}
-
-/// The parts of a record's encoding of this length that a store will share with the log.
-pub fn blobs_in(record: &Record, length: usize) -> Vec<Range<usize>> {
-    match length < quorate_kafka_log::BLOB_BYTES_MIN {
-        true => Vec::new(),
-        false => wire::locate_in_record(record, length, quorate_kafka_log::blobs_in),
-    }
 }

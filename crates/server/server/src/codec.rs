@@ -1,7 +1,6 @@
 //! The database's encodings and its peers, for the runtime.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -40,8 +39,8 @@ impl Codec<Node> for NodeCodec {
         wire::decode_record(bytes).map_err(undecodable)
     }
 
-    fn blobs_in(record: &Record, length: usize) -> Vec<Range<usize>> {
-        quorate_node::blobs_in(record, length)
+    fn encode_around_blobs(record: &Record, buffer: &mut BytesMut) -> Vec<(usize, Bytes)> {
+        wire::encode_around_blobs(record, buffer, quorate_node::blobs_in)
     }
 
     fn visit_carried(request: &NodeRequest, visit: &mut dyn FnMut(NodeId, &Envelope)) {

@@ -9,10 +9,9 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::ops::Range;
 use std::path::Path;
 
-use super::PAGE_BYTES;
+use super::buffer::BufferedBlob;
 use super::error::{Attempt, LogError, Result};
 use super::options::LogOptions;
 use super::segment::Index;
@@ -40,15 +39,11 @@ pub(super) struct Blob {
 #[derive(Debug, Default)]
 pub(super) struct Blobs(pub(super) BTreeSet<Blob>);
 
-/// Bytes that are about to be written to a segment.
-#[derive(Clone, Copy)]
-pub(super) struct Piece<'a> {
-    pub(super) segment: Index,
-    pub(super) offset: u64,
-    pub(super) bytes: &'a [u8],
-}
-
 impl Blob {
+    fn unfinished(segment: Index, BufferedBlob { bytes, offset, .. }: &BufferedBlob) -> Self {
+        Blob { segment, offset: *offset, label: label(bytes), is_finished: false }
+    }
+
     pub(super) fn parse(name: &str) -> Option<Self> {
         let (stem, _) = name.split_once('.')?;
         let mut fields = stem.split('-');
@@ -74,19 +69,18 @@ impl Blob {
 }
 
 impl Blobs {
-    /// Makes files of some ranges of a piece, as far as there is room. Returns the ranges that the segment need not get, once
-    /// the caller has synced the directory.
+    /// Makes files of a segment's blobs, in order and as far as there is room. Returns their number. The caller syncs the directory.
     pub(super) fn write<V: Vfs>(
         &mut self,
         (vfs, dir): (&V, &Path),
-        piece: Piece<'_>,
-        ranges: &[Range<usize>],
+        segment: Index,
+        blobs: &[BufferedBlob],
         options: &LogOptions,
-    ) -> Result<Vec<Range<usize>>> {
-        let mut gaps = Vec::new();
-        for ranges in ranges.chunks(FILES_MAX) {
-            match self.write_together((vfs, dir), piece, ranges, options) {
-                Ok(()) => gaps.extend(ranges.iter().filter_map(|it| piece.whole_pages_in(it))),
+    ) -> Result<usize> {
+        let mut count = 0;
+        for blobs in blobs.chunks(FILES_MAX) {
+            match self.write_together((vfs, dir), segment, blobs, options) {
+                Ok(()) => count += blobs.len(),
                 Err(LogError::Full { .. }) => {
                     self.remove(vfs, dir, |it| !it.is_finished)?;
                     break;
@@ -94,7 +88,7 @@ impl Blobs {
                 Err(error) => return Err(error),
             }
         }
-        Ok(gaps)
+        Ok(count)
     }
 
     /// Removes some files. That is durable after the next sync of the directory.
@@ -117,43 +111,29 @@ impl Blobs {
     fn write_together<V: Vfs>(
         &mut self,
         (vfs, dir): (&V, &Path),
-        piece: Piece<'_>,
-        ranges: &[Range<usize>],
+        segment: Index,
+        blobs: &[BufferedBlob],
         options: &LogOptions,
     ) -> Result<()> {
         let mut files = Vec::new();
-        for range in ranges {
-            let blob = piece.unfinished(range);
+        for buffered in blobs {
+            let blob = Blob::unfinished(segment, buffered);
             let path = dir.join(blob.name());
             let file = vfs.create_new(&path).attempt_in_room("create", &path)?;
             self.0.insert(blob);
-            file.write_at(&piece.bytes[range.clone()], 0).attempt_in_room("write", &path)?;
+            file.write_at(&buffered.bytes, 0).attempt_in_room("write", &path)?;
             files.push(file);
         }
         if !options.has(Mutant::SkipsBlobSync) {
             vfs.sync_together(&files).attempt_in_room("sync the new blobs in", dir)?;
         }
-        for blob in ranges.iter().map(|it| piece.unfinished(it)) {
+        for blob in blobs.iter().map(|it| Blob::unfinished(segment, it)) {
             let (finished, path) = (Blob { is_finished: true, ..blob }, dir.join(blob.name()));
             vfs.rename(&path, &dir.join(finished.name())).attempt_in_room("rename", &path)?;
             self.0.remove(&blob);
             self.0.insert(finished);
         }
         Ok(())
-    }
-}
-
-impl Piece<'_> {
-    fn unfinished(&self, range: &Range<usize>) -> Blob {
-        let (offset, label) = (self.offset + range.start as u64, label(&self.bytes[range.clone()]));
-        Blob { segment: self.segment, offset, label, is_finished: false }
-    }
-
-    /// To write a part of a page, the system would first have to read that page.
-    fn whole_pages_in(&self, range: &Range<usize>) -> Option<Range<usize>> {
-        let start = (self.offset + range.start as u64).next_multiple_of(PAGE_BYTES);
-        let end = (self.offset + range.end as u64) / PAGE_BYTES * PAGE_BYTES;
-        (start < end).then(|| (start - self.offset) as usize..(end - self.offset) as usize)
     }
 }
 

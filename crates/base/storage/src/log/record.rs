@@ -13,6 +13,8 @@
 use std::fmt;
 use std::ops::Range;
 
+use super::buffer::Part;
+
 /// The length of a record's header.
 pub(super) const HEADER_BYTES: usize = 32;
 /// Records begin at multiples of this.
@@ -101,23 +103,24 @@ pub(super) fn framed_bytes(payload: usize) -> usize {
     (HEADER_BYTES + payload).next_multiple_of(ALIGNMENT)
 }
 
-/// Appends a record to `buffer`.
-pub(super) fn frame(buffer: &mut Vec<u8>, log_id: LogId, stamp: Stamp, parts: &[&[u8]]) {
-    let length: usize = parts.iter().map(|part| part.len()).sum();
-    let start = buffer.len();
-    let length_field = u32::try_from(length).expect("the log checks a record's length first");
-    buffer.extend_from_slice(&[0; 4]);
-    buffer.extend_from_slice(&length_field.to_le_bytes());
-    buffer.extend_from_slice(&stamp.epoch.0.to_le_bytes());
-    buffer.extend_from_slice(&(stamp.kind as u32).to_le_bytes());
-    buffer.extend_from_slice(&stamp.sequence.0.to_le_bytes());
-    buffer.extend_from_slice(&stamp.synced.to_le_bytes());
-    for part in parts {
-        buffer.extend_from_slice(part);
-    }
-    let checksum = checksum(log_id, &buffer[start + 4..]);
-    buffer[start..start + 4].copy_from_slice(&checksum.to_le_bytes());
-    buffer.resize(start + framed_bytes(length), 0);
+/// The header of a record with this payload.
+pub(super) fn header<'a>(
+    log_id: LogId,
+    stamp: Stamp,
+    parts: impl Iterator<Item = Part<'a>> + Clone,
+) -> [u8; HEADER_BYTES] {
+    let length: usize = parts.clone().map(|part| part.len()).sum();
+    let length = u32::try_from(length).expect("the log checks a record's length first");
+    let mut header = [0; HEADER_BYTES];
+    header[4..8].copy_from_slice(&length.to_le_bytes());
+    header[8..12].copy_from_slice(&stamp.epoch.0.to_le_bytes());
+    header[12..16].copy_from_slice(&(stamp.kind as u32).to_le_bytes());
+    header[16..24].copy_from_slice(&stamp.sequence.0.to_le_bytes());
+    header[24..].copy_from_slice(&stamp.synced.to_le_bytes());
+    let checksum =
+        parts.fold(checksum(log_id, &header[4..]), |crc, part| crc32c::crc32c_append(crc, &part));
+    header[..4].copy_from_slice(&checksum.to_le_bytes());
+    header
 }
 
 /// The whole and unspoilt record of this log and epoch that begins at `offset`, if there is one.
@@ -166,7 +169,8 @@ mod tests {
     fn framed() -> Vec<u8> {
         let mut buffer = Vec::new();
         let stamp = Stamp { epoch: Epoch(3), kind: Kind::Data, sequence: Sequence(9), synced: 512 };
-        frame(&mut buffer, LOG, stamp, &[b"in ", b"parts"]);
+        buffer.extend(header(LOG, stamp, [Part::Plain(b"in "), Part::Plain(b"parts")].into_iter()));
+        buffer.extend(b"in parts");
         buffer
     }
 

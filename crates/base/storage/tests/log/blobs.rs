@@ -12,7 +12,7 @@ const RECORD_BYTES: usize = 20_000;
 
 fn open(vfs: &MemoryVfs) -> Result<(Log<MemoryVfs>, Vec<Bytes>)> {
     let (mut options, mut records) = (LogOptions::new(LogId(1)), Vec::new());
-    options.segment_bytes = 64 << 10;
+    (options.segment_bytes, options.stretches_segments) = (64 << 10, true);
     let (log, _) = Log::open(vfs.clone(), DIR, options, |_, it| records.push(it))?;
     Ok((log, records))
 }
@@ -22,8 +22,7 @@ fn record(number: u8) -> Vec<u8> {
 }
 
 fn write(log: &mut Log<MemoryVfs>, number: u8) {
-    let whole = 0..RECORD_BYTES;
-    log.append_with_blobs(&record(number), &[whole]).unwrap();
+    log.append_with_blobs(&[], &[(0, record(number).into())]).unwrap();
     log.sync().unwrap();
 }
 
@@ -110,5 +109,33 @@ fn a_release_that_a_kill_has_interrupted_survives_a_power_cut_during_recovery() 
         let mut keeps = 0;
         vfs.crash(&mut |_| std::mem::replace(&mut keeps, 1));
         assert_eq!(open(&vfs).unwrap().1.last(), Some(&record(7).into()));
+    }
+}
+
+#[test]
+fn a_batch_of_many_blobs_and_segments_is_whole_whichever_write_is_refused_once() {
+    // The second blob begins at a page in the first record of a segment, and ends at one.
+    let blobs = |number: u8| {
+        [4096 - 512 - 32, 4096]
+            .into_iter()
+            .chain([8192; 9])
+            .map(move |it| (0, vec![number; it].into()))
+    };
+    let blobs = |number| Vec::from_iter(blobs(number));
+    let whole =
+        |number| Vec::from_iter(blobs(number).into_iter().flat_map(|it: (usize, Bytes)| it.1));
+    for writes in 0.. {
+        let vfs = MemoryVfs::new();
+        let (mut log, _) = open(&vfs).unwrap();
+        (1..=3).for_each(|it| _ = log.append_with_blobs(&[], &blobs(it)).unwrap());
+        vfs.set_writes_left(Some(writes));
+        let first = log.sync();
+        vfs.set_writes_left(None);
+        log.sync().unwrap();
+        vfs.crash(&mut |_| 0);
+        assert!(open(&vfs).unwrap().1.into_iter().eq((1..=3).map(whole)), "after {writes} writes");
+        if first.is_ok() {
+            break;
+        }
     }
 }

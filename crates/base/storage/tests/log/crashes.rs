@@ -125,7 +125,10 @@ impl Model {
         let bytes = payload(log.next(), if has_blobs { 7 * bytes } else { bytes }, self.attempts);
         let (left, right) = bytes.split_at(bytes.len() / 3);
         let appended = match has_blobs {
-            true => log.append_with_blobs(&bytes, &[3..left.len(), left.len()..bytes.len()]),
+            true => {
+                let blobs = [(3, left[3..].to_vec().into()), (4, right[1..].to_vec().into())];
+                log.append_with_blobs(&[&left[..3], &right[..1]].concat(), &blobs)
+            }
             false => log.append_parts(&[left, right]),
         };
         self.appended.push(bytes);

@@ -3,7 +3,6 @@
 //! Each entry is encoded for every follower and every disk. The derived code would clone it, measure it at each level of nesting,
 //! and copy its payload twice. So the message and the record with entries are also written by hand, to the same bytes.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
@@ -13,7 +12,6 @@ use quorate_raft::{Append, Entry, Index, Origin, Term};
 
 use super::membership::WireMembership;
 use super::memory::wire_handshake;
-use crate::{Record, RecordBody};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct WireEntry {
@@ -136,7 +134,7 @@ pub(super) fn put_append<B: BufMut>(
     envelope.length(1, part.len + bytes);
     super::make_room(bytes, buffer, reserve);
     [envelope, part, before].iter().for_each(|fields| fields.put(buffer));
-    put_entries(4, entries, buffer);
+    put_entries(4, entries, buffer, |buffer, payload| buffer.put_slice(payload));
     behind.put(buffer);
 }
 
@@ -148,6 +146,7 @@ pub(super) fn put_appended<B: BufMut>(
     commit: Index,
     buffer: &mut B,
     reserve: fn(&mut B, usize),
+    put_payload: impl FnMut(&mut B, &Bytes),
 ) {
     let (before, behind) = (Fields::of(&[(1, after.0)]), Fields::of(&[(3, commit.0)]));
     let bytes = before.len + entries_len(entries) + behind.len;
@@ -155,36 +154,16 @@ pub(super) fn put_appended<B: BufMut>(
     record.length(4, bytes);
     super::make_room(bytes, buffer, reserve);
     [record, before].iter().for_each(|fields| fields.put(buffer));
-    put_entries(2, entries, buffer);
+    put_entries(2, entries, buffer, put_payload);
     behind.put(buffer);
 }
 
-/// Where some parts of the payloads are, in a record's encoding of this length. `parts_of` gives the parts of one payload, in order.
-pub fn locate_in_record(
-    record: &Record,
-    length: usize,
-    parts_of: fn(&Bytes) -> Vec<Range<usize>>,
-) -> Vec<Range<usize>> {
-    let mut parts = Vec::new();
-    if let RecordBody::Raft(quorate_raft::Record::Appended { entries, commit, .. }) = &record.record
-    {
-        let mut end = length - Fields::of(&[(3, commit.0)]).len;
-        for entry in entries.iter().rev() {
-            // Without a membership, an entry ends with its payload.
-            if entry.membership.is_none() {
-                let at = end - entry.payload.len();
-                parts.extend(
-                    parts_of(&entry.payload).iter().rev().map(|it| at + it.start..at + it.end),
-                );
-            }
-            end -= entries_len(std::slice::from_ref(entry));
-        }
-        parts.reverse();
-    }
-    parts
-}
-
-fn put_entries(tag: u8, entries: &[Entry], buffer: &mut impl BufMut) {
+fn put_entries<B: BufMut>(
+    tag: u8,
+    entries: &[Entry],
+    buffer: &mut B,
+    mut put_payload: impl FnMut(&mut B, &Bytes),
+) {
     for entry in entries {
         if entry.membership.is_some() {
             message::encode(u32::from(tag), &WireEntry::from(entry), buffer);
@@ -194,7 +173,7 @@ fn put_entries(tag: u8, entries: &[Entry], buffer: &mut impl BufMut) {
         key.length(tag, head.len + entry.payload.len());
         key.put(buffer);
         head.put(buffer);
-        buffer.put_slice(&entry.payload);
+        put_payload(buffer, &entry.payload);
     }
 }
 

@@ -272,11 +272,11 @@ proptest! {
         let record = Record::of_raft(GroupId(group), record);
         let mut buffer = Vec::new();
         encode_record(&record, &mut buffer);
-        if let RecordBody::Raft(raft::Record::Appended { entries, .. }) = &record.record {
-            let halves = locate_in_record(&record, buffer.len(), |it| vec![0..it.len() / 2, it.len() / 2..it.len()]);
-            let payloads = entries.iter().filter(|it| it.membership.is_none()).flat_map(|it| &it.payload[..]);
-            prop_assert!(halves.into_iter().flat_map(|it| &buffer[it]).eq(payloads));
-        }
+        let mut around = BytesMut::from("x");
+        let blobs = encode_around_blobs(&record, &mut around, |it| vec![it.len() / 4..it.len() / 3, it.len() / 2..it.len()]);
+        let mut joined = around[1..].to_vec();
+        blobs.into_iter().rev().for_each(|(at, blob)| drop(joined.splice(at..at, blob)));
+        prop_assert_eq!(&joined[..], &buffer[..]);
         prop_assert_eq!(decode_record(buffer.into()), Ok(record));
     }
 

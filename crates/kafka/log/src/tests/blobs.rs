@@ -11,9 +11,10 @@ use quorate_raft::Index;
 use quorate_storage::{Log, LogId, LogOptions, MemoryVfs, Vfs};
 
 use super::{GROUP, Replica, chunks};
+use crate::batch::BLOB_BYTES_MIN;
+use crate::blobs_in;
 use crate::entry::{Append, Change, Entry};
 use crate::log::Stamp;
-use crate::{BLOB_BYTES_MIN, blobs_in};
 
 const LENGTHS: [usize; 5] = [BLOB_BYTES_MIN, 10, BLOB_BYTES_MIN + 1, 9_000, BLOB_BYTES_MIN + 2];
 const SEGMENT_BYTES: u64 = 2 << 20;
@@ -32,7 +33,9 @@ fn write_log(disk: &MemoryVfs) {
     for length in LENGTHS {
         let payload =
             Entry { time_ms: 1, change: Some(Change::Append(append_of(length))) }.to_bytes();
-        log.append_with_blobs(&payload, &blobs_in(&payload)).unwrap();
+        let blob = blobs_in(&payload).pop().unwrap_or_default();
+        let rest = [&payload[..blob.start], &payload[blob.end..]].concat();
+        log.append_with_blobs(&rest, &[(blob.start, payload.slice(blob))]).unwrap();
     }
     log.close().unwrap();
 }
