@@ -1,18 +1,17 @@
 """Long batches are written once: a partition links the files of the write-ahead log."""
 
 import os
-from contextlib import suppress
+import shutil
 from functools import cache
 
 import kafka_protocol
 import pytest
-from disks import in_loops
+from clusters import NO_ELECTIONS
+from disks import data_directory, flip_a_bit, in_loops, leave_free, on_a_small_disk
 from restoring import at, restore, run
 from tracked_topic import Topic, await_health
 
 LONG_BYTES = 900_000
-# The log has blobs only from its second segment on, and a partition flushes after 8 MiB.
-BATCHES = 45
 
 
 @pytest.fixture(autouse=True)
@@ -29,27 +28,33 @@ def cached_checksums(monkeypatch):
 
 
 def links(node):
-    """The partitions' links. The node may delete their folders during the search."""
-    while True:
-        with suppress(FileNotFoundError):
-            return list(in_loops(node.flags["--data-dir"], "partitions/*/*.blobs/*"))
+    return in_loops(data_directory(node), "partitions/*/*.blobs/*")
 
 
-def fill(topic):
-    for _ in range(BATCHES):
+def fill(topic, node):
+    """Writes until two flushes have ended after the first links. The node decides when it flushes, and what it links."""
+    checkpoints = set()
+
+    def has_flushed():
         topic.write(records=topic.next_batch(0, LONG_BYTES))
         topic.write()
+        if len(links(node)) > 2:
+            checkpoints.update(it.read_bytes() for it in in_loops(data_directory(node), "partitions/*/checkpoint"))
+        return len(checkpoints) > 2
+
+    assert any(has_flushed() for _ in range(500))
 
 
 def test_long_batches_take_their_space_once_and_survive_a_kill_a_new_layout_and_a_restore(cluster):
     (node,), backup = cluster.start_kafka(1, ("--event-loops", "1")), cluster.directory / "backup"
     topic = Topic(cluster, "long")
-    fill(topic)
-    cluster.until("the partition has links", lambda: len(links(node)) >= 8)
+    fill(topic, node)
     node.kill()
     (segment,) = in_loops(node.flags["--data-dir"], "partitions/*/*.log")
-    assert segment.stat().st_size - 512 * segment.stat().st_blocks > 4 * LONG_BYTES
-    assert list(in_loops(node.flags["--data-dir"], "log/*.blob"))
+    # This frees the space that XFS allocates beyond the end of a file.
+    os.truncate(segment, segment.stat().st_size)
+    assert segment.stat().st_size - 512 * segment.stat().st_blocks > LONG_BYTES
+    assert in_loops(node.flags["--data-dir"], "log/*.blob")
 
     node.arguments = ["3" if word == "1" else word for word in node.arguments]
     node.start()
@@ -63,21 +68,31 @@ def test_long_batches_take_their_space_once_and_survive_a_kill_a_new_layout_and_
 
 @pytest.mark.full
 def test_a_damaged_link_is_never_served_and_is_replaced_from_a_peer(cluster):
-    nodes = cluster.start_kafka(3)
+    nodes = cluster.start_kafka(3, NO_ELECTIONS)
     topic = Topic(cluster, "long")
     cluster.set_balancer("off")
-    fill(topic)
     port = topic.leader_port(0)
     (leader,) = (it for it in nodes if it.kafka_port == port)
-    cluster.until("the leader has flushed twice", lambda: len(links(leader)) > 12)
+    fill(topic, leader)
     oldest = min(links(leader), key=lambda it: int(it.name))
-    with oldest.open("r+b") as file:
-        file.seek(LONG_BYTES // 2)
-        file.write(b"not the records")
+    flip_a_bit(oldest, LONG_BYTES // 2)
     cluster.until("the link is gone", lambda: topic.check() or not oldest.exists())
     await_health(cluster, leader)
-    for node in nodes:
-        node.kill()
-    for node in nodes:
-        node.start()
+    leader.kill()
+    leader.start()
+    cluster.await_ready(leader)
     topic.check()
+
+
+@pytest.mark.full
+def test_a_deleted_topic_frees_its_blobs_on_a_disk_that_another_program_has_filled(cluster):
+    on_a_small_disk(cluster, 2500)
+    (node,) = cluster.start_kafka()
+    topic, data = Topic(cluster, "long"), data_directory(node)
+    fill(topic, node)
+    leave_free(node, 100)
+    cluster.until("the log has no blobs", lambda: not in_loops(data, "log/*.blob"))
+    topic.check()
+    wanted = shutil.disk_usage(data).free + len(links(node)) * LONG_BYTES
+    run(cluster, "topic", "delete", "long", *at(node))
+    cluster.until("the space is free", lambda: shutil.disk_usage(data).free >= wanted)

@@ -23,7 +23,8 @@
 //! # Blobs
 //!
 //! A caller may name long parts of a record that its store will keep as they are ([`Log::append_with_blobs`]). These go to files
-//! of their own, which the store can link: see `blobs.rs`. Their batch also waits for the syncs of those files and of the directory.
+//! of their own, which the store can link: see `blobs.rs`. Their batch also waits for the syncs of those files and of
+//! the directory.
 //!
 //! # What recovery can tell, and what it cannot
 //!
@@ -138,6 +139,8 @@ pub struct Log<V: Vfs> {
     blobs: Blobs,
     /// Whether new segments allow blobs. Earlier versions cannot read those, so this waits for the caller's first blob.
     wants_blobs: bool,
+    /// The batches since a log with blobs has last found that it need not inline them.
+    unchecked_batches: u32,
     next: Sequence,
     durable: Sequence,
     /// Whether everything durable is vouched for by something after it.
@@ -209,6 +212,7 @@ impl<V: Vfs> Log<V> {
             cuts: Vec::new(),
             blobs: tail.blobs,
             wants_blobs: false,
+            unchecked_batches: 0,
             next: tail.next,
             durable: recovered.last,
             is_marked: tail.is_marked,
@@ -239,8 +243,8 @@ impl<V: Vfs> Log<V> {
         self.append_record(parts.iter().map(|part| Part::Plain(part)))
     }
 
-    /// Like [`Log::append`], for a record that is `rest` with blobs inserted at these rising positions of `rest`. The log does not
-    /// copy a blob, and may keep it in [a file of its own](find_blob).
+    /// Like [`Log::append`], for a record that is `rest` with blobs inserted at these rising positions of `rest`. The
+    /// log does not copy a blob, and may keep it in [a file of its own](find_blob).
     pub fn append_with_blobs(&mut self, rest: &[u8], blobs: &[(usize, Bytes)]) -> Result<Sequence> {
         if blobs.is_empty() {
             return self.append(rest);
@@ -269,6 +273,10 @@ impl<V: Vfs> Log<V> {
         self.check_alive()?;
         if !self.buffer.is_empty() {
             let outcome = self.write_batch();
+            if matches!(outcome, Err(LogError::Full { .. })) {
+                // A log whose batch waits for room is never idle.
+                self.inline_blobs()?;
+            }
             if self.options.has(Mutant::IgnoresFull)
                 && matches!(outcome, Err(LogError::Full { .. }))
             {
@@ -278,6 +286,7 @@ impl<V: Vfs> Log<V> {
                 self.note_failure(outcome)?;
             }
             self.durable = Sequence(self.next.0 - 1);
+            self.count_batch();
         }
         Ok(self.durable)
     }
@@ -285,6 +294,12 @@ impl<V: Vfs> Log<V> {
     /// Does what has to be done before the next segment is needed, in pace with the batches since the last call.
     pub fn prepare_ahead(&mut self) -> Result<()> {
         self.check_alive()?;
+        if self.is_inlining() {
+            match self.inline_blobs() {
+                Err(LogError::Full { .. }) => self.unchecked_batches = 0,
+                outcome => outcome?,
+            }
+        }
         match std::mem::take(&mut self.unprepared_bytes) {
             0 => Ok(()),
             written => {
@@ -296,9 +311,10 @@ impl<V: Vfs> Log<V> {
 
     /// Whether [`Log::prepare_ahead`] would wait for the disk.
     pub fn is_preparation_due(&self) -> bool {
-        self.unprepared_bytes > 0
-            && (self.high_water_mark.is_behind(self.active.header.index)
-                || self.pool.is_step_due(self.unprepared_bytes))
+        self.is_inlining()
+            || self.unprepared_bytes > 0
+                && (self.high_water_mark.is_behind(self.active.header.index)
+                    || self.pool.is_step_due(self.unprepared_bytes))
     }
 
     /// Syncs, and then writes and syncs a mark that everything so far is durable, so that rot in it
@@ -358,7 +374,10 @@ impl<V: Vfs> Log<V> {
     }
 
     /// Calls [`Log::write_watermark`], and [`Log::prepare_step`] if the next segment lacks its room or will be needed soon.
+    /// On a disk that is short of space, it first inlines some blobs.
     pub fn do_idle_work(&mut self) -> Result<()> {
+        self.check_alive()?;
+        self.inline_blobs()?;
         self.write_watermark()?;
         if self.is_idle_step_due() {
             self.prepare_step()?;
@@ -371,6 +390,7 @@ impl<V: Vfs> Log<V> {
         !self.is_marked
             || self.high_water_mark.is_behind(self.active.header.index)
             || self.is_idle_step_due()
+            || self.must_inline_blobs()
     }
 
     /// The first record that the log still has, or will have.
@@ -536,19 +556,6 @@ impl<V: Vfs> Log<V> {
         }
         active.end += bytes as u64;
         Ok(())
-    }
-
-    /// Gives durable files to the blobs in the first `bytes` of the buffer, in order. Returns how many have got one.
-    fn write_blobs(&mut self, bytes: usize) -> Result<usize> {
-        let (header, blobs) = (self.active.header, self.buffer.blobs_before(bytes));
-        if blobs.is_empty() || !header.allows_blobs || !self.vfs.suits_links(&self.dir) {
-            return Ok(0);
-        }
-        let count = self.blobs.write((&self.vfs, &self.dir), header.index, blobs, &self.options)?;
-        if !self.options.has(Mutant::ForgetsBlobNames) {
-            self.names.sync().attempt("sync directory", &self.dir)?;
-        }
-        Ok(count)
     }
 
     /// Goes on to the next segment, which will begin with `first`. The one in use must be synced.

@@ -48,9 +48,7 @@ pub trait Vfs: Clone {
     fn link(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Whether it pays to create files in a directory, so that the directories beside it can link them.
-    fn suits_links(&self, _dir: &Path) -> bool {
-        true
-    }
+    fn suits_links(&self, dir: &Path) -> bool;
 
     /// Calls [`VfsFile::sync_data`] for each file, in any order.
     fn sync_together(&self, files: &[Self::File]) -> io::Result<()> {

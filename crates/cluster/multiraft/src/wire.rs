@@ -173,8 +173,8 @@ pub fn encode_record_reserving<B: BufMut>(
     append(&WireRecord { group: record.group.0, kind: Some(kind), born }, buffer, reserve);
 }
 
-/// As [`encode_record`], but leaves out the ranges of each payload that `blobs_in` gives in order. Returns each of those blobs with
-/// its position in the added bytes.
+/// As [`encode_record`], but leaves out the ranges of each payload that `blobs_in` gives in order. Returns each of
+/// those blobs with its position in the added bytes.
 pub fn encode_around_blobs(
     record: &Record,
     buffer: &mut BytesMut,

@@ -1,27 +1,35 @@
 //! Blobs: long parts of records that have files of their own, so that a store can keep them without writing them again.
 //!
-//! A blob's record takes its full length in the segment, and its checksum covers the blob. The log only leaves the blob's pages of
-//! the segment unwritten, and recovery reads the file into that gap. So a lost or damaged blob is judged like any other sector,
-//! and without room for a file the blob goes into the segment, whose space is allocated.
+//! A blob's record takes its full length in the segment, and its checksum covers the blob. The log only leaves the
+//! blob's pages of the segment unwritten, and recovery reads the file into that gap. So a lost or damaged blob is
+//! judged like any other sector, and without room for a file the blob goes into the segment, whose space is allocated.
 //!
 //! A file is named `SEGMENT-OFFSET-LABEL.blob`. It gets that name after its sync, and never changes. A store that
 //! [finds](find_blob) it may therefore make a hard link to it. The log removes its own name when it releases the segment.
+//!
+//! Until then, the store frees no space by removing its link. A full disk gets no writes that would release the segment. So when
+//! space runs short, the log *inlines* its blobs: it copies them into their gaps, and removes its names.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use super::buffer::BufferedBlob;
+use super::Log;
+use super::buffer::{BufferedBlob, whole_pages};
 use super::error::{Attempt, LogError, Result};
 use super::options::LogOptions;
 use super::segment::Index;
 use crate::mutant::Mutant;
-use crate::vfs::{Vfs, VfsFile};
+use crate::vfs::{Vfs, VfsDir, VfsFile};
 
 const SUFFIX: &str = ".blob";
 const UNFINISHED_SUFFIX: &str = ".blob-new";
 /// A label is the checksum of a blob's first bytes.
 const LABELLED_BYTES: usize = 64;
+/// How much of a blob is in memory while it is inlined.
+const INLINED_BYTES: usize = 1 << 20;
+/// A busy log with blobs measures the free space after so many batches.
+const BATCHES_PER_CHECK: u32 = 16;
 /// How many files are open, and synced together.
 const FILES_MAX: usize = 8;
 
@@ -69,8 +77,9 @@ impl Blob {
 }
 
 impl Blobs {
-    /// Makes files of a segment's blobs, in order and as far as there is room. Returns their number. The caller syncs the directory.
-    pub(super) fn write<V: Vfs>(
+    /// Makes files of a segment's blobs, in order and as far as there is room. Returns their number. The caller syncs
+    /// the directory.
+    fn write<V: Vfs>(
         &mut self,
         (vfs, dir): (&V, &Path),
         segment: Index,
@@ -89,6 +98,30 @@ impl Blobs {
             }
         }
         Ok(count)
+    }
+
+    /// Inlines the blobs of the oldest segment that has any. After [`LogError::Full`] this may be repeated.
+    fn inline_oldest<V: Vfs>(&mut self, vfs: &V, dir: &Path) -> Result<()> {
+        let Some(index) = self.0.first().map(|it| it.segment) else { return Ok(()) };
+        let path = index.path(dir);
+        let segment = vfs.open(&path).attempt_in_room("open", &path)?;
+        let capacity = segment.len().attempt("open", &path)?;
+        for blob in self.0.iter().take_while(|it| it.segment == index) {
+            let source = dir.join(blob.name());
+            let file = vfs.open(&source).attempt_in_room("open", &source)?;
+            let length =
+                file.len().attempt("open", &source)?.min(capacity.saturating_sub(blob.offset));
+            let gap = whole_pages(blob.offset, length as usize).unwrap_or_default();
+            for at in gap.clone().step_by(INLINED_BYTES) {
+                let mut bytes = vec![0; INLINED_BYTES.min(gap.end - at)];
+                file.read_at(&mut bytes, at as u64).attempt("read", &source)?;
+                segment
+                    .write_at(&bytes, blob.offset + at as u64)
+                    .attempt_in_room("write", &path)?;
+            }
+        }
+        segment.sync_data().attempt("sync", &path)?;
+        self.remove(vfs, dir, |it| it.segment == index)
     }
 
     /// Removes some files. That is durable after the next sync of the directory.
@@ -134,6 +167,47 @@ impl Blobs {
             self.0.insert(finished);
         }
         Ok(())
+    }
+}
+
+impl<V: Vfs> Log<V> {
+    /// Gives durable files to the blobs in the first `bytes` of the buffer, in order. Returns how many have got one.
+    pub(super) fn write_blobs(&mut self, bytes: usize) -> Result<usize> {
+        let (header, blobs) = (self.active.header, self.buffer.blobs_before(bytes));
+        if blobs.is_empty() || !header.allows_blobs || !self.vfs.suits_links(&self.dir) {
+            return Ok(0);
+        }
+        let count = self.blobs.write((&self.vfs, &self.dir), header.index, blobs, &self.options)?;
+        if !self.options.has(Mutant::ForgetsBlobNames) {
+            self.names.sync().attempt("sync directory", &self.dir)?;
+        }
+        Ok(count)
+    }
+
+    pub(super) fn inline_blobs(&mut self) -> Result<()> {
+        if !self.must_inline_blobs() {
+            return Ok(());
+        }
+        let outcome = self.blobs.inline_oldest(&self.vfs, &self.dir);
+        // A file system may reuse the space only when the removal is durable.
+        let outcome = outcome.and_then(|()| self.names.sync().attempt("sync directory", &self.dir));
+        self.note_failure(outcome)
+    }
+
+    pub(super) fn must_inline_blobs(&self) -> bool {
+        !self.blobs.0.is_empty() && !self.vfs.suits_links(&self.dir)
+    }
+
+    pub(super) fn count_batch(&mut self) {
+        self.unchecked_batches = self.unchecked_batches.saturating_add(1);
+        if self.is_inlining() && !self.must_inline_blobs() {
+            self.unchecked_batches = 0;
+        }
+    }
+
+    /// Whether a busy log inlines some blobs after each batch.
+    pub(super) fn is_inlining(&self) -> bool {
+        self.unchecked_batches >= BATCHES_PER_CHECK
     }
 }
 

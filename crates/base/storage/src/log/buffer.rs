@@ -32,7 +32,8 @@ pub(super) struct BufferedBlob {
     pub(super) bytes: Bytes,
     /// Where it begins in its segment.
     pub(super) offset: u64,
-    /// The range of `bytes` that is not copied. It has whole pages, because the system reads a page before it writes a part of it.
+    /// The range of `bytes` that is not copied. It has whole pages, because the system reads a page before it writes a
+    /// part of it.
     gap: Range<usize>,
     /// Where that range begins in the buffer.
     gap_at: usize,
@@ -60,10 +61,9 @@ impl Buffer {
 
     /// Adds a part that will begin at this offset of its segment.
     pub(super) fn push(&mut self, part: Part<'_>, offset: u64) {
-        let first_page = offset.next_multiple_of(PAGE_BYTES);
-        let last_page = (offset + part.len() as u64) / PAGE_BYTES * PAGE_BYTES;
-        if let (Part::Blob(bytes), true) = (part, first_page < last_page) {
-            let gap = (first_page - offset) as usize..(last_page - offset) as usize;
+        if let Part::Blob(bytes) = part
+            && let Some(gap) = whole_pages(offset, bytes.len())
+        {
             let gap_at = self.len() + gap.start;
             self.copied.extend_from_slice(&bytes[..gap.start]);
             self.copied.extend_from_slice(&bytes[gap.end..]);
@@ -121,4 +121,11 @@ impl Buffer {
             self.copied = Vec::new();
         }
     }
+}
+
+/// The range of a blob that fills whole pages, if the blob has this length and this offset in its segment.
+pub(super) fn whole_pages(offset: u64, length: usize) -> Option<Range<usize>> {
+    let start = offset.next_multiple_of(PAGE_BYTES);
+    let end = (offset + length as u64) / PAGE_BYTES * PAGE_BYTES;
+    (start < end).then(|| (start - offset) as usize..(end - offset) as usize)
 }

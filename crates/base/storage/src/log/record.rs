@@ -146,6 +146,11 @@ pub(super) fn find(segment: &[u8], offset: usize, log_id: LogId, epoch: Epoch) -
     Some(Found { stamp: Stamp { epoch, kind, sequence, synced }, payload, end })
 }
 
+/// The framed length that a header at `offset` states, without any check.
+pub(super) fn claimed_bytes(segment: &[u8], offset: usize) -> usize {
+    segment.get(offset..offset + HEADER_BYTES).map_or(0, |it| framed_bytes(word(it, 4) as usize))
+}
+
 fn checksum(log_id: LogId, header_and_payload: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&log_id.0.to_le_bytes()), header_and_payload)
 }

@@ -98,6 +98,8 @@ struct Segment<F> {
     end: usize,
     /// The sequence expected there.
     next: Sequence,
+    /// The names of the blobs of the record there.
+    suspects: Vec<String>,
 }
 
 /// Reads the log in `dir` and hands over its records; `None` if there is none.
@@ -253,7 +255,8 @@ impl<F: VfsFile> Segment<F> {
             let what = "its epoch is not later than the segment's before it";
             return Err(LogError::NotALog { file: path, what });
         }
-        for blob in blobs.0.iter().filter(|blob| blob.segment == index && blob.is_finished) {
+        let blobs = blobs.0.iter().filter(|blob| blob.segment == index && blob.is_finished);
+        for blob in blobs.clone() {
             let path = dir.join(blob.name());
             twice(&path, || blob.read_into(&vfs.open(&path)?, &mut bytes))?;
         }
@@ -271,7 +274,10 @@ impl<F: VfsFile> Segment<F> {
             next = after;
             found.push(record);
         }
-        Ok(Self { file, path, header, log_first, bytes: bytes.into(), found, end, next })
+        let bad = end..end + record::claimed_bytes(&bytes, end);
+        let suspects =
+            blobs.filter(|it| bad.contains(&(it.offset as usize))).map(Blob::name).collect();
+        Ok(Self { file, path, header, log_first, bytes: bytes.into(), found, end, next, suspects })
     }
 
     /// Judges a segment that another one follows.
@@ -308,7 +314,10 @@ impl<F: VfsFile> Segment<F> {
         Ok(())
     }
 
-    fn corrupt(&self, what: String) -> LogError {
+    fn corrupt(&self, mut what: String) -> LogError {
+        if !self.suspects.is_empty() {
+            what += &format!("; the damage may also be in {}", self.suspects.join(" or "));
+        }
         LogError::Corrupt {
             file: self.path.clone(),
             offset: self.end as u64,

@@ -9,7 +9,8 @@ use std::thread;
 
 use super::{Vfs, VfsDir, VfsFile};
 
-/// A linked file takes space until its last name is gone. With less free space than this, a deletion must free space without delay.
+/// A linked file takes space until its last name is gone. With less free space than this, a deletion must free space
+/// without delay.
 const LINKS_FREE_BYTES_MIN: u64 = 2 << 30;
 
 /// Whether the system has refused a link for a lasting reason. Two mounts of one device show that in no other way.

@@ -192,6 +192,10 @@ impl Vfs for MemoryVfs {
         Ok(())
     }
 
+    fn suits_links(&self, _: &Path) -> bool {
+        self.disk().has_room_for(1)
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.disk();
         let inode = disk.named(path)?;

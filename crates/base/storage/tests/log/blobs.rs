@@ -76,8 +76,13 @@ fn a_blob_that_is_damaged_or_lost_is_corruption() {
     for (fault, number) in faults.into_iter().flat_map(|it| [(it, 4), (it, 7)]) {
         let (vfs, log) = filled(7);
         log.close().unwrap();
-        fault(&vfs, &blob_of(&vfs, number).unwrap());
-        assert!(matches!(open(&vfs), Err(LogError::Corrupt { .. })), "record {number}");
+        let blob = blob_of(&vfs, number).unwrap();
+        fault(&vfs, &blob);
+        let Err(LogError::Corrupt { what, .. }) = open(&vfs) else { panic!("record {number}") };
+        assert_eq!(
+            what.ends_with(blob.file_name().unwrap().to_str().unwrap()),
+            vfs.open(&blob).is_ok()
+        );
     }
 }
 
@@ -138,4 +143,42 @@ fn a_batch_of_many_blobs_and_segments_is_whole_whichever_write_is_refused_once()
             break;
         }
     }
+}
+
+#[test]
+fn a_log_on_a_full_disk_inlines_its_blobs_wherever_the_power_fails() {
+    for (changes, is_idle) in (0..30).flat_map(|it| [(it, true), (it, false)]) {
+        let (vfs, mut log) = filled(7);
+        vfs.set_capacity(Some(0));
+        if !is_idle {
+            log.append(&[8; 60_000]).unwrap();
+        }
+        vfs.stop_after(changes);
+        for _ in 0..2 {
+            drop(if is_idle { log.do_idle_work() } else { log.sync().map(drop) });
+        }
+        // The names are as they are now, and all writes without a sync are lost.
+        vfs.resume();
+        vfs.sync_dir(Path::new(DIR)).unwrap();
+        vfs.crash(&mut |_| 0);
+        assert!(
+            open(&vfs).unwrap().1.into_iter().eq((1..=7).map(record)),
+            "after {changes} changes"
+        );
+        assert!(changes < 29 || (4..=7).all(|it| blob_of(&vfs, it).is_none()));
+    }
+}
+
+#[test]
+fn a_log_that_never_rests_inlines_its_blobs_only_on_a_full_disk() {
+    let (vfs, mut log) = filled(7);
+    for capacity in [None, Some(0)] {
+        vfs.set_capacity(capacity);
+        for _ in 0..20 {
+            log.append(b"short").unwrap();
+            log.sync().unwrap();
+        }
+        assert!((4..=7).all(|it| blob_of(&vfs, it).is_some() == capacity.is_none()));
+    }
+    assert!(!log.is_preparation_due());
 }

@@ -317,9 +317,12 @@ impl File {
 
     /// Adds a hole to a file that is shorter than this.
     pub(crate) fn extend_to(&self, bytes: u64) -> Result<(), EngineError> {
-        // A length that is there is set again, because its sync may have failed.
-        let bytes = bytes.max(self.len()?);
-        self.file.set_len(bytes).map_err(|error| failed(&error, "extend", &self.path))
+        // The present length is set first. That repeats a change whose sync may have failed. It also frees the space that XFS has
+        // allocated ahead of earlier writes, which would stay in the hole.
+        let length = self.len()?;
+        let extended =
+            self.file.set_len(length).and_then(|()| self.file.set_len(bytes.max(length)));
+        extended.map_err(|error| failed(&error, "extend", &self.path))
     }
 
     /// Frees the file's space.

@@ -250,9 +250,14 @@ impl Disk {
         self.admit_growth(1)
     }
 
+    pub(super) fn has_room_for(&self, growth: u64) -> bool {
+        self.faults
+            .capacity_bytes
+            .is_none_or(|capacity| growth == 0 || self.used_bytes() + growth <= capacity)
+    }
+
     fn admit_growth(&mut self, growth: u64) -> io::Result<()> {
-        let is_full = |capacity| growth > 0 && self.used_bytes() + growth > capacity;
-        if self.faults.capacity_bytes.is_some_and(is_full) {
+        if !self.has_room_for(growth) {
             self.faults.errors += 1;
             return Err(io::ErrorKind::StorageFull.into());
         }

@@ -2,7 +2,8 @@
 //!
 //! A flush links such a file as `N.blobs/POSITION`, and leaves a hole in `N.log` in the place of the batch's records. Frames,
 //! positions and checksums are the same with and without a link. So each replica decides for itself, a second attempt may decide
-//! otherwise, and after any trouble with a link the flush writes the records. A reader takes the copy that has the right checksum.
+//! otherwise, and after any trouble with a link the flush writes the records. A reader takes the copy that has the
+//! right checksum.
 
 use std::sync::atomic::Ordering;
 
