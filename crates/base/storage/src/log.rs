@@ -295,10 +295,7 @@ impl<V: Vfs> Log<V> {
     pub fn prepare_ahead(&mut self) -> Result<()> {
         self.check_alive()?;
         if self.is_inlining() {
-            match self.inline_blobs() {
-                Err(LogError::Full { .. }) => self.unchecked_batches = 0,
-                outcome => outcome?,
-            }
+            self.inline_blobs()?;
         }
         match std::mem::take(&mut self.unprepared_bytes) {
             0 => Ok(()),

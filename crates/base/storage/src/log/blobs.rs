@@ -45,7 +45,13 @@ pub(super) struct Blob {
 
 /// The blob files of one log.
 #[derive(Debug, Default)]
-pub(super) struct Blobs(pub(super) BTreeSet<Blob>);
+pub(super) struct Blobs {
+    pub(super) files: BTreeSet<Blob>,
+    /// The last file that could not be inlined because of a failed read. It stays until its release.
+    unreadable: Option<Blob>,
+    /// Whether the last new file has found no room. The free space of the disk does not show a user's quota.
+    was_refused: bool,
+}
 
 impl Blob {
     fn unfinished(segment: Index, BufferedBlob { bytes, offset, .. }: &BufferedBlob) -> Self {
@@ -69,6 +75,26 @@ impl Blob {
         format!("{:020}-{:010}-{:08x}{suffix}", self.segment.0, self.offset, self.label)
     }
 
+    /// Copies the file into its gap, durably. After [`LogError::Full`] and [`LogError::Unreadable`] the log is as good as before.
+    fn inline<V: Vfs>(&self, vfs: &V, dir: &Path) -> Result<()> {
+        let (path, blob_path) = (self.segment.path(dir), dir.join(self.name()));
+        let unreadable = |source| LogError::Unreadable { file: blob_path.clone(), source };
+        let segment = vfs.open(&path).attempt_in_room("open", &path)?;
+        let file = match vfs.open(&blob_path).attempt_in_room("open", &blob_path) {
+            Err(LogError::Io { source, .. }) => return Err(unreadable(source)),
+            opened => opened?,
+        };
+        let room = segment.len().attempt("open", &path)?.saturating_sub(self.offset);
+        let length = file.len().map_err(unreadable)?.min(room);
+        let gap = whole_pages(self.offset, length as usize).unwrap_or_default();
+        for at in gap.clone().step_by(INLINED_BYTES) {
+            let mut bytes = vec![0; INLINED_BYTES.min(gap.end - at)];
+            file.read_at(&mut bytes, at as u64).map_err(unreadable)?;
+            segment.write_at(&bytes, self.offset + at as u64).attempt_in_room("write", &path)?;
+        }
+        segment.sync_data().attempt("sync", &path)
+    }
+
     /// Reads the file into its gap. A file that does not fit is left out, so that its record is invalid.
     pub(super) fn read_into(&self, file: &impl VfsFile, segment: &mut [u8]) -> io::Result<()> {
         let end = self.offset.saturating_add(file.len()?);
@@ -87,41 +113,19 @@ impl Blobs {
         options: &LogOptions,
     ) -> Result<usize> {
         let mut count = 0;
+        self.was_refused = false;
         for blobs in blobs.chunks(FILES_MAX) {
             match self.write_together((vfs, dir), segment, blobs, options) {
                 Ok(()) => count += blobs.len(),
                 Err(LogError::Full { .. }) => {
                     self.remove(vfs, dir, |it| !it.is_finished)?;
+                    self.was_refused = true;
                     break;
                 }
                 Err(error) => return Err(error),
             }
         }
         Ok(count)
-    }
-
-    /// Inlines the blobs of the oldest segment that has any. After [`LogError::Full`] this may be repeated.
-    fn inline_oldest<V: Vfs>(&mut self, vfs: &V, dir: &Path) -> Result<()> {
-        let Some(index) = self.0.first().map(|it| it.segment) else { return Ok(()) };
-        let path = index.path(dir);
-        let segment = vfs.open(&path).attempt_in_room("open", &path)?;
-        let capacity = segment.len().attempt("open", &path)?;
-        for blob in self.0.iter().take_while(|it| it.segment == index) {
-            let source = dir.join(blob.name());
-            let file = vfs.open(&source).attempt_in_room("open", &source)?;
-            let length =
-                file.len().attempt("open", &source)?.min(capacity.saturating_sub(blob.offset));
-            let gap = whole_pages(blob.offset, length as usize).unwrap_or_default();
-            for at in gap.clone().step_by(INLINED_BYTES) {
-                let mut bytes = vec![0; INLINED_BYTES.min(gap.end - at)];
-                file.read_at(&mut bytes, at as u64).attempt("read", &source)?;
-                segment
-                    .write_at(&bytes, blob.offset + at as u64)
-                    .attempt_in_room("write", &path)?;
-            }
-        }
-        segment.sync_data().attempt("sync", &path)?;
-        self.remove(vfs, dir, |it| it.segment == index)
     }
 
     /// Removes some files. That is durable after the next sync of the directory.
@@ -131,7 +135,7 @@ impl Blobs {
         dir: &Path,
         is_obsolete: impl Fn(&Blob) -> bool,
     ) -> Result<()> {
-        for blob in self.0.extract_if(.., is_obsolete) {
+        for blob in self.files.extract_if(.., is_obsolete) {
             let path = dir.join(blob.name());
             match vfs.remove(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -139,6 +143,10 @@ impl Blobs {
             }
         }
         Ok(())
+    }
+
+    fn next_to_inline(&self) -> Option<Blob> {
+        self.files.iter().copied().find(|it| Some(*it) > self.unreadable)
     }
 
     fn write_together<V: Vfs>(
@@ -153,7 +161,7 @@ impl Blobs {
             let blob = Blob::unfinished(segment, buffered);
             let path = dir.join(blob.name());
             let file = vfs.create_new(&path).attempt_in_room("create", &path)?;
-            self.0.insert(blob);
+            self.files.insert(blob);
             file.write_at(&buffered.bytes, 0).attempt_in_room("write", &path)?;
             files.push(file);
         }
@@ -163,8 +171,8 @@ impl Blobs {
         for blob in blobs.iter().map(|it| Blob::unfinished(segment, it)) {
             let (finished, path) = (Blob { is_finished: true, ..blob }, dir.join(blob.name()));
             vfs.rename(&path, &dir.join(finished.name())).attempt_in_room("rename", &path)?;
-            self.0.remove(&blob);
-            self.0.insert(finished);
+            self.files.remove(&blob);
+            self.files.insert(finished);
         }
         Ok(())
     }
@@ -184,18 +192,34 @@ impl<V: Vfs> Log<V> {
         Ok(count)
     }
 
+    /// If space is short, inlines the blobs of one segment, as far as the disk allows.
     pub(super) fn inline_blobs(&mut self) -> Result<()> {
-        if !self.must_inline_blobs() {
+        let Some(first) = self.blobs.next_to_inline().filter(|_| self.must_inline_blobs()) else {
             return Ok(());
-        }
-        let outcome = self.blobs.inline_oldest(&self.vfs, &self.dir);
-        // A file system may reuse the space only when the removal is durable.
-        let outcome = outcome.and_then(|()| self.names.sync().attempt("sync directory", &self.dir));
+        };
+        let outcome = self.inline_blobs_of(first.segment);
         self.note_failure(outcome)
     }
 
+    fn inline_blobs_of(&mut self, segment: Index) -> Result<()> {
+        while let Some(blob) = self.blobs.next_to_inline().filter(|it| it.segment == segment) {
+            match blob.inline(&self.vfs, &self.dir) {
+                Ok(()) => self.blobs.remove(&self.vfs, &self.dir, |it| *it == blob)?,
+                Err(LogError::Unreadable { .. }) => self.blobs.unreadable = Some(blob),
+                Err(LogError::Full { .. }) => {
+                    self.unchecked_batches = 0;
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        // A file system may reuse the space only when the removal is durable.
+        self.names.sync().attempt("sync directory", &self.dir)
+    }
+
     pub(super) fn must_inline_blobs(&self) -> bool {
-        !self.blobs.0.is_empty() && !self.vfs.suits_links(&self.dir)
+        self.blobs.next_to_inline().is_some()
+            && (self.blobs.was_refused || self.is_full() || !self.vfs.suits_links(&self.dir))
     }
 
     pub(super) fn count_batch(&mut self) {

@@ -114,7 +114,7 @@ pub(super) fn recover<V: Vfs>(
     let Some((&last, complete)) = listing.segments.split_last() else {
         // The segment in use is never released: where there are free files or blobs there was a log.
         let gone = high_water_mark.noted().or(listing.free.first().map(|index| index.next()));
-        if let Some(index) = gone.or(listing.blobs.0.last().map(|blob| blob.segment)) {
+        if let Some(index) = gone.or(listing.blobs.files.last().map(|blob| blob.segment)) {
             let place = Intact { readable_from: None, sequence: Sequence(1) };
             return Err(missing(dir, index, place));
         }
@@ -140,7 +140,8 @@ pub(super) fn recover<V: Vfs>(
     }
     let mut segment = previous.expect("there is a last segment");
     // A blob is written only after the name of its segment is durable.
-    if high_water_mark.noted().max(listing.blobs.0.last().map(|blob| blob.segment)) > Some(last) {
+    if high_water_mark.noted().max(listing.blobs.files.last().map(|blob| blob.segment)) > Some(last)
+    {
         return Err(missing(dir, last.next(), segment.place()));
     }
     if !options.has(Mutant::CutsRot) {
@@ -159,7 +160,7 @@ pub(super) fn recover<V: Vfs>(
     // seen and is not durable.
     vfs.sync_dir(dir).attempt("sync directory", dir)?;
     // Only now, because a segment whose release was not durable could come back without its blobs.
-    if !listing.blobs.0.is_empty() {
+    if !listing.blobs.files.is_empty() {
         let live = (retained[0].index, 0)..(last, segment.end as u64);
         let is_live = |blob: &Blob| {
             live.contains(&(blob.segment, blob.offset)) || options.has(Mutant::KeepsTornBlobs)
@@ -201,7 +202,7 @@ impl Listing {
             match Name::parse(&name) {
                 Name::Segment(index) => listing.segments.push(index),
                 Name::Free(index) => listing.free.push(index),
-                Name::Blob(blob) => _ = listing.blobs.0.insert(blob),
+                Name::Blob(blob) => _ = listing.blobs.files.insert(blob),
                 Name::Preparing => listing.preparing.push(name),
                 Name::HighWaterMark => listing.has_high_water_mark = true,
                 Name::Foreign => {}
@@ -255,7 +256,7 @@ impl<F: VfsFile> Segment<F> {
             let what = "its epoch is not later than the segment's before it";
             return Err(LogError::NotALog { file: path, what });
         }
-        let blobs = blobs.0.iter().filter(|blob| blob.segment == index && blob.is_finished);
+        let blobs = blobs.files.iter().filter(|blob| blob.segment == index && blob.is_finished);
         for blob in blobs.clone() {
             let path = dir.join(blob.name());
             twice(&path, || blob.read_into(&vfs.open(&path)?, &mut bytes))?;

@@ -182,3 +182,29 @@ fn a_log_that_never_rests_inlines_its_blobs_only_on_a_full_disk() {
     }
     assert!(!log.is_preparation_due());
 }
+
+#[test]
+fn inlining_passes_over_bad_blobs_and_keeps_its_progress_when_a_write_is_refused() {
+    let (vfs, mut log) = filled(8);
+    log.write_watermark().unwrap();
+    while log.prepare_step().unwrap() {}
+    vfs.remove(&blob_of(&vfs, 4).unwrap()).unwrap();
+    vfs.fail_reads(&blob_of(&vfs, 5).unwrap(), 0..u64::MAX, None);
+    vfs.set_capacity(Some(0));
+    for inlined in 6..=8 {
+        vfs.set_writes_left(Some(1));
+        log.do_idle_work().unwrap();
+        assert_eq!(blob_of(&vfs, inlined), None);
+    }
+    assert!(blob_of(&vfs, 5).is_some() && !log.has_idle_work());
+}
+
+#[test]
+fn a_refused_blob_has_the_others_inlined_although_the_disk_shows_room() {
+    let (vfs, mut log) = filled(4);
+    while log.prepare_step().unwrap() {}
+    vfs.set_capacity(Some(vfs.used_bytes() + 10_000));
+    write(&mut log, 5);
+    log.do_idle_work().unwrap();
+    assert_eq!(blob_of(&vfs, 4), None);
+}
