@@ -5,8 +5,6 @@ redis-benchmark sends SET and GET for random keys, from 50 clients, without a pi
 written first, so every GET finds a value. All values are the same 256 bytes, so Quorate's files compress well.
 
 --commands names other commands to measure, or `all`. --memory measures instead what a small hash and a small sorted set take.
---counts prints instead Quorate's turns, syncs, messages and system calls for 100 operations. It needs strace, which slows the
-servers down and so makes batches larger. Therefore the system calls are counted in a round of their own.
 
 Quorate runs as one node and as five; all clients talk to the first node. Valkey is one server in both cases, because it does not
 wait for its replicas. Each case runs in rounds that alternate between the two databases, and the table has the medians.
@@ -25,10 +23,8 @@ import os
 import random
 import resource
 import shutil
-import signal
 import subprocess
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -38,11 +34,9 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
 from local_cluster import TARGET, ClusterError, QuorateCluster, stop_when_terminated
 from measuring import (
-    COUNTERS,
     REDIS_PORT_OFFSET,
     Valkey,
     cell,
-    counts,
     cpu_s,
     machine,
     number,
@@ -178,40 +172,6 @@ def beside(nodes: int, loops: int, args: argparse.Namespace) -> Iterator[str]:
         yield row("… Valkey", [their for _, their in pairs], "")
 
 
-def system_calls(server: Server, name: str, pipeline: int, args: argparse.Namespace) -> int:
-    """How many system calls the servers make in one round."""
-    with tempfile.NamedTemporaryFile("r") as summary:
-        command = ["strace", "-f", "-c", "-U", "calls", "-o", summary.name, *(f"-p{pid}" for pid in server.pids)]
-        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as strace:
-            assert strace.stderr is not None
-            try:
-                for _ in server.pids:
-                    if "attached" not in (said := strace.stderr.readline()):
-                        raise ClusterError(f"strace cannot watch the servers: {said.strip()}")
-                measure(server, name, pipeline, args)
-            finally:
-                strace.send_signal(signal.SIGINT)
-                strace.communicate()
-        return int(summary.read().split()[-2])
-
-
-def count_table(args: argparse.Namespace) -> Iterator[str]:
-    """Yields a table of what all nodes together do for 100 operations."""
-    yield "| for 100 operations | nodes | event loops | turns | syncs | messages | system calls |\n|---|--:|--:|--:|--:|--:|--:|"
-    for nodes, loops in itertools.product(args.nodes, args.event_loops):
-        os.environ["QUORATE_EVENT_LOOPS"] = str(loops)
-        with QuorateCluster(args.binary, TARGET / "beside-valkey" / "quorate", nodes) as cluster:
-            server = Server(cluster.base_port + REDIS_PORT_OFFSET, cluster.pids())
-            fill(server, args.keys)
-            for pipeline, name in itertools.product(PIPELINES, args.commands):
-                before = counts(cluster)
-                measure(server, name, pipeline, args)
-                after = counts(cluster)
-                totals = [sum(after[it]) - sum(before[it]) for it in COUNTERS] + [system_calls(server, name, pipeline, args)]
-                shares = " | ".join(number(100 * total / requests_of(pipeline, args)) for total in totals)
-                yield f"| {case_of(name, pipeline)} | {nodes} | {loops} | {shares} |"
-
-
 def fill_small(server: Server, name: str, keys: range) -> None:
     """Writes small hashes or sorted sets: names of 7 bytes, with numbers."""
     chance = random.Random(keys.start)
@@ -266,7 +226,6 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3, help="how often each case is measured [default: 3]")
     parser.add_argument("--commands", nargs="+", default=["SET", "GET"], choices=[*COMMANDS, "all"], help="[default: SET GET]")
     parser.add_argument("--memory", action="store_true", help="measures the memory of small values instead")
-    parser.add_argument("--counts", action="store_true", help="counts turns, syncs, messages and system calls instead")
     args = parser.parse_args()
     args.commands = [name for name in COMMANDS if name in args.commands or "all" in args.commands]
     if min(args.keys, args.requests, args.rounds, args.shards, *args.nodes, *args.event_loops) < 1:
@@ -277,7 +236,6 @@ def main() -> None:
         (args.valkey, "install Valkey, or name its server with --valkey"),
         ("redis-benchmark", "install Redis's tools"),
         ("redis-cli", "install Redis's tools"),
-        *([("strace", "install strace")] if args.counts else []),
     ]:
         if shutil.which(program) is None:
             parser.error(f"{program} cannot be run; {advice}")
@@ -290,7 +248,7 @@ def main() -> None:
             print(text, file=report, flush=True)
 
         speeds = (beside(nodes, loops, args) for nodes, loops in itertools.product(args.nodes, args.event_loops))
-        for line in memory(args) if args.memory else count_table(args) if args.counts else itertools.chain([setting(args), HEADER], *speeds):
+        for line in memory(args) if args.memory else itertools.chain([setting(args), HEADER], *speeds):
             say(line)
     print(f"\nwritten to {report.name}")
 

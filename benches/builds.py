@@ -1,62 +1,193 @@
 #!/usr/bin/env python3
-"""Compares the servers' CPU time for a put, a SET and a produced MB between two builds: benches/builds.py BEFORE AFTER
+"""Counts what the servers do for an operation, with one build or several: benches/builds.py [BEFORE] AFTER
 
-Each round starts three new nodes of one build, and the builds take turns. The load generator is always that of AFTER.
-Needs Linux and kcat.
+Each row has the turns of the event loops, the messages between nodes and the system calls for 100 operations, and the CPU time
+for one. These are sums over all nodes, and medians of the rounds. Each round of a case has a new cluster, and the builds take turns.
+A load runs twice, because counting system calls slows them down. `quorate bench` is always that of the last build.
+
+Batches grow when the servers are slow, so the counts depend on the machine too. Figures of different runs do not compare.
+
+Needs Linux, perf, redis-benchmark and redis-cli; Node.js with npm for the case bullmq, and Go for the case kafka.
 """
 
 import argparse
+import json
 import os
 import statistics
 import subprocess
 import sys
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from functools import partial
+from importlib import import_module
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/harness"))
-from clusters import temporary_cluster
-from measuring import bench, cell, commas, cpu_s
+sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tests/harness", "tests/kafka")]
+from clusters import Cluster, temporary_cluster
+from headline_parts import install
+from kafka_programs import go_clients
+from measuring import (
+    NO_SYSTEM_CALLS,
+    SYSTEM_CALLS,
+    TARGET,
+    ClusterError,
+    commas,
+    counting,
+    cpu_s,
+    machine,
+    number,
+    redis_cli,
+    short_bench,
+)
 
-PRODUCED_MB = 100
-ROWS = ("µs for a put", "µs for a `SET`", "ms for a produced MB")
+CPU = "CPU for one, µs"
+COLUMNS = ["turns", "messages", SYSTEM_CALLS, CPU]
+
+# A row's name and its load. A load returns the number of its operations, or None if the servers could not keep its pace.
+Row = tuple[str, Callable[[], float | None]]
 
 
-def measure(binary: str, generator: str, seconds: float) -> tuple[float, float, float]:
-    """One figure for each of `ROWS`."""
-    with temporary_cluster(binary) as cluster:
-        nodes = cluster.start_kafka(3, ["--redis"])
-        pids = [node.process.pid for node in nodes]
+def addresses(cluster: Cluster, port: str = "port") -> list[str]:
+    return [f"127.0.0.1:{getattr(node, port)}" for node in cluster.nodes]
 
-        def write_us(api: str, ports: list[int]) -> float:
-            endpoints = [f"127.0.0.1:{port}" for port in ports]
-            figures = bench(generator, endpoints, "put", "--api", api, "--seconds", seconds, "--pids", commas(pids))
-            return float(figures["figures"]["server_cpu_us_per_op"])
 
-        def produce_ms(megabytes: int) -> float:
-            records = "".join(f"{os.urandom(500).hex()}\n" for _ in range(1000)).encode() * megabytes
-            before = cpu_s(pids)
-            subprocess.run(["kcat", "-P", "-b", f"127.0.0.1:{nodes[0].kafka_port}", "-t", "load"], input=records, check=True)
-            return 1000 * (cpu_s(pids) - before) / megabytes
+def paced(api: str, cluster: Cluster, args: argparse.Namespace) -> Iterator[Row]:
+    script = import_module("five-nodes")
+    is_redis = api == "Redis"
+    cluster.start(script.NODES, ["--redis"] * is_redis)
+    run = partial(short_bench, args.binaries[-1], addresses(cluster, "redis_port" if is_redis else "port"), args.seconds)
+    flags = ["--api", api.lower(), "--conns", script.REDIS_CONNECTIONS if is_redis else script.ETCD_CONNECTIONS]
+    flags += ["--clients", script.CLIENTS, "--rate", args.rate, "--max-lag", script.LAG_MAX_S]
+    for writes in 10, 100:
+        name = f"five nodes, {number(args.rate)} a second, {api} API, {writes} % writes"
+        yield name, partial(run, *script.workload(writes), *flags)
 
-        # The first records create the topic.
-        produce_ms(1)
-        megabyte_ms = produce_ms(PRODUCED_MB)
-        return write_us("etcd", [node.port for node in nodes]), write_us("redis", [node.redis_port for node in nodes]), megabyte_ms
+
+def etcd(cluster: Cluster, args: argparse.Namespace) -> Iterator[Row]:
+    cluster.start(3, [])
+    for name, workload in ("put", "put"), ("read", "get"):
+        load = partial(short_bench, args.binaries[-1], addresses(cluster), args.seconds, workload, "--clients", 1000)
+        yield f"three nodes, 1,000 clients: {name}", load
+
+
+def pipelines(shards: int, cluster: Cluster, args: argparse.Namespace) -> Iterator[Row]:
+    script = import_module("beside-valkey")
+    [node] = cluster.start(1, ["--redis", "--redis-shards", str(shards), "--event-loops", "1"])
+    server = script.Server(node.redis_port, [node.process.pid])
+    sizes = argparse.Namespace(keys=int(30_000 * args.seconds), requests=20_000 * args.seconds)
+    script.fill(server, sizes.keys)
+
+    def load(command: str) -> float:
+        script.measure(server, command, 16, sizes)
+        return float(script.requests_of(16, sizes))
+
+    for command in "SET", "GET":
+        yield f"pipelined `{command}`, {shards} shard{'s' * (shards > 1)}", partial(load, command)
+
+
+def bullmq(shards: int, cluster: Cluster, args: argparse.Namespace) -> Iterator[Row]:
+    script = import_module("beside-bullmq")
+    install("BullMQ")
+    [node] = cluster.start(1, ["--redis", "--redis-shards", str(shards)])
+
+    def load() -> float:
+        jobs = int(300 * args.seconds)
+        script.job_us(script.Server(node.redis_port, node.process.pid), "queue", jobs, 50)
+        redis_cli(node.redis_port, "FLUSHALL")
+        return jobs
+
+    yield f"a job of BullMQ, {shards} shard{'s' * (shards > 1)}", load
+
+
+def kafka(cluster: Cluster, args: argparse.Namespace) -> Iterator[Row]:
+    generator = go_clients() / "load"
+    cluster.start_kafka(3)
+    flags = ["-brokers", commas(addresses(cluster, "kafka_port")), "-partitions=6", f"-duration={args.seconds}s"]
+
+    def run(figure: str, unit: float, *words: str) -> float:
+        return float(json.loads(subprocess.check_output([generator, *flags, *words]))[figure]) / unit
+
+    run("seconds", 1, "create")
+    yield "three nodes, Kafka: a record, 2,000 a second", partial(run, "records", 1, "-rate=2000", "pace")
+    flood = partial(run, "bytes", 1e6, "-record-bytes=1024", "-batch-bytes=1000000", "flood")
+    # The log allocates its files while it is filled for the first time.
+    flood()
+    yield "three nodes, Kafka: a batch of 1 MB", flood
+
+
+def cache(cluster: Cluster, args: argparse.Namespace) -> Iterator[Row]:
+    script = import_module("disk")
+    [node] = cluster.start()
+    mib = max(1, int(20 * args.seconds))
+    script.fill_cache(node.redis_port, mib)
+    yield "`SET` of 2 kB in a full cache", lambda: script.set_new_keys(node.redis_port, mib) / script.VALUE_BYTES
+
+
+# Each function starts the nodes of a cluster, and yields its rows.
+CASES: dict[str, list[Callable[[Cluster, argparse.Namespace], Iterator[Row]]]] = {
+    "five-nodes": [partial(paced, "etcd"), partial(paced, "Redis")],
+    "etcd": [etcd],
+    "pipelines": [partial(pipelines, 1), partial(pipelines, 4)],
+    "bullmq": [partial(bullmq, 1), partial(bullmq, 4)],
+    "cache": [cache],
+    "kafka": [kafka],
+}
+
+
+def measure(cluster: Cluster, load: Callable[[], float | None]) -> Iterator[tuple[str, float]]:
+    """Yields the figures of one round by their columns. An overloaded run has none."""
+    pids = [node.process.pid for node in cluster.nodes]
+    before = cpu_s(pids)
+    if operations := load():
+        yield CPU, 1e6 * (cpu_s(pids) - before) / operations
+    with counting(addresses(cluster), pids) as found:
+        operations = load()
+    if operations:
+        yield from ((what, 100 * sum(each) / operations) for what, each in found.items())
+
+
+def rows(case: Callable[[Cluster, argparse.Namespace], Iterator[Row]], args: argparse.Namespace) -> Iterator[str]:
+    # The figures of all rounds, by row, and then by column and the place of the build.
+    figures: dict[str, dict[tuple[str, int], list[float]]] = defaultdict(lambda: defaultdict(list))
+    for _ in range(args.rounds):
+        for build, binary in enumerate(args.binaries):
+            with temporary_cluster(binary, args.dir) as cluster:
+                for name, load in case(cluster, args):
+                    row = figures[name]
+                    for column, figure in measure(cluster, load):
+                        row[column, build].append(figure)
+    for name, row in figures.items():
+        cells = ([row[column, build] for build in range(len(args.binaries))] for column in COLUMNS)
+        medians = (" → ".join(number(statistics.median(it)) if it else "–" for it in cell) for cell in cells)
+        yield f"| {' | '.join([name, *medians])} |"
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("before", type=os.path.abspath)
-    parser.add_argument("after", type=os.path.abspath)
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=2)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binaries", nargs="+", type=os.path.abspath, metavar="BINARY", help="release builds, the oldest first")
+    parser.add_argument("--cases", nargs="+", default=list(CASES), choices=CASES, help="[default: all]")
+    parser.add_argument("--rounds", type=int, default=3, help="[default: 3]")
+    parser.add_argument("--seconds", type=float, default=3, help="about how long a load runs [default: 3]")
+    parser.add_argument("--rate", type=float, default=10_000, help="operations a second for five nodes [default: 10000]")
+    parser.add_argument("--dir", type=Path, default=TARGET, help="where the clusters are written [default: target]")
     args = parser.parse_args()
-    rounds = [[measure(binary, args.after, args.seconds) for binary in (args.before, args.after)] for _ in range(args.rounds)]
-    print("| CPU time of three nodes | before | after | ratio |\n|---|--:|--:|--:|")
-    for place, name in enumerate(ROWS):
-        before, after = ([each[build][place] for each in rounds] for build in (0, 1))
-        print(f"| {name} | {cell(before)} | {cell(after)} | {statistics.median(after) / statistics.median(before):.2f} |")
+    if min(args.rounds, args.rate) < 1 or args.seconds < 0.1:
+        parser.error("--rounds and --rate must be at least 1, and --seconds at least 0.1")
+    for binary in args.binaries:
+        if not os.access(binary, os.X_OK):
+            parser.error(f"{binary} cannot be run; `cargo build --release` makes it")
+    args.dir.mkdir(parents=True, exist_ok=True)
+    print(f"{machine()}.\nA dash means that all rounds were overloaded, or that {NO_SYSTEM_CALLS}.\n")
+    print(f"| for 100 operations | {' | '.join(COLUMNS)} |\n|---|{'--:|' * len(COLUMNS)}")
+    for name in args.cases:
+        for case in CASES[name]:
+            for row in rows(case, args):
+                print(row, flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except ClusterError as error:
+        sys.exit(f"builds.py: {error}")

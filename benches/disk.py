@@ -24,7 +24,6 @@ from local_cluster import PORTS_PER_NODE, TARGET, ClusterError, QuorateCluster, 
 from measuring import (
     REDIS_PORT_OFFSET,
     commas,
-    counts,
     cpu_s,
     disk_bytes,
     machine,
@@ -69,11 +68,10 @@ def kafka(args: argparse.Namespace) -> None:
 
         run("create")
         time.sleep(REST_S)
-        counted, used_s = counts(cluster), cpu_s(cluster.pids())
+        used_s = cpu_s(cluster.pids())
         records = run("-rate=2000", "pace")["records"]
         used_s = cpu_s(cluster.pids()) - used_s
-        each = (f"{number(100 * (sum(now) - sum(counted[what])) / records)} {what}" for what, now in counts(cluster).items())
-        print(f"Kafka, 2,000 records a second: {number(1e6 * used_s / records)} µs of CPU for each; for 100: {', '.join(each)}")
+        print(f"Kafka, 2,000 records a second: {number(1e6 * used_s / records)} µs of CPU for each")
         before, used_s = disk_bytes(), cpu_s(cluster.pids())
         produced = run("-record-bytes=1024", "-batch-bytes=1000000", "flood")["bytes"]
         cost = f"{number(1e9 * (cpu_s(cluster.pids()) - used_s) / produced)} ms of CPU for a MB"
@@ -93,13 +91,18 @@ def set_new_keys(port: int, mib: int) -> int:
     return rounds * PIPELINE * VALUE_BYTES
 
 
+def fill_cache(port: int, mib: int) -> None:
+    """Makes a server a cache of this size, and fills it."""
+    wait_until_it_writes(port)
+    if redis_cli(port, f"CONFIG SET maxmemory {mib}mb maxmemory-policy allkeys-lru") != ["OK"]:
+        raise ClusterError("maxmemory could not be set")
+    set_new_keys(port, mib)
+
+
 def written_by_cache(args: argparse.Namespace) -> float | None:
     with QuorateCluster(args.binary, DIRECTORY, 1, REDIS) as cluster:
         port = cluster.base_port + REDIS_PORT_OFFSET
-        wait_until_it_writes(port)
-        if redis_cli(port, f"CONFIG SET maxmemory {args.cache_mib}mb maxmemory-policy allkeys-lru") != ["OK"]:
-            raise ClusterError("maxmemory could not be set")
-        set_new_keys(port, args.cache_mib)
+        fill_cache(port, args.cache_mib)
         time.sleep(REST_S)
         before = disk_bytes()
         return written_since(before, set_new_keys(port, 3 * args.cache_mib))

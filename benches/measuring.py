@@ -7,7 +7,6 @@ import json
 import os
 import platform
 import re
-import shutil
 import statistics
 import subprocess
 import sys
@@ -15,8 +14,9 @@ import tempfile
 import threading
 import time
 import urllib.request
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+from subprocess import PIPE
 from typing import Any, Self
 
 sys.dont_write_bytecode = True
@@ -43,6 +43,8 @@ COUNTERS = {
     "syncs": "etcd_disk_wal_fsync_duration_seconds_count",
     "messages": "quorate_peer_messages_sent_total",
 }
+SYSTEM_CALLS = "system calls"
+NO_SYSTEM_CALLS = "system calls need perf and the right to trace"
 COUNTED_S_MAX = 3
 
 
@@ -106,9 +108,9 @@ def wait_until_it_writes(port: int) -> None:
         time.sleep(0.1)
 
 
-def bench(binary: Path | str, endpoints: Iterable[str], *words: object, under: Sequence[object] = ()) -> dict[str, Any]:
-    """What one `quorate bench` prints. `under` is a command that runs it."""
-    command = [str(word) for word in (*under, binary, "bench", *words, "--json", "--endpoints", commas(endpoints))]
+def bench(binary: Path | str, endpoints: Iterable[str], *words: object) -> dict[str, Any]:
+    """What one `quorate bench` prints."""
+    command = [str(word) for word in (binary, "bench", *words, "--json", "--endpoints", commas(endpoints))]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True, check=False)
     if done.returncode != 0:
         raise ClusterError(f"`{' '.join(command)}` ended with status {done.returncode}")
@@ -116,10 +118,10 @@ def bench(binary: Path | str, endpoints: Iterable[str], *words: object, under: S
     return found
 
 
-def counts(cluster: QuorateCluster) -> dict[str, list[int]]:
+def counts(endpoints: Iterable[str], pids: Iterable[int]) -> dict[str, list[int]]:
     """What each node has counted so far."""
     pages = []
-    for endpoint in cluster.endpoints():
+    for endpoint in endpoints:
         with urllib.request.urlopen(f"http://{endpoint}/metrics", timeout=10) as answer:
             pages.append(answer.read().decode())
 
@@ -134,28 +136,50 @@ def counts(cluster: QuorateCluster) -> dict[str, list[int]]:
             return 0
 
     found = {what: [total(name, page) for page in pages] for what, name in COUNTERS.items()}
-    return {**found, "wake-ups": [sum(map(wake_ups, Path(f"/proc/{pid}/task").glob("*/status"))) for pid in cluster.pids()]}
+    return {**found, "wake-ups": [sum(map(wake_ups, Path(f"/proc/{pid}/task").glob("*/status"))) for pid in pids]}
+
+
+@contextlib.contextmanager
+def counting(endpoints: Sequence[str], pids: Sequence[int]) -> Iterator[dict[str, list[int]]]:
+    """When the block ends, the result has what each node has done meanwhile.
+
+    It has one number of system calls for all nodes, and only if perf is installed and may trace them.
+    """
+    found: dict[str, list[int]] = {}
+    before = counts(endpoints, pids)
+    # perf counts while its command runs. The echo of `cat` shows that it has begun, and the end of the input stops it.
+    command = ["perf", "stat", "-x,", "-e", "raw_syscalls:sys_enter", "-p", commas(pids), "--", "cat"]
+    with contextlib.ExitStack() as stack:
+        perf = None
+        with contextlib.suppress(FileNotFoundError, BrokenPipeError):
+            perf = stack.enter_context(subprocess.Popen(command, bufsize=0, stdin=PIPE, stdout=PIPE, stderr=PIPE))
+            assert perf.stdin and perf.stdout
+            perf.stdin.write(b"x")
+            perf.stdout.read(1)
+        yield found
+        calls = re.search(rb"^(\d+),", perf.communicate()[1], re.MULTILINE) if perf else None
+    found |= {what: [new - old for old, new in zip(before[what], now)] for what, now in counts(endpoints, pids).items()}
+    if calls:
+        found[SYSTEM_CALLS] = [int(calls[1])]
+
+
+def short_bench(binary: Path | str, endpoints: Iterable[str], seconds: float, *words: object) -> float | None:
+    """Runs `quorate bench` for counting, and returns the number of its operations. None if the run was overloaded."""
+    # The generator begins by checking its keys, so it gets few.
+    figures = bench(binary, endpoints, *words, "--keys", 100, "--warmup", 0.001, "--seconds", seconds)["figures"]
+    return figures["ops_per_s"] * seconds if figures["ops_per_s"] and figures["overloaded_after_s"] is None else None
 
 
 def costs(cluster: QuorateCluster, binary: Path, endpoints: Iterable[str], seconds: float, *words: object) -> str:
     """Runs a short `quorate bench`, and says what 100 of its operations have taken: on all nodes, and on each."""
-    seconds = min(seconds, COUNTED_S_MAX)
-    with tempfile.TemporaryDirectory() as directory:
-        output = Path(directory) / "calls"
-        perf = ["perf", "stat", "-x,", "-e", "raw_syscalls:sys_enter", "-o", str(output), "-p", commas(cluster.pids()), "--"]
-        has_perf = shutil.which("perf") and subprocess.run([*perf, "true"], capture_output=True, check=False).returncode == 0
-        before = counts(cluster)
-        # The generator begins by checking its keys, so it gets few.
-        flags = ["--keys", 100, "--warmup", 0.001, "--seconds", seconds]
-        figures = bench(binary, endpoints, *words, *flags, under=perf if has_perf else ())["figures"]
-        after = counts(cluster)
-        calls = re.search(r"^(\d+),", output.read_text(), re.MULTILINE) if has_perf else None
-    hundreds = figures["ops_per_s"] * seconds / 100
-    if not hundreds or figures["overloaded_after_s"] is not None:
+    with counting(cluster.endpoints(), cluster.pids()) as found:
+        operations = short_bench(binary, endpoints, min(seconds, COUNTED_S_MAX), *words)
+    if operations is None:
         return "no counts: the run was overloaded"
-    shares = {what: [(new - old) / hundreds for old, new in zip(before[what], after[what])] for what in before}
+    shares = {what: [100 * count / operations for count in each] for what, each in found.items()}
+    calls = shares.pop(SYSTEM_CALLS, None)
     parts = [f"{number(sum(each))} {what} ({', '.join(map(number, each))})" for what, each in shares.items()]
-    parts.append(f"{number(int(calls[1]) / hundreds)} system calls" if calls else "system calls need perf and the right to trace")
+    parts.append(f"{number(calls[0])} {SYSTEM_CALLS}" if calls else NO_SYSTEM_CALLS)
     return f"for 100 operations: {'; '.join(parts)}"
 
 
