@@ -66,6 +66,30 @@ def test_long_batches_take_their_space_once_and_survive_a_kill_a_new_layout_and_
     topic.check()
 
 
+def test_an_earlier_release_reads_the_long_batches_of_a_held_upgrade(cluster):
+    earlier = os.environ.get("EARLIER_QUORATE") or pytest.skip("EARLIER_QUORATE is not set")
+    newer, cluster.binary = cluster.binary, earlier
+    (node,) = cluster.start_kafka()
+    topic, arguments = Topic(cluster, "long"), node.arguments
+
+    def switch(program, *flags):
+        assert node.stop() == 0
+        node.program, node.arguments = program, [*arguments, *flags]
+        node.start()
+        cluster.await_ready(node)
+
+    switch(newer, "--hold-feature-level")
+    # These fill more than one segment of the log.
+    for _ in range(90):
+        topic.write(records=topic.next_batch(0, LONG_BYTES))
+    assert not links(node) and not in_loops(data_directory(node), "log/*.blob")
+    switch(earlier)
+    topic.check()
+    switch(newer)
+    fill(topic, node)
+    topic.check()
+
+
 @pytest.mark.full
 def test_a_damaged_link_is_never_served_and_is_replaced_from_a_peer(cluster):
     nodes = cluster.start_kafka(3, NO_ELECTIONS)

@@ -226,7 +226,16 @@ impl<V: Vfs> Journal<V> {
         done.map_or(Ok(()), |done| self.finish(done))
     }
 
-    fn finish(&mut self, Done { job, log, outcome, ended }: Done<V>) -> Result<(), DriverError> {
+    fn finish(
+        &mut self,
+        Done { job, mut log, outcome, ended }: Done<V>,
+    ) -> Result<(), DriverError> {
+        if let Some((file, error)) = log.take_unreadable_blob() {
+            warn!(
+                file = %file.display(), %error,
+                "a file of the log cannot be read, so the next start may find the log damaged. Check the disk"
+            );
+        }
         self.log = Some(log);
         self.note_room(matches!(outcome, Err(LogError::Full { .. })));
         match outcome {

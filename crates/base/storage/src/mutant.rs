@@ -22,6 +22,8 @@ pub enum Mutant {
     ForgetsBlobNames,
     /// Recovery keeps the blobs of a torn tail.
     KeepsTornBlobs,
+    /// A blob's file is removed before its copy in the segment is durable.
+    SkipsInlinedSync,
     /// A log is moved away before the mark is durable that memory is lost.
     MovesBeforeMark,
     /// The mark that memory is lost is taken away once the log was moved.

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::Log;
 use super::buffer::{BufferedBlob, whole_pages};
@@ -28,6 +28,8 @@ const UNFINISHED_SUFFIX: &str = ".blob-new";
 const LABELLED_BYTES: usize = 64;
 /// How much of a blob is in memory while it is inlined.
 const INLINED_BYTES: usize = 1 << 20;
+/// How many blobs are inlined in one step. No batch is synced meanwhile.
+const INLINED_PER_STEP: usize = 4;
 /// A busy log with blobs measures the free space after so many batches.
 const BATCHES_PER_CHECK: u32 = 16;
 /// How many files are open, and synced together.
@@ -49,6 +51,8 @@ pub(super) struct Blobs {
     pub(super) files: BTreeSet<Blob>,
     /// The last file that could not be inlined because of a failed read. It stays until its release.
     unreadable: Option<Blob>,
+    /// See [`Log::take_unreadable_blob`].
+    unreported: Option<(PathBuf, io::Error)>,
     /// Whether the last new file has found no room. The free space of the disk does not show a user's quota.
     was_refused: bool,
 }
@@ -76,7 +80,7 @@ impl Blob {
     }
 
     /// Copies the file into its gap, durably. After [`LogError::Full`] and [`LogError::Unreadable`] the log is as good as before.
-    fn inline<V: Vfs>(&self, vfs: &V, dir: &Path) -> Result<()> {
+    fn inline<V: Vfs>(&self, vfs: &V, dir: &Path, options: &LogOptions) -> Result<()> {
         let (path, blob_path) = (self.segment.path(dir), dir.join(self.name()));
         let unreadable = |source| LogError::Unreadable { file: blob_path.clone(), source };
         let segment = vfs.open(&path).attempt_in_room("open", &path)?;
@@ -91,6 +95,9 @@ impl Blob {
             let mut bytes = vec![0; INLINED_BYTES.min(gap.end - at)];
             file.read_at(&mut bytes, at as u64).map_err(unreadable)?;
             segment.write_at(&bytes, self.offset + at as u64).attempt_in_room("write", &path)?;
+        }
+        if options.has(Mutant::SkipsInlinedSync) {
+            return Ok(());
         }
         segment.sync_data().attempt("sync", &path)
     }
@@ -179,6 +186,11 @@ impl Blobs {
 }
 
 impl<V: Vfs> Log<V> {
+    /// A blob that could not be read since the last call, and why. The log cannot be opened again before its release.
+    pub fn take_unreadable_blob(&mut self) -> Option<(PathBuf, io::Error)> {
+        self.blobs.unreported.take()
+    }
+
     /// Gives durable files to the blobs in the first `bytes` of the buffer, in order. Returns how many have got one.
     pub(super) fn write_blobs(&mut self, bytes: usize) -> Result<usize> {
         let (header, blobs) = (self.active.header, self.buffer.blobs_before(bytes));
@@ -192,20 +204,21 @@ impl<V: Vfs> Log<V> {
         Ok(count)
     }
 
-    /// If space is short, inlines the blobs of one segment, as far as the disk allows.
+    /// If space is short, inlines some blobs, as far as the disk allows.
     pub(super) fn inline_blobs(&mut self) -> Result<()> {
-        let Some(first) = self.blobs.next_to_inline().filter(|_| self.must_inline_blobs()) else {
-            return Ok(());
-        };
-        let outcome = self.inline_blobs_of(first.segment);
+        let outcome = if self.must_inline_blobs() { self.inline_oldest_blobs() } else { Ok(()) };
         self.note_failure(outcome)
     }
 
-    fn inline_blobs_of(&mut self, segment: Index) -> Result<()> {
-        while let Some(blob) = self.blobs.next_to_inline().filter(|it| it.segment == segment) {
-            match blob.inline(&self.vfs, &self.dir) {
+    fn inline_oldest_blobs(&mut self) -> Result<()> {
+        for _ in 0..INLINED_PER_STEP {
+            let Some(blob) = self.blobs.next_to_inline() else { break };
+            match blob.inline(&self.vfs, &self.dir, &self.options) {
                 Ok(()) => self.blobs.remove(&self.vfs, &self.dir, |it| *it == blob)?,
-                Err(LogError::Unreadable { .. }) => self.blobs.unreadable = Some(blob),
+                Err(LogError::Unreadable { file, source }) => {
+                    self.blobs.unreadable = Some(blob);
+                    self.blobs.unreported.get_or_insert((file, source));
+                }
                 Err(LogError::Full { .. }) => {
                     self.unchecked_batches = 0;
                     break;

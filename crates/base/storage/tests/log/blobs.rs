@@ -188,7 +188,8 @@ fn inlining_passes_over_bad_blobs_and_keeps_its_progress_when_a_write_is_refused
     let (vfs, mut log) = filled(8);
     log.write_watermark().unwrap();
     while log.prepare_step().unwrap() {}
-    vfs.remove(&blob_of(&vfs, 4).unwrap()).unwrap();
+    let lost = blob_of(&vfs, 4).unwrap();
+    vfs.remove(&lost).unwrap();
     vfs.fail_reads(&blob_of(&vfs, 5).unwrap(), 0..u64::MAX, None);
     vfs.set_capacity(Some(0));
     for inlined in 6..=8 {
@@ -197,6 +198,19 @@ fn inlining_passes_over_bad_blobs_and_keeps_its_progress_when_a_write_is_refused
         assert_eq!(blob_of(&vfs, inlined), None);
     }
     assert!(blob_of(&vfs, 5).is_some() && !log.has_idle_work());
+    assert_eq!(log.take_unreadable_blob().map(|(file, _)| file), Some(lost));
+    assert!(log.take_unreadable_blob().is_none());
+}
+
+#[test]
+fn one_step_inlines_only_a_few_blobs() {
+    let (vfs, mut log) = filled(4);
+    let blobs = Vec::from_iter((10..40).map(|it| (0, Bytes::from(vec![it; RECORD_BYTES]))));
+    log.append_with_blobs(&[], &blobs).unwrap();
+    log.write_watermark().unwrap();
+    vfs.set_capacity(Some(0));
+    log.do_idle_work().unwrap();
+    assert_eq!((10..40).filter(|it| blob_of(&vfs, *it).is_none()).count(), 3);
 }
 
 #[test]

@@ -227,6 +227,9 @@ fn be_stopped_in_a_batch(
     choose: &mut dyn FnMut(u64) -> u64,
 ) {
     vfs.stop_after(choose(if model.has_blobs { 40 } else { 10 }));
+    // On a full disk the log inlines its blobs.
+    let is_full = model.has_blobs && choose(3) == 0;
+    vfs.set_capacity(is_full.then_some(0));
     for _ in 0..choose(8) {
         model.append(log, LENGTHS[choose(LENGTHS.len() as u64) as usize]);
     }
@@ -235,6 +238,10 @@ fn be_stopped_in_a_batch(
     }
     // Otherwise the log has failed and is dropped by the caller; a watermark may be cut off too.
     let _ = log.write_watermark().map(|durable| model.acknowledged = durable.0);
+    if is_full {
+        let _ = log.do_idle_work();
+        vfs.set_capacity(None);
+    }
 }
 
 /// Cuts the power in the middle of a recovery, or lets it meet a failing disk.
@@ -312,7 +319,12 @@ fn a_log_with_blobs_survives_the_same_faults() {
 
 #[test]
 fn a_blob_that_is_not_durable_or_outlives_its_record_is_caught() {
-    for mutant in [Mutant::SkipsBlobSync, Mutant::ForgetsBlobNames, Mutant::KeepsTornBlobs] {
+    for mutant in [
+        Mutant::SkipsBlobSync,
+        Mutant::ForgetsBlobNames,
+        Mutant::KeepsTornBlobs,
+        Mutant::SkipsInlinedSync,
+    ] {
         let error = search_with(Some(mutant), 1000, true).expect_err("it was not caught");
         assert!(error.contains("was acknowledged") || error.contains("did not open"), "{error}");
     }

@@ -147,6 +147,15 @@ fn a_blob_with_other_bytes_is_not_linked() {
 
 #[test]
 fn the_links_of_an_unfinished_flush_are_used_again_unless_they_are_damaged() {
+    repeat_a_flush(|disk, link| disk.corrupt(link, 400_000, 1));
+}
+
+#[test]
+fn an_unreadable_link_of_an_unfinished_flush_does_not_hide_the_batch() {
+    repeat_a_flush(|disk, link| disk.fail_reads(link, 400_000..400_001, None));
+}
+
+fn repeat_a_flush(spoil: fn(&MemoryVfs, &Path)) {
     let disk = logged();
     let mut replica = Replica::open(&disk);
     apply(&mut replica, 1);
@@ -157,11 +166,11 @@ fn the_links_of_an_unfinished_flush_are_used_again_unless_they_are_damaged() {
     let expected = fetched(&flushed(&disk), 0);
     disk.rename(earlier, checkpoint).unwrap();
     release_log(&disk);
-    disk.corrupt(&links(&disk)[1], 400_000, 1);
+    spoil(&disk, &links(&disk)[1]);
     let replica = flushed(&disk);
     assert!(fetched(&replica, 0) == expected);
     // The sound link is still the only copy of its batch.
-    disk.corrupt(&links(&disk)[2], 400_000, 1);
+    spoil(&disk, &links(&disk)[2]);
     assert!(replica.scrub().unwrap_err().to_string().contains(".blobs/"));
 }
 

@@ -51,26 +51,32 @@ impl Reader<'_> {
         let (files, at) = (&self.segment.files, self.cursor.position);
         let may_have_blob =
             files.has_blobs() && (BLOB_BYTES_MIN..=Batch::BYTES_MAX).contains(&length);
-        let blob = if may_have_blob { files.open_blob(at)? } else { None };
-        if let Some(blob) = &blob
-            && let Some(mut bytes) = unless_damaged(blob.read_at(0, length))?.map(Vec::from)
-        {
-            // Only the frame's copy of the header has the offset and the epoch.
-            self.fill(FRAME_HEADER_BYTES + HEADER_BYTES)?;
-            bytes[..HEADER_BYTES]
-                .copy_from_slice(&self.buffer[FRAME_HEADER_BYTES..][..HEADER_BYTES]);
-            if files.checksum(at, &bytes) == checksum {
-                self.buffer.clear();
-                return Ok(bytes.into());
-            }
+        let linked = if may_have_blob { self.take_blob(length, checksum) } else { Ok(None) };
+        if let Ok(Some(bytes)) = linked {
+            return Ok(bytes);
         }
         self.fill(FRAME_HEADER_BYTES + length)?;
         let bytes = self.buffer.split_to(FRAME_HEADER_BYTES + length).split_off(FRAME_HEADER_BYTES);
-        match blob {
+        match linked {
             _ if files.checksum(at, &bytes) == checksum => Ok(bytes),
-            Some(blob) => Err(blob.damage("it does not match the checksum in its segment")),
-            None => Err(self.damage()),
+            Err(error) => Err(error),
+            Ok(_) => Err(self.damage()),
         }
+    }
+
+    /// None if the next batch has no link. After an error the frame can still be read.
+    fn take_blob(&mut self, length: usize, checksum: u32) -> Result<Option<Bytes>, EngineError> {
+        let (files, at) = (&self.segment.files, self.cursor.position);
+        let Some(blob) = files.open_blob(at)? else { return Ok(None) };
+        let mut bytes = Vec::from(blob.read_at(0, length)?);
+        // Only the frame's copy of the header has the offset and the epoch.
+        self.fill(FRAME_HEADER_BYTES + HEADER_BYTES)?;
+        bytes[..HEADER_BYTES].copy_from_slice(&self.buffer[FRAME_HEADER_BYTES..][..HEADER_BYTES]);
+        if files.checksum(at, &bytes) != checksum {
+            return Err(blob.damage("it does not match the checksum in its segment"));
+        }
+        self.buffer.clear();
+        Ok(Some(bytes.into()))
     }
 }
 
