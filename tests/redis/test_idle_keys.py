@@ -1,6 +1,7 @@
 """Idle times and figures of memory without `maxmemory`, and the deadlines that a killed `follow` leaves."""
 
 import subprocess
+import time
 from contextlib import closing
 
 import pytest
@@ -19,6 +20,21 @@ def test_idle_times_and_memory_are_told_without_a_limit(cluster):
     assert client.ask("OBJECT", "IDLETIME", "used") < client.ask("OBJECT", "IDLETIME", "idle")
     memory = client.ask("INFO", "memory")
     assert b"total_system_memory:" in memory and b"mem_fragmentation_ratio:1.00" in memory
+
+
+def test_the_first_idle_times_of_a_large_shard_are_right(cluster):
+    cluster.start(1)
+    client, old = cluster.connect(), [f"old:{number}" for number in range(100)]
+    client.ask("MSET", *(word for key in old for word in (key, 1)))
+    written = time.monotonic()
+    cluster.until("the keys are old", lambda: time.monotonic() > written + 3)
+    for first in range(0, 50_000, 1000):
+        client.ask("MSET", *(word for number in range(first, first + 1000) for word in (number, 1)))
+    # The leader's clock may lag by a tick.
+    least = int(time.monotonic() - written - 1)
+    idle = client.pipeline([("OBJECT", "IDLETIME", key) for key in old])
+    # The table has bounded buckets, and forgets a few keys.
+    assert sum(it >= least for it in idle) >= 70, (least, idle)
 
 
 @pytest.mark.full

@@ -3,8 +3,7 @@
 //! The table is set-associative: a key's hash chooses a bucket, and a full bucket forgets its oldest key. A key that is not
 //! known counts as colder than all others. Two keys with one hash share an entry; that only makes one look warmer.
 //!
-//! The table grows to twice the shard's keys, one segment at a time, so no command waits long. It stays small enough for the
-//! processor's cache until there is a memory limit, or a client asks about a key.
+//! The table grows to twice the shard's keys, one segment at a time, so no command waits long.
 //!
 //! The frequency is a logarithmic counter (Morris, "Counting large numbers of events in small registers", 1978) with the default
 //! parameters of Redis.
@@ -17,7 +16,7 @@ use crate::store::random::Random;
 
 const SEGMENTS: usize = 64;
 const BUCKET_KEYS: usize = 16;
-/// The buckets of a segment while the table stays small.
+/// To so many buckets a segment may grow even in a shard without keys.
 const SMALL_BUCKETS: usize = 16;
 /// The counter of a new key. It is above 0, so that the key outlives those that have gone cold.
 const COUNTER_AT_FIRST: u8 = 5;
@@ -46,8 +45,6 @@ pub(super) struct Accesses {
     segments: Vec<Vec<Bucket>>,
     /// The memory for a shard with all slots.
     pub(super) bytes_max: usize,
-    /// Whether a client has asked how a key is used.
-    pub(super) is_asked: bool,
     /// The size to which a segment may grow, and for how many more full buckets that holds. Counting the keys is slow.
     buckets_max: usize,
     count_in: usize,
@@ -87,7 +84,6 @@ impl Accesses {
         Accesses {
             segments: vec![vec![Bucket::default()]; SEGMENTS],
             bytes_max: usize::MAX,
-            is_asked: false,
             buckets_max: 1,
             count_in: 0,
             since: now,
@@ -165,8 +161,7 @@ impl Accesses {
             |range: &SlotRange| usize::from(range.last.number() - range.first.number()) + 1;
         let bytes =
             self.bytes_max / usize::from(SLOTS) * store.slots().iter().map(length).sum::<usize>();
-        let keys = if self.is_asked || store.is_limited() { store.keys() as usize } else { 0 };
-        let wanted = SMALL_BUCKETS + keys / (SEGMENTS * BUCKET_KEYS / 2);
+        let wanted = SMALL_BUCKETS + store.keys() as usize / (SEGMENTS * BUCKET_KEYS / 2);
         wanted.min(bytes / SEGMENTS / size_of::<Bucket>()).max(1)
     }
 }
@@ -191,7 +186,7 @@ mod tests {
     /// Uses keys one after the other. Returns how many of the first and of the last thousand are known then.
     fn known_after(keys: u64, bytes_max: usize) -> [usize; 2] {
         let (mut store, id) = (Store::in_memory(), DatabaseId::IMPLICIT);
-        let mut accesses = Accesses { bytes_max, is_asked: true, ..Accesses::new(UnixMillis(0)) };
+        let mut accesses = Accesses { bytes_max, ..Accesses::new(UnixMillis(0)) };
         store.counts.add((id, Slot::FIRST), keys.try_into().unwrap());
         (1..=keys).for_each(|it| accesses.note(UnixMillis(it), id, &it.to_le_bytes(), &store));
         assert!(

@@ -339,7 +339,6 @@ impl Evictor {
 
     fn fill_in(&mut self, now: UnixMillis, id: DatabaseId, command: &mut Eviction) {
         if let Eviction::Access { key, measure, known } = command {
-            self.accesses.is_asked = true;
             *known = Some(match measure {
                 Measure::IdleSeconds => self.accesses.idle_seconds(now, id, key),
                 Measure::Frequency => self.accesses.of(id, key).frequency(now).into(),
