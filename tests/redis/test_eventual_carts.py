@@ -28,7 +28,8 @@ def test_a_prefix_is_altered_to_allow_expiry_and_is_undeclared_when_empty(cluste
 
     assert "has keys" in run(cluster, "eventual", "undeclare", "cart:", at, code=1).stderr
     assert client.ask("DEL", "cart:a") == 1
-    run(cluster, "eventual", "undeclare", "cart:", at)
+    assert "is not declared" in run(cluster, "eventual", "undeclare", "cart", at).stdout
+    assert "are linearizable" in run(cluster, "eventual", "undeclare", "cart:", at).stdout
     assert client.pipeline([("EVENTUAL.LIST",), ("LPUSH", "cart:a", "v"), ("DEL", "cart:a")]) == [[], 1, 1]
     run(cluster, "eventual", "declare", "cart:", "-n1", "--expiry", at)
     assert client.pipeline([("SETEX", "cart:a", 1000, "v"), ("GET", "cart:a")]) == [OK, b"v"]
@@ -69,8 +70,13 @@ def test_without_a_majority_other_keys_do_not_hold_up_a_cart(cluster):
         for count in range(1, 401):
             *others, cart = client.pipeline([("GET", "price"), ("PING",), ("SET", "price", 1), ("INCR", "cart:a")])
             assert isinstance(others[2], Error) and cart == count
+        # The replies leave together, so waits for a majority would outlast the socket's timeout.
+        listening = [("SUBSCRIBE", "news"), ("PSUBSCRIBE", "n*"), ("CLIENT", "TRACKING", "ON")]
+        *others, cart = client.pipeline([*listening * 50, ("INCR", "cart:a")])
+        assert all(it.text.startswith("CLUSTERDOWN") for it in others) and cart == 401
     second.start()
     cluster.until("other keys work again", lambda: ask(lone, "SET", "price", 2) == OK)
+    cluster.until("subscriptions work again", lambda: ask(lone, "SUBSCRIBE", "news") == [b"subscribe", b"news", 1])
 
 
 @pytest.mark.full

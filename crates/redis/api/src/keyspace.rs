@@ -41,6 +41,11 @@ pub trait Keyspace: Send + Sync + 'static {
         Box::pin(async { Ok(None) })
     }
 
+    /// Fails if the shard of a slot has been unavailable for so long that [`Keyspace::ask`] refuses without waiting.
+    fn check_shard(&self, _slot: Slot) -> Asking<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Notes that a write got no reply. A connection's keyspace refuses the writes that were pipelined behind it.
     fn break_pipeline(&self) {}
 

@@ -139,11 +139,17 @@ fn alter(PrefixArgs { prefix, login }: PrefixArgs, expiry: bool) -> Result<(), C
 
 fn undeclare(PrefixArgs { prefix, login }: PrefixArgs) -> Result<(), CliError> {
     let (prefix, client) = (prefix.as_bytes(), login.client(Some(DECLARED_WITHIN))?);
-    wait_for(async {
+    let was_declared = wait_for(async {
         let _timer = ProgressTimer::begin("checking that the prefix is empty");
-        Ok(client.undeclare_eventual(prefix).await?)
+        let before = client.eventual_prefixes().await?;
+        client.undeclare_eventual(prefix).await?;
+        Ok(before.iter().any(|it| it.prefix[..] == *prefix))
     })?;
-    print(&format!("the keys that begin with {} are linearizable\n", quoting::bytes(prefix)))
+    let prefix = quoting::bytes(prefix);
+    print(&match was_declared {
+        true => format!("the keys that begin with {prefix} are linearizable\n"),
+        false => format!("{prefix} is not declared; `quorate eventual list` shows the prefixes\n"),
+    })
 }
 
 fn list(cluster: ClusterArgs) -> Result<(), CliError> {

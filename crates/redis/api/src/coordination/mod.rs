@@ -57,6 +57,10 @@ impl Keyspace for Coordinated {
         self.lanes.clone().transact(request, ScriptSite::Coordinator, vec![cancellation])
     }
 
+    fn check_shard(&self, slot: Slot) -> Asking<'_, ()> {
+        self.shards.check_shard(slot)
+    }
+
     fn topology(&self) -> Arc<Topology> {
         self.shards.topology()
     }

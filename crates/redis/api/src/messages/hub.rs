@@ -57,8 +57,16 @@ pub(crate) struct Hub {
     pub(crate) stamps: AtomicU64,
     spawn_link: SpawnLink,
     table: Mutex<Table>,
+    confirmed: watch::Sender<Confirmed>,
+}
+
+/// How far the shards have confirmed the versions.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Confirmed {
     /// The newest version that is confirmed, with all before it.
-    confirmed: watch::Sender<u64>,
+    upto: u64,
+    /// The oldest version that waits for a lost shard.
+    lost_from: Option<u64>,
 }
 
 struct Table {
@@ -84,6 +92,8 @@ struct Link {
     changed: BTreeSet<Topic>,
     /// The oldest version that its shard has not confirmed.
     unconfirmed: Option<u64>,
+    /// Whether its shard has long been unavailable.
+    is_lost: bool,
 }
 
 /// What a link is to tell its shard.
@@ -96,7 +106,7 @@ pub(crate) struct Update {
 
 impl Link {
     fn new(slots: SlotRange) -> Self {
-        Link { slots, task: None, changed: BTreeSet::new(), unconfirmed: None }
+        Link { slots, task: None, changed: BTreeSet::new(), unconfirmed: None, is_lost: false }
     }
 
     fn has(&self, topic: &Topic) -> bool {
@@ -133,7 +143,7 @@ impl Hub {
                 links: BTreeMap::new(),
                 order: PublishOrder::default(),
             }),
-            confirmed: watch::Sender::new(0),
+            confirmed: watch::Sender::default(),
         }
     }
 
@@ -203,11 +213,13 @@ impl Hub {
         version
     }
 
-    /// Waits until the shards have confirmed a version.
+    /// Waits until the shards have confirmed a version. It does not wait for a lost shard, because later replies would wait too.
     pub(crate) async fn confirmation(&self, version: u64) -> Result<(), Unavailable> {
         let mut confirmed = self.confirmed.subscribe();
-        match timeout(CONFIRMED_WITHIN, confirmed.wait_for(|upto| *upto >= version)).await {
-            Ok(Ok(_)) => Ok(()),
+        let is_decided =
+            |it: &Confirmed| it.upto >= version || it.lost_from.is_some_and(|from| from <= version);
+        match timeout(CONFIRMED_WITHIN, confirmed.wait_for(is_decided)).await {
+            Ok(Ok(it)) if it.upto >= version => Ok(()),
             _ => Err(Unavailable::NotDone("a shard does not answer".into())),
         }
     }
@@ -252,7 +264,18 @@ impl Hub {
     fn note_confirmed(&self, table: &Table) {
         let oldest = table.links.values().filter_map(|link| link.unconfirmed).min();
         let upto = oldest.map_or(table.version, |oldest| oldest - 1);
-        self.confirmed.send_if_modified(|known| std::mem::replace(known, upto) != upto);
+        let lost = table.links.values().filter(|link| link.is_lost);
+        let now = Confirmed { upto, lost_from: lost.filter_map(|link| link.unconfirmed).min() };
+        self.confirmed.send_if_modified(|known| std::mem::replace(known, now) != now);
+    }
+
+    /// Notes after a failed request whether a link's shard is lost.
+    pub(crate) fn note_outage(&self, first: Slot, is_lost: bool) {
+        let mut table = lock(&self.table);
+        if let Some(link) = table.links.get_mut(&first).filter(|link| link.is_lost != is_lost) {
+            link.is_lost = is_lost;
+            self.note_confirmed(&table);
+        }
     }
 
     /// What a link is to send next: all its topics if it registers, and else those that have changed. None if its task is to end.
@@ -293,6 +316,7 @@ impl Hub {
         let mut table = lock(&self.table);
         let Some(link) = table.links.get_mut(&first) else { return };
         let unconfirmed = link.unconfirmed;
+        link.is_lost = false;
         if unconfirmed.is_some_and(|oldest| oldest <= version) {
             link.unconfirmed = (!link.changed.is_empty()).then_some(version + 1);
         }

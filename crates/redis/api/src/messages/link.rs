@@ -82,6 +82,7 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
             flushed = Instant::now();
         }
         sleep(PAUSE).await;
+        hub.note_outage(first, hub.keyspace.check_shard(first).await.is_err());
     }
 }
 

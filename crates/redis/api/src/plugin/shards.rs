@@ -201,8 +201,8 @@ impl NodeKeyspace {
 impl Keyspace for NodeKeyspace {
     fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
         Box::pin(async move {
-            if self.outages.has_any() && Box::pin(self.is_lost(slot)).await {
-                return Err(Unavailable::from(Error::NoLeader));
+            if self.outages.has_any() {
+                self.check_shard(slot).await?;
             }
             let reply = match SlotsClient(&self.client).command(slot, command).await {
                 // Boxed, so that the future of every other command stays small.
@@ -213,6 +213,12 @@ impl Keyspace for NodeKeyspace {
                 self.is_old.notify_one();
             }
             Ok(reply)
+        })
+    }
+
+    fn check_shard(&self, slot: Slot) -> Asking<'_, ()> {
+        Box::pin(async move {
+            if self.is_lost(slot).await { Err(Unavailable::from(Error::NoLeader)) } else { Ok(()) }
         })
     }
 

@@ -39,8 +39,10 @@ impl Service {
     pub(crate) fn too_long(&self) -> String {
         let (value, request) = (self.value_bytes_max(), self.request_bytes_max());
         let is_budget = value < self.bulk_bytes_max.load(Ordering::Relaxed);
-        let advice =
-            if is_budget { "; a longer value needs ten times its size in --memory" } else { "" };
+        let advice = match is_budget {
+            true => "; a longer value needs ten times its size in --memory or QUORATE_MEMORY",
+            false => "",
+        };
         format!(
             "ERR string exceeds maximum allowed size (proto-max-bulk-len): a value has at most {value} bytes, \
              and a request {request}{advice}"
