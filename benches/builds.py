@@ -3,7 +3,7 @@
 
 Each row has the turns of the event loops, the messages between nodes and the system calls for 100 operations, and the CPU time
 for one. These are sums over all nodes, and medians of the rounds. Each round of a case has a new cluster, and the builds take turns.
-A load runs twice, because counting system calls slows them down. `quorate bench` is always that of the last build.
+A load runs twice, because counting system calls slows them down. `quorate bench` is always that of the last build, and uses 100 keys.
 
 Batches grow when the servers are slow, so the counts depend on the machine too. Figures of different runs do not compare.
 
@@ -11,6 +11,7 @@ Needs Linux, perf, redis-benchmark and redis-cli; Node.js with npm for the case 
 """
 
 import argparse
+import itertools
 import json
 import os
 import statistics
@@ -37,14 +38,13 @@ from measuring import (
     cpu_s,
     machine,
     number,
-    redis_cli,
     short_bench,
 )
 
 CPU = "CPU for one, µs"
 COLUMNS = ["turns", "messages", SYSTEM_CALLS, CPU]
 
-# A row's name and its load. A load returns the number of its operations, or None if the servers could not keep its pace.
+# A row's name and its load. A load returns the number of its operations, or None if the servers could not keep its pace or failed.
 Row = tuple[str, Callable[[], float | None]]
 
 
@@ -91,10 +91,10 @@ def bullmq(shards: int, cluster: Cluster, args: argparse.Namespace) -> Iterator[
     install("BullMQ")
     [node] = cluster.start(1, ["--redis", "--redis-shards", str(shards)])
 
+    jobs, queues = int(300 * args.seconds), itertools.count()
+
     def load() -> float:
-        jobs = int(300 * args.seconds)
-        script.job_us(script.Server(node.redis_port, node.process.pid), "queue", jobs, 50)
-        redis_cli(node.redis_port, "FLUSHALL")
+        script.job_us(script.Server(node.redis_port, node.process.pid), f"queue-{next(queues)}", jobs, 50)
         return jobs
 
     yield f"a job of BullMQ, {shards} shard{'s' * (shards > 1)}", load
@@ -147,6 +147,12 @@ def measure(cluster: Cluster, load: Callable[[], float | None]) -> Iterator[tupl
         yield from ((what, 100 * sum(each) / operations) for what, each in found.items())
 
 
+def median(figures: list[float], rounds: int) -> str:
+    if not figures:
+        return "–"
+    return number(statistics.median(figures)) + (f" ({len(figures)} of {rounds} rounds)" if len(figures) < rounds else "")
+
+
 def rows(case: Callable[[Cluster, argparse.Namespace], Iterator[Row]], args: argparse.Namespace) -> Iterator[str]:
     # The figures of all rounds, by row, and then by column and the place of the build.
     figures: dict[str, dict[tuple[str, int], list[float]]] = defaultdict(lambda: defaultdict(list))
@@ -159,7 +165,7 @@ def rows(case: Callable[[Cluster, argparse.Namespace], Iterator[Row]], args: arg
                         row[column, build].append(figure)
     for name, row in figures.items():
         cells = ([row[column, build] for build in range(len(args.binaries))] for column in COLUMNS)
-        medians = (" → ".join(number(statistics.median(it)) if it else "–" for it in cell) for cell in cells)
+        medians = (" → ".join(median(it, args.rounds) for it in cell) for cell in cells)
         yield f"| {' | '.join([name, *medians])} |"
 
 
@@ -178,7 +184,7 @@ def main() -> None:
         if not os.access(binary, os.X_OK):
             parser.error(f"{binary} cannot be run; `cargo build --release` makes it")
     args.dir.mkdir(parents=True, exist_ok=True)
-    print(f"{machine()}.\nA dash means that all rounds were overloaded, or that {NO_SYSTEM_CALLS}.\n")
+    print(f"{machine()}.\nRounds with an overload or errors are left out, and {NO_SYSTEM_CALLS}.\n")
     print(f"| for 100 operations | {' | '.join(COLUMNS)} |\n|---|{'--:|' * len(COLUMNS)}")
     for name in args.cases:
         for case in CASES[name]:

@@ -164,10 +164,11 @@ def counting(endpoints: Sequence[str], pids: Sequence[int]) -> Iterator[dict[str
 
 
 def short_bench(binary: Path | str, endpoints: Iterable[str], seconds: float, *words: object) -> float | None:
-    """Runs `quorate bench` for counting, and returns the number of its operations. None if the run was overloaded."""
+    """Runs `quorate bench` for counting, and returns the number of its operations. None if it was overloaded or had errors."""
     # The generator begins by checking its keys, so it gets few.
     figures = bench(binary, endpoints, *words, "--keys", 100, "--warmup", 0.001, "--seconds", seconds)["figures"]
-    return figures["ops_per_s"] * seconds if figures["ops_per_s"] and figures["overloaded_after_s"] is None else None
+    is_whole = figures["ops_per_s"] and not figures["errors"] and figures["overloaded_after_s"] is None
+    return figures["ops_per_s"] * seconds if is_whole else None
 
 
 def costs(cluster: QuorateCluster, binary: Path, endpoints: Iterable[str], seconds: float, *words: object) -> str:
@@ -175,7 +176,7 @@ def costs(cluster: QuorateCluster, binary: Path, endpoints: Iterable[str], secon
     with counting(cluster.endpoints(), cluster.pids()) as found:
         operations = short_bench(binary, endpoints, min(seconds, COUNTED_S_MAX), *words)
     if operations is None:
-        return "no counts: the run was overloaded"
+        return "no counts: the run was overloaded, or had errors"
     shares = {what: [100 * count / operations for count in each] for what, each in found.items()}
     calls = shares.pop(SYSTEM_CALLS, None)
     parts = [f"{number(sum(each))} {what} ({', '.join(map(number, each))})" for what, each in shares.items()]
