@@ -230,7 +230,7 @@ impl<V: Vfs> Journal<V> {
         &mut self,
         Done { job, mut log, outcome, ended }: Done<V>,
     ) -> Result<(), DriverError> {
-        if let Some((file, error)) = log.take_unreadable_blob() {
+        for (file, error) in log.take_unreadable_blobs() {
             warn!(
                 file = %file.display(), %error,
                 "a file of the log cannot be read, so the next start may find the log damaged. Check the disk"

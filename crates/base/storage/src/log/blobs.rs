@@ -51,8 +51,8 @@ pub(super) struct Blobs {
     pub(super) files: BTreeSet<Blob>,
     /// The last file that could not be inlined because of a failed read. It stays until its release.
     unreadable: Option<Blob>,
-    /// See [`Log::take_unreadable_blob`].
-    unreported: Option<(PathBuf, io::Error)>,
+    /// See [`Log::take_unreadable_blobs`].
+    unreported: Vec<(PathBuf, io::Error)>,
     /// Whether the last new file has found no room. The free space of the disk does not show a user's quota.
     was_refused: bool,
 }
@@ -186,9 +186,9 @@ impl Blobs {
 }
 
 impl<V: Vfs> Log<V> {
-    /// A blob that could not be read since the last call, and why. The log cannot be opened again before its release.
-    pub fn take_unreadable_blob(&mut self) -> Option<(PathBuf, io::Error)> {
-        self.blobs.unreported.take()
+    /// The blobs that could not be read since the last call, and why. The log may not open again before their release.
+    pub fn take_unreadable_blobs(&mut self) -> Vec<(PathBuf, io::Error)> {
+        std::mem::take(&mut self.blobs.unreported)
     }
 
     /// Gives durable files to the blobs in the first `bytes` of the buffer, in order. Returns how many have got one.
@@ -217,7 +217,7 @@ impl<V: Vfs> Log<V> {
                 Ok(()) => self.blobs.remove(&self.vfs, &self.dir, |it| *it == blob)?,
                 Err(LogError::Unreadable { file, source }) => {
                     self.blobs.unreadable = Some(blob);
-                    self.blobs.unreported.get_or_insert((file, source));
+                    self.blobs.unreported.push((file, source));
                 }
                 Err(LogError::Full { .. }) => {
                     self.unchecked_batches = 0;

@@ -198,8 +198,9 @@ fn inlining_passes_over_bad_blobs_and_keeps_its_progress_when_a_write_is_refused
         assert_eq!(blob_of(&vfs, inlined), None);
     }
     assert!(blob_of(&vfs, 5).is_some() && !log.has_idle_work());
-    assert_eq!(log.take_unreadable_blob().map(|(file, _)| file), Some(lost));
-    assert!(log.take_unreadable_blob().is_none());
+    let reported = Vec::from_iter(log.take_unreadable_blobs().into_iter().map(|(file, _)| file));
+    assert_eq!(reported, [lost, blob_of(&vfs, 5).unwrap()]);
+    assert!(log.take_unreadable_blobs().is_empty());
 }
 
 #[test]
@@ -208,6 +209,7 @@ fn one_step_inlines_only_a_few_blobs() {
     let blobs = Vec::from_iter((10..40).map(|it| (0, Bytes::from(vec![it; RECORD_BYTES]))));
     log.append_with_blobs(&[], &blobs).unwrap();
     log.write_watermark().unwrap();
+    while log.prepare_step().unwrap() {}
     vfs.set_capacity(Some(0));
     log.do_idle_work().unwrap();
     assert_eq!((10..40).filter(|it| blob_of(&vfs, *it).is_none()).count(), 3);
