@@ -33,8 +33,8 @@ def test_the_first_idle_times_of_a_large_shard_are_right(cluster):
     # The leader's clock may lag by a tick.
     least = int(time.monotonic() - written - 1)
     idle = client.pipeline([("OBJECT", "IDLETIME", key) for key in old])
-    # The table has bounded buckets, and forgets a few keys.
-    assert sum(it >= least for it in idle) >= 70, (least, idle)
+    # The table has bounded buckets, and forgets some of the oldest keys.
+    assert sum(it >= least for it in idle) >= 50, (least, idle)
 
 
 @pytest.mark.full

@@ -61,12 +61,12 @@ pub(crate) struct Hub {
 }
 
 /// How far the shards have confirmed the versions.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Default, PartialEq, Eq)]
 struct Confirmed {
-    /// The newest version that is confirmed, with all before it.
+    /// The newest version that the shards which are not lost have confirmed, with all before it.
     upto: u64,
-    /// The oldest version that waits for a lost shard.
-    lost_from: Option<u64>,
+    /// The slots of the lost shards, each with the oldest version that it has not confirmed.
+    lost: Vec<(SlotRange, u64)>,
 }
 
 struct Table {
@@ -110,7 +110,21 @@ impl Link {
     }
 
     fn has(&self, topic: &Topic) -> bool {
-        topic.slot().is_none_or(|slot| self.slots.contains(slot))
+        concerns(topic, self.slots)
+    }
+}
+
+impl Confirmed {
+    /// Whether a version's change of these topics is confirmed. None while it is worth waiting for.
+    fn has(&self, version: u64, topics: &BTreeSet<Topic>) -> Option<bool> {
+        let is_needed = |(slots, oldest): &(SlotRange, u64)| {
+            *oldest <= version && topics.iter().any(|topic| concerns(topic, *slots))
+        };
+        if self.lost.iter().any(is_needed) {
+            Some(false)
+        } else {
+            (self.upto >= version).then_some(true)
+        }
     }
 }
 
@@ -213,13 +227,17 @@ impl Hub {
         version
     }
 
-    /// Waits until the shards have confirmed a version. It does not wait for a lost shard, because later replies would wait too.
-    pub(crate) async fn confirmation(&self, version: u64) -> Result<(), Unavailable> {
+    /// Waits until the shards have confirmed a version that changes these topics. It does not wait for a lost shard, because
+    /// the client's later replies would wait too.
+    pub(crate) async fn confirmation(
+        &self,
+        version: u64,
+        topics: &BTreeSet<Topic>,
+    ) -> Result<(), Unavailable> {
         let mut confirmed = self.confirmed.subscribe();
-        let is_decided =
-            |it: &Confirmed| it.upto >= version || it.lost_from.is_some_and(|from| from <= version);
+        let is_decided = |it: &Confirmed| it.has(version, topics).is_some();
         match timeout(CONFIRMED_WITHIN, confirmed.wait_for(is_decided)).await {
-            Ok(Ok(it)) if it.upto >= version => Ok(()),
+            Ok(Ok(it)) if it.has(version, topics) == Some(true) => Ok(()),
             _ => Err(Unavailable::NotDone("a shard does not answer".into())),
         }
     }
@@ -262,11 +280,15 @@ impl Hub {
     }
 
     fn note_confirmed(&self, table: &Table) {
-        let oldest = table.links.values().filter_map(|link| link.unconfirmed).min();
-        let upto = oldest.map_or(table.version, |oldest| oldest - 1);
-        let lost = table.links.values().filter(|link| link.is_lost);
-        let now = Confirmed { upto, lost_from: lost.filter_map(|link| link.unconfirmed).min() };
-        self.confirmed.send_if_modified(|known| std::mem::replace(known, now) != now);
+        let mut now = Confirmed { upto: table.version, lost: Vec::new() };
+        for link in table.links.values() {
+            match link.unconfirmed {
+                Some(oldest) if link.is_lost => now.lost.push((link.slots, oldest)),
+                Some(oldest) => now.upto = now.upto.min(oldest - 1),
+                None => {}
+            }
+        }
+        self.confirmed.send_if_modified(|known| std::mem::replace(known, now) != *known);
     }
 
     /// Notes after a failed request whether a link's shard is lost.
@@ -422,11 +444,35 @@ impl Table {
     }
 }
 
+/// Whether the shard with these slots may have events for a topic.
+fn concerns(topic: &Topic, slots: SlotRange) -> bool {
+    topic.slot().is_none_or(|slot| slots.contains(slot))
+}
+
 /// Whether keyspace notifications may be among the messages of a topic. Their channels begin with `__key`.
 fn may_be_notified(topic: &Topic) -> bool {
     let is_wild = |byte: &u8| topic.kind == TopicKind::Pattern && b"*?[\\".contains(byte);
     match topic.name.iter().position(is_wild) {
         Some(literal) if b"__key".starts_with(&topic.name[..literal]) => true,
         _ => topic.kind != TopicKind::ShardChannel && topic.name.starts_with(b"__key"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_shard_fails_only_the_changes_that_need_it() {
+        let topic = |kind, name: &'static str| BTreeSet::from([Topic { kind, name: name.into() }]);
+        let slot = Slot::of(b"lost");
+        let confirmed =
+            Confirmed { upto: 7, lost: vec![(SlotRange { first: slot, last: slot }, 5)] };
+        for needs_it in [topic(TopicKind::ShardChannel, "lost"), topic(TopicKind::Pattern, "*")] {
+            let answers = [4, 5, 8].map(|version| confirmed.has(version, &needs_it));
+            assert_eq!(answers, [Some(true), Some(false), Some(false)]);
+        }
+        let elsewhere = topic(TopicKind::ShardChannel, "healthy");
+        assert_eq!([7, 8].map(|version| confirmed.has(version, &elsewhere)), [Some(true), None]);
     }
 }

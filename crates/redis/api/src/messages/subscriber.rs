@@ -98,10 +98,11 @@ impl Subscriber {
 
     /// The same for `RESET`. Waits until publishers do not count the client any more.
     pub(crate) async fn reset(&mut self) {
+        let topics = &self.topics | &self.sharded;
         let version = self.leave();
         self.client.inbox.clear();
         // A shard that does not answer drops the subscriptions by itself.
-        let _ = self.hub.confirmation(version).await;
+        let _ = self.hub.confirmation(version, &topics).await;
     }
 }
 

@@ -116,7 +116,7 @@ impl Session {
             Err(error) => return vec![Value::Error(error)],
         };
         own.extend(new.iter().cloned());
-        if let Err(error) = hub.confirmation(version).await {
+        if let Err(error) = hub.confirmation(version, &new).await {
             own.retain(|topic| !new.contains(topic));
             hub.unsubscribe(&self.client, &new);
             if self.subscriber.topics.is_empty() && self.subscriber.sharded.is_empty() {
@@ -146,7 +146,7 @@ impl Session {
         }
         let version = self.service.hub.unsubscribe(&self.client, &ended);
         // A shard that does not answer drops the subscriptions by itself.
-        let _ = self.service.hub.confirmation(version).await;
+        let _ = self.service.hub.confirmation(version, &ended).await;
         replies
     }
 

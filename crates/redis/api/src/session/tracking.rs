@@ -58,10 +58,11 @@ impl Session {
         options.follow(self.subscriber.tracking.as_ref().map(|tracking| &tracking.options))?;
         let hub = self.service.hub.clone();
         if self.subscriber.tracking.is_none() {
-            let version = hub.subscribe(&self.client, &[Topic::CHANGES].into())?;
+            let topics = [Topic::CHANGES].into();
+            let version = hub.subscribe(&self.client, &topics)?;
             // From here on, the subscription ends with the connection.
             self.subscriber.tracking = Some(Box::default());
-            if let Err(error) = hub.confirmation(version).await
+            if let Err(error) = hub.confirmation(version, &topics).await
                 && let Value::Error(text) = answer::unavailable(&error)
             {
                 self.subscriber.stop_tracking();
