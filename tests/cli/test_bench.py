@@ -68,3 +68,14 @@ def test_the_benchmark_of_five_nodes_has_a_row_for_each_system(binary: str, tmp_
     rows = [line for line in subprocess.check_output(command, text=True).splitlines() if line.startswith("|")]
     assert len(rows) == 2 + 3
     assert len({row.count("|") for row in rows}) == 1
+
+
+@pytest.mark.full
+def test_the_comparison_of_builds_has_counts_for_each_build(binary: str, tmp_path) -> None:
+    command = [sys.executable, ROOT / "benches" / "builds.py", binary, binary, "--dir", tmp_path]
+    command += ["--cases", "cache", "--rounds", "1", "--seconds", "0.1"]
+    _, _, row = [line for line in subprocess.check_output(command, text=True).splitlines() if line.startswith("|")]
+    _, turns, messages, *_ = (cell.strip().split(" → ") for cell in row.strip("|").split("|"))
+    assert [float(figure.replace(",", "")) > 0 for figure in turns] == [True, True]
+    # A lone node has nobody to send to.
+    assert messages == ["0", "0"]
