@@ -28,7 +28,8 @@ def test_a_prefix_is_altered_to_allow_expiry_and_is_undeclared_when_empty(cluste
 
     assert "has keys" in run(cluster, "eventual", "undeclare", "cart:", at, code=1).stderr
     assert client.ask("DEL", "cart:a") == 1
-    assert "is not declared" in run(cluster, "eventual", "undeclare", "cart", at).stdout
+    assert "no such eventual prefix" in run(cluster, "eventual", "undeclare", "cart", at, code=1).stderr
+    assert "is not declared" in run(cluster, "eventual", "undeclare", "basket:", at).stdout
     assert "are linearizable" in run(cluster, "eventual", "undeclare", "cart:", at).stdout
     assert client.pipeline([("EVENTUAL.LIST",), ("LPUSH", "cart:a", "v"), ("DEL", "cart:a")]) == [[], 1, 1]
     run(cluster, "eventual", "declare", "cart:", "-n1", "--expiry", at)

@@ -18,10 +18,12 @@ use tokio::time::timeout;
 
 use super::catch_up::CatchUps;
 use super::changes::Changes;
+use super::confirmation::{Awaited, Behind};
 use super::readers::Readers;
+use crate::answer::unavailable_text;
 use crate::clients::Client;
 use crate::inbox::{Limits, Push, Shared};
-use crate::keyspace::{Keyspace, Unavailable};
+use crate::keyspace::{Keyspace, Topology, Unavailable};
 use crate::mutex::lock;
 use crate::resp::value::ErrorText;
 
@@ -57,16 +59,7 @@ pub(crate) struct Hub {
     pub(crate) stamps: AtomicU64,
     spawn_link: SpawnLink,
     table: Mutex<Table>,
-    confirmed: watch::Sender<Confirmed>,
-}
-
-/// How far the shards have confirmed the versions.
-#[derive(Default, PartialEq, Eq)]
-struct Confirmed {
-    /// The newest version that the shards which are not lost have confirmed, with all before it.
-    upto: u64,
-    /// The slots of the lost shards, each with the oldest version that it has not confirmed.
-    lost: Vec<(SlotRange, u64)>,
+    behind: watch::Sender<Vec<Behind>>,
 }
 
 struct Table {
@@ -79,7 +72,7 @@ struct Table {
     subscriptions_bytes: usize,
     patterns: usize,
     version: u64,
-    /// By their first slots. Together they have all slots, once there are any.
+    /// By their first slots. Together they have all slots.
     links: BTreeMap<Slot, Link>,
     order: PublishOrder,
 }
@@ -109,22 +102,15 @@ impl Link {
         Link { slots, task: None, changed: BTreeSet::new(), unconfirmed: None, is_lost: false }
     }
 
-    fn has(&self, topic: &Topic) -> bool {
-        concerns(topic, self.slots)
+    /// Gives up its slots after `last`, and returns them.
+    fn cut_after(&mut self, last: Slot) -> Option<SlotRange> {
+        let rest = SlotRange::new(last.next()?, self.slots.last)?;
+        self.slots = SlotRange::new(self.slots.first, last)?;
+        Some(rest)
     }
-}
 
-impl Confirmed {
-    /// Whether a version's change of these topics is confirmed. None while it is worth waiting for.
-    fn has(&self, version: u64, topics: &BTreeSet<Topic>) -> Option<bool> {
-        let is_needed = |(slots, oldest): &(SlotRange, u64)| {
-            *oldest <= version && topics.iter().any(|topic| concerns(topic, *slots))
-        };
-        if self.lost.iter().any(is_needed) {
-            Some(false)
-        } else {
-            (self.upto >= version).then_some(true)
-        }
+    fn has(&self, topic: &Topic) -> bool {
+        topic.slot().is_none_or(|slot| self.slots.contains(slot))
     }
 }
 
@@ -154,10 +140,10 @@ impl Hub {
                 subscriptions_bytes: 0,
                 patterns: 0,
                 version: 0,
-                links: BTreeMap::new(),
+                links: BTreeMap::from([(Slot::FIRST, Link::new(SlotRange::ALL))]),
                 order: PublishOrder::default(),
             }),
-            confirmed: watch::Sender::default(),
+            behind: watch::Sender::default(),
         }
     }
 
@@ -168,6 +154,9 @@ impl Hub {
         topics: &BTreeSet<Topic>,
     ) -> Result<u64, ErrorText> {
         let mut table = lock(&self.table);
+        if table.links.values().any(|link| link.is_lost && topics.iter().any(|it| link.has(it))) {
+            return Err(unavailable_text(&unconfirmed()));
+        }
         let new = topics.iter().filter(|topic| !table.topics.contains_key(topic));
         let bytes = table.bytes + new.clone().map(Topic::bytes).sum::<usize>();
         let patterns = table.patterns + new.filter(|it| it.kind == TopicKind::Pattern).count();
@@ -192,9 +181,7 @@ impl Hub {
         for topic in topics {
             table.topics.entry(topic.clone()).or_default().insert(client.id, client.clone());
         }
-        if table.links.is_empty() {
-            table.links = self.first_links();
-        }
+        table.split_idle_links(&self.keyspace.topology());
         let version = table.note_changes(topics);
         for link in table.links.values_mut().filter(|link| link.unconfirmed.is_some()) {
             self.start(link, None);
@@ -227,19 +214,26 @@ impl Hub {
         version
     }
 
-    /// Waits until the shards have confirmed a version that changes these topics. It does not wait for a lost shard, because
-    /// the client's later replies would wait too.
+    /// Waits until the shards have confirmed a version that subscribes to these topics. It does not wait for a lost shard,
+    /// because the client's later replies would wait too.
     pub(crate) async fn confirmation(
         &self,
         version: u64,
         topics: &BTreeSet<Topic>,
     ) -> Result<(), Unavailable> {
-        let mut confirmed = self.confirmed.subscribe();
-        let is_decided = |it: &Confirmed| it.has(version, topics).is_some();
-        match timeout(CONFIRMED_WITHIN, confirmed.wait_for(is_decided)).await {
-            Ok(Ok(it)) if it.has(version, topics) == Some(true) => Ok(()),
-            _ => Err(Unavailable::NotDone("a shard does not answer".into())),
+        let (awaited, mut behind) = (Awaited::new(version, topics), self.behind.subscribe());
+        let is_decided = |it: &Vec<Behind>| awaited.is_confirmed(it) || awaited.is_hopeless(it);
+        match timeout(CONFIRMED_WITHIN, behind.wait_for(is_decided)).await {
+            Ok(Ok(it)) if awaited.is_confirmed(&it) => Ok(()),
+            _ => Err(unconfirmed()),
         }
+    }
+
+    /// Waits until the shards have confirmed a version that ends subscriptions to these topics. A shard that does not answer
+    /// drops them by itself.
+    pub(crate) async fn await_end(&self, version: u64, topics: &BTreeSet<Topic>) {
+        let (awaited, mut behind) = (Awaited::new(version, topics), self.behind.subscribe());
+        drop(timeout(CONFIRMED_WITHIN, behind.wait_for(|it| !awaited.is_under_way(it))).await);
     }
 
     /// Waits until the inboxes have the invalidations of all earlier writes. If a shard is late, all caches are flushed instead.
@@ -259,17 +253,6 @@ impl Hub {
         topics.take_while(|(topic, _)| topic.kind == kind).count()
     }
 
-    /// A link for each shard that is known. If one has been split since, its link finds that out.
-    fn first_links(&self) -> BTreeMap<Slot, Link> {
-        let topology = self.keyspace.topology();
-        let ranges = topology.shards().iter().flat_map(|shard| &shard.slots);
-        let lasts: BTreeSet<Slot> = ranges.map(|range| range.last).chain([Slot::LAST]).collect();
-        let firsts = [Slot::FIRST].into_iter().chain(lasts.iter().filter_map(|last| last.next()));
-        let link =
-            |(first, last): (Slot, &Slot)| (first, Link::new(SlotRange { first, last: *last }));
-        firsts.zip(&lasts).map(link).collect()
-    }
-
     /// Starts the task of a link, unless it runs.
     fn start(self: &Arc<Self>, link: &mut Link, complete_upto: Option<u64>) {
         if link.task.is_none() {
@@ -280,15 +263,11 @@ impl Hub {
     }
 
     fn note_confirmed(&self, table: &Table) {
-        let mut now = Confirmed { upto: table.version, lost: Vec::new() };
-        for link in table.links.values() {
-            match link.unconfirmed {
-                Some(oldest) if link.is_lost => now.lost.push((link.slots, oldest)),
-                Some(oldest) => now.upto = now.upto.min(oldest - 1),
-                None => {}
-            }
-        }
-        self.confirmed.send_if_modified(|known| std::mem::replace(known, now) != *known);
+        let behind = |link: &Link| {
+            Some(Behind { slots: link.slots, oldest: link.unconfirmed?, is_lost: link.is_lost })
+        };
+        let now = table.links.values().filter_map(behind).collect();
+        self.behind.send_if_modified(|known| std::mem::replace(known, now) != *known);
     }
 
     /// Notes after a failed request whether a link's shard is lost.
@@ -342,9 +321,7 @@ impl Hub {
         if unconfirmed.is_some_and(|oldest| oldest <= version) {
             link.unconfirmed = (!link.changed.is_empty()).then_some(version + 1);
         }
-        let rest = last.next().and_then(|next| SlotRange::new(next, link.slots.last));
-        if let Some(rest) = rest.filter(|_| last >= first) {
-            link.slots.last = last;
+        if let Some(rest) = link.cut_after(last) {
             let mut link = Link { unconfirmed, ..Link::new(rest) };
             self.start(&mut link, has_listened.then_some(Listen::FIRST_ENTRY));
             table.links.insert(rest.first, link);
@@ -425,6 +402,18 @@ impl Hub {
 }
 
 impl Table {
+    /// Gives each known shard a link of its own. A link that runs learns of a split from its shard instead.
+    fn split_idle_links(&mut self, topology: &Topology) {
+        for last in topology.shards().iter().flat_map(|shard| &shard.slots).map(|it| it.last) {
+            if let Some((_, link)) = self.links.range_mut(..=last).next_back()
+                && link.task.is_none()
+                && let Some(rest) = link.cut_after(last)
+            {
+                self.links.insert(rest.first, Link::new(rest));
+            }
+        }
+    }
+
     /// Has the links tell their shards of topics whose clients have changed. Returns the new version.
     fn note_changes(&mut self, topics: &BTreeSet<Topic>) -> u64 {
         self.version += 1;
@@ -444,9 +433,8 @@ impl Table {
     }
 }
 
-/// Whether the shard with these slots may have events for a topic.
-fn concerns(topic: &Topic, slots: SlotRange) -> bool {
-    topic.slot().is_none_or(|slot| slots.contains(slot))
+fn unconfirmed() -> Unavailable {
+    Unavailable::NotDone("a shard does not answer".into())
 }
 
 /// Whether keyspace notifications may be among the messages of a topic. Their channels begin with `__key`.
@@ -455,24 +443,5 @@ fn may_be_notified(topic: &Topic) -> bool {
     match topic.name.iter().position(is_wild) {
         Some(literal) if b"__key".starts_with(&topic.name[..literal]) => true,
         _ => topic.kind != TopicKind::ShardChannel && topic.name.starts_with(b"__key"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_lost_shard_fails_only_the_changes_that_need_it() {
-        let topic = |kind, name: &'static str| BTreeSet::from([Topic { kind, name: name.into() }]);
-        let slot = Slot::of(b"lost");
-        let confirmed =
-            Confirmed { upto: 7, lost: vec![(SlotRange { first: slot, last: slot }, 5)] };
-        for needs_it in [topic(TopicKind::ShardChannel, "lost"), topic(TopicKind::Pattern, "*")] {
-            let answers = [4, 5, 8].map(|version| confirmed.has(version, &needs_it));
-            assert_eq!(answers, [Some(true), Some(false), Some(false)]);
-        }
-        let elsewhere = topic(TopicKind::ShardChannel, "healthy");
-        assert_eq!([7, 8].map(|version| confirmed.has(version, &elsewhere)), [Some(true), None]);
     }
 }

@@ -10,7 +10,7 @@ use quorate_frontend::tasks;
 use quorate_redis::message::{Delivery, Gap, Listen, Message};
 use quorate_redis::{Reply, Slot};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::hub::{Hub, Update};
 
@@ -82,7 +82,10 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
             flushed = Instant::now();
         }
         sleep(PAUSE).await;
-        hub.note_outage(first, hub.keyspace.check_shard(first).await.is_err());
+        // The check asks all event loops, and a stalled one must not keep the link from flushing caches.
+        if let Ok(checked) = timeout(FLUSH_EVERY, hub.keyspace.check_shard(first)).await {
+            hub.note_outage(first, checked.is_err());
+        }
     }
 }
 

@@ -10,6 +10,7 @@
 //! | `link.rs` | asks one shard for its events, and finds out where some were missed |
 //! | `catch_up.rs` | waits for the invalidations of earlier writes |
 //! | `changes.rs` | keeps a message behind the subscriptions that have arrived before it |
+//! | `confirmation.rs` | decides for which shards a change of subscriptions waits |
 //! | `subscriber.rs` | holds one connection's subscriptions |
 //! | `pubsub.rs` | `PUBSUB` |
 //! | `readers.rs` | knows which client has read which key |
@@ -17,6 +18,7 @@
 
 pub(crate) mod catch_up;
 pub(crate) mod changes;
+mod confirmation;
 pub(crate) mod hub;
 pub(crate) mod link;
 pub(crate) mod pubsub;

@@ -101,8 +101,7 @@ impl Subscriber {
         let topics = &self.topics | &self.sharded;
         let version = self.leave();
         self.client.inbox.clear();
-        // A shard that does not answer drops the subscriptions by itself.
-        let _ = self.hub.confirmation(version, &topics).await;
+        self.hub.await_end(version, &topics).await;
     }
 }
 

@@ -145,8 +145,7 @@ impl Session {
             replies.push(command.confirmation(Some(topic.name), own.len()));
         }
         let version = self.service.hub.unsubscribe(&self.client, &ended);
-        // A shard that does not answer drops the subscriptions by itself.
-        let _ = self.service.hub.confirmation(version, &ended).await;
+        self.service.hub.await_end(version, &ended).await;
         replies
     }
 
