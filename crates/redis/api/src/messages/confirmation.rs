@@ -1,6 +1,6 @@
 //! Decides for which shards a change of the subscriptions must wait.
 //!
-//! A change waits only for the shards that its topics concern. So a shard that is down does not delay the sharded channels of others.
+//! A change waits only for the shards that its topics concern. So a dead shard does not delay the sharded channels of others.
 
 use std::collections::BTreeSet;
 
