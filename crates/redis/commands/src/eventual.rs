@@ -141,9 +141,10 @@ fn undeclare(PrefixArgs { prefix, login }: PrefixArgs) -> Result<(), CliError> {
     let (prefix, client) = (prefix.as_bytes(), login.client(Some(DECLARED_WITHIN))?);
     let was_declared = wait_for(async {
         let _timer = ProgressTimer::begin("checking that the prefix is empty");
-        let before = client.eventual_prefixes().await?;
+        // The list only chooses the message, so a user needs no right to read it.
+        let before = client.eventual_prefixes().await.ok();
         client.undeclare_eventual(prefix).await?;
-        Ok(before.iter().any(|it| it.prefix[..] == *prefix))
+        Ok(before.is_none_or(|all| all.iter().any(|it| it.prefix[..] == *prefix)))
     })?;
     let prefix = quoting::bytes(prefix);
     print(&match was_declared {
