@@ -11,16 +11,16 @@ use quorate_redis::{Slot, SlotRange};
 #[derive(PartialEq, Eq)]
 pub(super) struct Behind {
     pub(super) slots: SlotRange,
-    /// The oldest version that it has not confirmed.
+    /// The oldest version that the shard has not confirmed.
     pub(super) oldest: u64,
-    /// Whether it has long been unavailable.
+    /// Whether the shard has long been unavailable.
     pub(super) is_lost: bool,
 }
 
 /// A version that a client waits for.
 pub(super) struct Awaited {
     version: u64,
-    /// The slots of the topics that it changes. None if a topic concerns all shards.
+    /// The slots of the topics that the version changes. None if a topic concerns all shards.
     slots: Option<BTreeSet<Slot>>,
 }
 
@@ -29,18 +29,17 @@ impl Awaited {
         Awaited { version, slots: topics.iter().map(Topic::slot).collect() }
     }
 
-    /// Whether all shards concerned have confirmed it.
+    /// Whether all shards concerned have confirmed the version.
     pub(super) fn is_confirmed(&self, shards: &[Behind]) -> bool {
         !shards.iter().any(|shard| self.needs(shard))
     }
 
-    /// Whether it needs a lost shard.
-    pub(super) fn is_hopeless(&self, shards: &[Behind]) -> bool {
+    pub(super) fn needs_lost_shard(&self, shards: &[Behind]) -> bool {
         shards.iter().any(|shard| shard.is_lost && self.needs(shard))
     }
 
-    /// Whether it needs a shard that is not lost.
-    pub(super) fn is_under_way(&self, shards: &[Behind]) -> bool {
+    /// Whether a shard that is not lost has yet to confirm the version.
+    pub(super) fn is_in_flight(&self, shards: &[Behind]) -> bool {
         shards.iter().any(|shard| !shard.is_lost && self.needs(shard))
     }
 
@@ -74,15 +73,15 @@ mod tests {
             for (kind, name) in [(TopicKind::ShardChannel, "down"), (TopicKind::Pattern, "*")] {
                 assert!(awaited(4, kind, name).is_confirmed(&shards));
                 assert!(!awaited(5, kind, name).is_confirmed(&shards));
-                assert_eq!(awaited(5, kind, name).is_hopeless(&shards), is_lost);
+                assert_eq!(awaited(5, kind, name).needs_lost_shard(&shards), is_lost);
             }
         }
     }
 
     #[test]
-    fn beside_a_lost_shard_a_change_is_under_way_until_the_others_have_it() {
+    fn beside_a_lost_shard_a_change_is_in_flight_until_the_others_have_it() {
         let pattern = awaited(8, TopicKind::Pattern, "*");
-        assert!(pattern.is_under_way(&[behind("down", 5, true), behind("healthy", 8, false)]));
-        assert!(!pattern.is_under_way(&[behind("down", 5, true), behind("healthy", 9, false)]));
+        assert!(pattern.is_in_flight(&[behind("down", 5, true), behind("healthy", 8, false)]));
+        assert!(!pattern.is_in_flight(&[behind("down", 5, true), behind("healthy", 9, false)]));
     }
 }

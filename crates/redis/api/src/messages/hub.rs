@@ -85,7 +85,7 @@ struct Link {
     changed: BTreeSet<Topic>,
     /// The oldest version that its shard has not confirmed.
     unconfirmed: Option<u64>,
-    /// Whether its shard has long been unavailable.
+    /// Whether the link's shard has long been unavailable.
     is_lost: bool,
 }
 
@@ -102,7 +102,7 @@ impl Link {
         Link { slots, task: None, changed: BTreeSet::new(), unconfirmed: None, is_lost: false }
     }
 
-    /// Gives up its slots after `last`, and returns them.
+    /// Removes the slots after `last` from the link, and returns them.
     fn cut_after(&mut self, last: Slot) -> Option<SlotRange> {
         let rest = SlotRange::new(last.next()?, self.slots.last)?;
         self.slots = SlotRange::new(self.slots.first, last)?;
@@ -214,7 +214,7 @@ impl Hub {
         version
     }
 
-    /// Waits until the shards have confirmed a version that subscribes to these topics. It does not wait for a lost shard,
+    /// Waits until the shards have confirmed a version that subscribes to these topics. A lost shard ends the wait with an error,
     /// because the client's later replies would wait too.
     pub(crate) async fn confirmation(
         &self,
@@ -222,7 +222,8 @@ impl Hub {
         topics: &BTreeSet<Topic>,
     ) -> Result<(), Unavailable> {
         let (awaited, mut behind) = (Awaited::new(version, topics), self.behind.subscribe());
-        let is_decided = |it: &Vec<Behind>| awaited.is_confirmed(it) || awaited.is_hopeless(it);
+        let is_decided =
+            |it: &Vec<Behind>| awaited.is_confirmed(it) || awaited.needs_lost_shard(it);
         match timeout(CONFIRMED_WITHIN, behind.wait_for(is_decided)).await {
             Ok(Ok(it)) if awaited.is_confirmed(&it) => Ok(()),
             _ => Err(unconfirmed()),
@@ -230,10 +231,10 @@ impl Hub {
     }
 
     /// Waits until the shards have confirmed a version that ends subscriptions to these topics. A shard that does not answer
-    /// drops them by itself.
+    /// drops the subscriptions by itself.
     pub(crate) async fn await_end(&self, version: u64, topics: &BTreeSet<Topic>) {
         let (awaited, mut behind) = (Awaited::new(version, topics), self.behind.subscribe());
-        drop(timeout(CONFIRMED_WITHIN, behind.wait_for(|it| !awaited.is_under_way(it))).await);
+        drop(timeout(CONFIRMED_WITHIN, behind.wait_for(|it| !awaited.is_in_flight(it))).await);
     }
 
     /// Waits until the inboxes have the invalidations of all earlier writes. If a shard is late, all caches are flushed instead.

@@ -82,7 +82,7 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
             flushed = Instant::now();
         }
         sleep(PAUSE).await;
-        // The check asks all event loops, and a stalled one must not keep the link from flushing caches.
+        // The check asks all event loops, and a stalled loop must not keep the link from flushing caches.
         if let Ok(checked) = timeout(FLUSH_EVERY, hub.keyspace.check_shard(first)).await {
             hub.note_outage(first, checked.is_err());
         }
