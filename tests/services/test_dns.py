@@ -6,17 +6,18 @@ import re
 import socket
 import struct
 import subprocess
-import time
 from contextlib import closing
 from typing import NamedTuple
 
 import pytest
+from clusters import http
 from consul_programs import DNS_PORT_OFFSET, dig
 from local_cluster import PORTS_PER_NODE, free_base_port
 from nodes import WITHIN_S
 from registries import Agent, await_registry
+from restoring import b64, etcd
 
-APPLIED = "etcd_server_proposals_applied_total"
+APPLIED, REVISION = "etcd_server_proposals_applied_total", "etcd_debugging_mvcc_current_revision"
 FORMERR, NOTIMP, REFUSED = 1, 4, 5
 QUESTION = b"\x03web\x07service\x06consul\x00\x00\x01\x00\x01"
 
@@ -177,6 +178,22 @@ def test_silent_connections_are_limited_and_closed(cluster):
     assert ask(port, "consul", "SOA", "+tcp").records
 
 
+def test_a_change_is_followed_by_an_entry_without_effect_that_records_its_commit(cluster):
+    (agent,), _ = start(cluster)
+
+    def entries_without_effect():
+        # Both numbers come from one scrape, so no write lies between them.
+        metrics = http(cluster.nodes[0], "/metrics")[1]
+        applied, revision = (int(re.findall(rf"^{name} (\d+)$", metrics, re.MULTILINE)[0]) for name in (APPLIED, REVISION))
+        return applied - revision
+
+    # A node writes a few such entries when it starts, so one round would prove nothing.
+    for number in range(4):
+        before = entries_without_effect()
+        agent.register("web", f"web-{number}")
+        cluster.until("an entry without effect follows", lambda before=before: entries_without_effect() > before)
+
+
 @pytest.mark.parametrize("arguments", [(), pytest.param(("--shards", "2"), marks=pytest.mark.full)])
 def test_a_node_answers_without_a_majority_and_after_a_restart_without_one(cluster, arguments):
     agents, (port, *_) = start(cluster, 3, arguments)
@@ -188,12 +205,11 @@ def test_a_node_answers_without_a_majority_and_after_a_restart_without_one(clust
         await_name(cluster, port, f"{name}.service.consul")
     agents[1].put("agent/service/deregister/gone")
     await_name(cluster, port, "gone.service.consul", "NXDOMAIN")
-    # The node records the commit with one more entry. On a slow machine it may have done so already.
-    applied, deadline = survivor.metric(APPLIED), time.monotonic() + 10
-    cluster.until("the commit is recorded", lambda: survivor.metric(APPLIED) > applied or time.monotonic() > deadline)
+    # The survivor knows of the commit, and records it with its next entry. With one node down, that entry needs the survivor's disk.
+    others[0].kill()
+    etcd(cluster, survivor, "kv/put", key=b64("later"))
+    others[1].kill()
     expected = ["web.service.consul. 0 IN A 127.0.0.1"]
-    for node in others:
-        node.kill()
     cluster.until("the leader is lost", lambda: survivor.metric("etcd_server_has_leader") == 0)
     assert ask(port, "web.service.consul").records == expected
 
