@@ -36,6 +36,19 @@ def test_a_prefix_is_altered_to_allow_expiry_and_is_undeclared_when_empty(cluste
     assert client.pipeline([("SETEX", "cart:a", 1000, "v"), ("GET", "cart:a")]) == [OK, b"v"]
 
 
+def test_a_user_who_may_not_list_prefixes_undeclares_one(cluster):
+    (node,) = cluster.start(1)
+    client = cluster.connect()
+    declare(cluster, "cart:", 1, 1, 1)
+    assert client.ask("ACL", "SETUSER", "ann", "on", ">of-ann", "~*", "+@all", "-eventual.list") == OK
+    # The command logs in only where a login is demanded.
+    assert client.ask("ACL", "SETUSER", "default", ">secret") == OK
+    login = [f"--redis=127.0.0.1:{node.redis_port}", "--redis-user=ann", "--redis-password=of-ann"]
+    assert "eventual.list" in run(cluster, "eventual", "list", *login, code=1).stderr
+    assert "are linearizable" in run(cluster, "eventual", "undeclare", "cart:", *login).stdout
+    assert client.ask("EVENTUAL.LIST") == []
+
+
 @pytest.mark.full
 def test_a_hash_of_70_mb_is_counted_listed_and_exported(cluster):
     (node,) = cluster.start(1)
