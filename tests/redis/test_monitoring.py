@@ -157,10 +157,11 @@ def test_a_monitor_sees_what_it_sees_in_valkey(servers):
         monitor = server.connect("MONITOR")
         server.admin.ask("SET", "a\r\n+forged", b"'\"\\\a\b\t\x00\x1b\xff")
         server.run("MULTI; SELECT 1; INCR n; EXEC; AUTH eve secret; HELLO 2 AUTH eve secret")
+        server.admin.ask("EVAL", "redis.call('select', 2) redis.call('get', 'a') redis.pcall('select', 999)", 0)
         server.run("CLIENT LIST; GET; BLPOP no 0.01; ECHO end")
         lines = []
         while not lines or "end" not in lines[-1]:
-            lines.append(re.sub(r"^\d+\.\d{6} (\[\d+ 127.0.0.1):\d+", r"\1", monitor.read().text))
+            lines.append(re.sub(r"^\d+\.\d{6} (\[\d+ (?:lua|127.0.0.1))(:\d+)?", r"\1", monitor.read().text))
         replies = server.run("GET a; RESET", monitor)
         server.run("PING")
         return lines, replies, monitor.ask("GET", "none")

@@ -145,12 +145,18 @@ impl<'a> Commands<'a> {
         if self.call.reports_reads && spec.is(Flag::ReadOnly) {
             spec.keys_in(request).into_iter().for_each(|key| self.reads.add(key, &self.call.keys));
         }
+        let reply = self.dispatch(spec, request);
+        // After the command, so that a `SELECT` is shown with the database that it has selected.
         if self.call.reports_commands
             && !spec.is(Flag::NoScript)
             && !spec.resolve(request).is(Flag::Admin)
         {
             self.trace.add(self.selection.database(), request);
         }
+        reply
+    }
+
+    fn dispatch(&mut self, spec: &'static Spec, request: &[Bytes]) -> mlua::Result<Value> {
         let parsed = spec.parse(request).and_then(|operation| self.selection.bind(operation));
         match parsed.map(Operation::without_waiting) {
             Ok(Operation::Keyed(keyed)) => self.execute(keyed),
