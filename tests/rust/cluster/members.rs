@@ -2,11 +2,11 @@
 //! was removed says so.
 
 use std::fs;
-use std::net::TcpListener;
 use std::time::Duration;
 
 use quorate_torture::command::with_flag;
 use quorate_torture::load_test::{assert_stood, load_on, serves};
+use quorate_torture::ports::{self, Claim};
 use quorate_torture::{Cluster, LoadOptions, NodeIndex};
 
 async fn cluster(size: usize) -> Cluster {
@@ -157,15 +157,15 @@ async fn a_member_that_has_data_starts_whatever_the_initial_flags_say() {
     cluster.finish().await.expect("every node stops cleanly");
 }
 
-/// A peer URL at which no process listens.
-fn free_url() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    format!("http://{}", listener.local_addr().expect("it is bound"))
+/// A peer URL at which no process listens, and the claim that reserves its port.
+fn free_url() -> (String, Claim) {
+    let claim = ports::claim().expect("loopback has a free port");
+    (format!("http://127.0.0.1:{}", claim.port), claim)
 }
 
 /// Moves a member to another port as the manual says, and waits until it serves there.
-async fn relocate(cluster: &mut Cluster, node: NodeIndex, through: NodeIndex) {
-    let url = free_url();
+async fn relocate(cluster: &mut Cluster, node: NodeIndex, through: NodeIndex) -> Claim {
+    let (url, claim) = free_url();
     let members = cluster.members(through).await.expect("the node answers");
     let member = members.iter().find(|member| member.name() == node.to_string());
     let id = member.expect("it is listed").id();
@@ -175,6 +175,7 @@ async fn relocate(cluster: &mut Cluster, node: NodeIndex, through: NodeIndex) {
     let command = with_flag(&cluster.command(node), "--listen-peer-urls", &url);
     cluster.launch_with(node, command).expect("it starts");
     cluster.wait_until_ready(node).await.expect("it is reached where it is now");
+    claim
 }
 
 #[tokio::test]
@@ -182,8 +183,8 @@ async fn members_move_in_one_way_and_an_emptied_one_finds_a_leader_that_has_move
     let mut cluster = cluster(3).await;
     let [first, second, third] = [0, 1, 2].map(NodeIndex);
     let joined = grow(&mut cluster, first, 4).await;
-    relocate(&mut cluster, third, first).await;
-    relocate(&mut cluster, joined, first).await;
+    let _third_port = relocate(&mut cluster, third, first).await;
+    let _joined_port = relocate(&mut cluster, joined, first).await;
     let members = cluster.members(first).await.expect("the node answers");
     let id =
         members.iter().find(|member| member.name() == third.to_string()).expect("it is listed");
@@ -207,7 +208,7 @@ async fn a_member_that_has_moved_without_a_word_is_named_with_both_urls_and_the_
     let mut cluster = cluster(3).await;
     let leader = cluster.leader().await.expect("there is a leader");
     let moved = cluster.all().find(|node| *node != leader).expect("there are three");
-    let url = free_url();
+    let (url, _port) = free_url();
     cluster.terminate(moved).await.expect("it stops");
     let command = with_flag(&cluster.command(moved), "--listen-peer-urls", &url);
     cluster.launch_with(moved, command).expect("it starts");

@@ -2,7 +2,6 @@
 //! settings change without a restart.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -11,6 +10,7 @@ use quorate_core::NodeId;
 use quorate_server::{Config, Settings};
 use quorate_tls::{Allowed, Authorities, Caller, Dialer, PairFiles, Versions};
 use quorate_torture::http;
+use quorate_torture::ports::{self, Claim};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -64,8 +64,12 @@ impl Authority {
     }
 }
 
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+/// A port that stays reserved as long as `claims` lives.
+fn free_port(claims: &mut Vec<Claim>) -> u16 {
+    let claim = ports::claim().unwrap();
+    let port = claim.port;
+    claims.push(claim);
+    port
 }
 
 /// Nodes that end with the test.
@@ -78,17 +82,21 @@ struct Nodes {
     /// What every node is told; `NODE` stands for its name.
     flags: Vec<String>,
     processes: Vec<Child>,
+    _claims: Vec<Claim>,
 }
 
 impl Nodes {
     /// Starts `size` nodes, whose URLs have these schemes, with more flags.
     fn start(dir: TempDir, size: usize, schemes: (&str, &str), flags: &[&str]) -> Self {
-        let clients: Vec<u16> = (0..size).map(|_| free_port()).collect();
-        let peers: Vec<String> =
-            (0..size).map(|_| format!("{}://127.0.0.1:{}", schemes.1, free_port())).collect();
+        let mut claims = Vec::new();
+        let clients: Vec<u16> = (0..size).map(|_| free_port(&mut claims)).collect();
+        let peers: Vec<String> = (0..size)
+            .map(|_| format!("{}://127.0.0.1:{}", schemes.1, free_port(&mut claims)))
+            .collect();
         let flags = flags.iter().map(|flag| flag.to_string()).collect();
         let scheme = schemes.0.to_owned();
-        let mut nodes = Nodes { dir, clients, peers, scheme, flags, processes: Vec::new() };
+        let mut nodes =
+            Nodes { dir, clients, peers, scheme, flags, processes: Vec::new(), _claims: claims };
         nodes.processes = (0..size).map(|at| nodes.launch(at)).collect();
         nodes
     }
@@ -244,7 +252,8 @@ async fn metric(port: u16, name: &str) -> u64 {
 #[tokio::test]
 async fn peers_that_do_not_agree_on_tls_say_so_once() {
     let dir = tempfile::tempdir().unwrap();
-    let (client, peer) = ([free_port(), free_port()], [free_port(), free_port()]);
+    let mut claims = Vec::new();
+    let [client, peer] = [[(); 2]; 2].map(|pair| pair.map(|()| free_port(&mut claims)));
     let members = format!("n0=https://127.0.0.1:{},n1=http://127.0.0.1:{}", peer[0], peer[1]);
     let serve = |at: usize, scheme: &str, members: &str| {
         let mut command = quorate();

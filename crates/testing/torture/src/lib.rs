@@ -16,6 +16,7 @@
 //! | `verdict` | whether a history and what is in the store afterwards agree |
 //! | `load_test` | the steps that load tests share |
 //! | [`command`] | one run of the binary that is expected to end by itself |
+//! | [`ports`] | ports that stay reserved while their node is down |
 //! | [`process`] | a process that runs beside the test |
 //! | [`relay`] | a TCP relay that stalls, delays, mutes or resets connections, for partitions |
 //! | [`http`] | plain HTTP: GET for probes and metrics, POST for the JSON gateway, PUT for Consul's keys |
@@ -37,7 +38,7 @@ pub mod http;
 pub mod load;
 #[cfg(feature = "fixtures")]
 pub mod load_test;
-mod ports;
+pub mod ports;
 pub mod process;
 pub mod relay;
 pub mod run;

@@ -17,13 +17,18 @@ const COUNT: u16 = 15_000;
 
 /// A port that no other cluster of ours has, for as long as this lives.
 #[derive(Debug)]
-pub(crate) struct Claim {
-    pub(crate) port: u16,
+pub struct Claim {
+    /// The TCP port.
+    pub port: u16,
     _held: UdpSocket,
 }
 
 /// Claims a port that is free.
-pub(crate) fn claim() -> Result<Claim, TortureError> {
+///
+/// # Errors
+///
+/// If all ports of the range are taken.
+pub fn claim() -> Result<Claim, TortureError> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     // Tests that run side by side begin in different places, and so seldom try what another has.
     let start = (std::process::id().wrapping_mul(997) % u32::from(COUNT)) as u16;
