@@ -189,7 +189,7 @@ pub struct LsmEngine {
 }
 
 impl LsmEngine {
-    /// Opens the engine in a directory, which is made if it is missing.
+    /// Opens the engine in a directory, which is made if it is missing. Views of an earlier engine there may lose their files.
     pub fn open(dir: impl AsRef<Path>, options: EngineOptions) -> Result<Self> {
         let dir = dir.as_ref().to_path_buf();
         let (tree_dir, is_new) = tree_dir::open(&dir)?;

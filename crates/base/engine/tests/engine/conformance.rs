@@ -274,6 +274,8 @@ fn live<D: Disk>(disk: &D, steps: Vec<Step>, checked_every: usize) {
             Step::DropView => drop(views.pop()),
             Step::Crash => {
                 drop(engine);
+                // Views outlive their engine, but not the process: the next engine may delete their files.
+                check_on_other_threads(std::mem::take(&mut views));
                 engine = disk.open();
                 let found: Map = everything(&engine).into_iter().collect();
                 let kept = &history[durable.0 as usize..];
@@ -310,6 +312,10 @@ fn live<D: Disk>(disk: &D, steps: Vec<Step>, checked_every: usize) {
             assert_eq!(everything(view), pairs(map));
         }
     }
+    check_on_other_threads(views);
+}
+
+fn check_on_other_threads(views: Vec<(impl View + Send + 'static, Map)>) {
     for (view, map) in views {
         let reader = std::thread::spawn(move || check(&view, &map));
         reader.join().expect("a view reads the same on another thread");
