@@ -41,7 +41,7 @@ def test_a_user_who_may_not_list_prefixes_undeclares_one(cluster):
     client = cluster.connect()
     declare(cluster, "cart:", 1, 1, 1)
     assert client.ask("ACL", "SETUSER", "ann", "on", ">of-ann", "~*", "+@all", "-eventual.list") == OK
-    # The command logs in only where a login is demanded.
+    # The command logs in only if the node demands a login.
     assert client.ask("ACL", "SETUSER", "default", ">secret") == OK
     login = [f"--redis=127.0.0.1:{node.redis_port}", "--redis-user=ann", "--redis-password=of-ann"]
     assert "eventual.list" in run(cluster, "eventual", "list", *login, code=1).stderr

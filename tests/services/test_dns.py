@@ -187,7 +187,7 @@ def test_a_change_is_followed_by_an_entry_without_effect_that_records_its_commit
         applied, revision = (int(re.findall(rf"^{name} (\d+)$", metrics, re.MULTILINE)[0]) for name in (APPLIED, REVISION))
         return applied - revision
 
-    # A node writes a few such entries when it starts, so one round would prove nothing.
+    # A starting node also writes entries without effect, so a single round would prove nothing.
     for number in range(4):
         before = entries_without_effect()
         agent.register("web", f"web-{number}")
@@ -205,7 +205,7 @@ def test_a_node_answers_without_a_majority_and_after_a_restart_without_one(clust
         await_name(cluster, port, f"{name}.service.consul")
     agents[1].put("agent/service/deregister/gone")
     await_name(cluster, port, "gone.service.consul", "NXDOMAIN")
-    # The survivor knows of the commit, and records it with its next entry. With one node down, that entry needs the survivor's disk.
+    # The survivor's next entry records the commit. With a node down, that entry commits only once the survivor has synced it.
     others[0].kill()
     etcd(cluster, survivor, "kv/put", key=b64("later"))
     others[1].kill()

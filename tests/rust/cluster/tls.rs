@@ -253,7 +253,8 @@ async fn metric(port: u16, name: &str) -> u64 {
 async fn peers_that_do_not_agree_on_tls_say_so_once() {
     let dir = tempfile::tempdir().unwrap();
     let mut claims = Vec::new();
-    let [client, peer] = [[(); 2]; 2].map(|pair| pair.map(|()| free_port(&mut claims)));
+    let client = [free_port(&mut claims), free_port(&mut claims)];
+    let peer = [free_port(&mut claims), free_port(&mut claims)];
     let members = format!("n0=https://127.0.0.1:{},n1=http://127.0.0.1:{}", peer[0], peer[1]);
     let serve = |at: usize, scheme: &str, members: &str| {
         let mut command = quorate();
