@@ -60,10 +60,11 @@ use crate::{Config, Root};
 /// | 18 | direct grants and login names of users; the registry's policies and tokens; Kafka's further settings and records |
 /// | 19 | the archive; hosts in the registry; managed tasks and events; Redis' ordered pipelines and large values |
 /// | 20 | blobs: files that the write-ahead log shares with partitions |
-pub const LEVEL: Level = Level(20);
+/// | 21 | the choice between the behaviours of earlier releases and those of this one |
+pub const LEVEL: Level = Level(21);
 
 /// The level that a cluster with shards of any kind rises to.
-pub const WITH_SHARDS: Level = Level(20);
+pub const WITH_SHARDS: Level = Level(21);
 
 /// The level from which on a node's logs and partitions may have blobs.
 pub const BLOBS: Level = Level(20);
