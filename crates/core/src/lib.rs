@@ -92,6 +92,7 @@ pub mod mutant;
 pub mod out;
 pub mod protocol;
 pub mod quorum;
+pub mod sorted;
 pub mod time;
 
 pub use collect::CollectMap;
@@ -100,4 +101,5 @@ pub use id::{GroupId, Mark, NodeId, RequestId};
 pub use mutant::{LabMutants, Mutants};
 pub use out::{Effect, Gate, Out, Sink};
 pub use protocol::{Input, Protocol};
+pub use sorted::{SortedMap, SortedSet, StableSort};
 pub use time::UnixMillis;
